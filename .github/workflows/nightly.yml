@@ -77,6 +77,23 @@ jobs:
         if: ${{ !cancelled() }}
         run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored
 
+  # Every planted bug must be found, and the correct system must cause no alarm.
+  bugs:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: harness
+      - run: chmod +x harness
+      - run: ./harness bugs --simulate
+      - if: ${{ !cancelled() }}
+        run: ./harness simulate --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
+      # Status 2 means survivors: some bugs need reordered messages or exact timing.
+      - if: ${{ !cancelled() }}
+        run: sudo ./harness bugs --real --budget 2h || [ $? -eq 2 ]
+
   # The reports of the saved failures, in a browser.
   browser:
     needs: build

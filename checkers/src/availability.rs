@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use crate::evidence::{Evidence, MajorityService};
 use crate::finding::{Budget, Checker, Finding, Verdict, seconds};
-use crate::history::{EventIndex, History, NodeId, OpKind, Phase, Time};
+use crate::history::{History, NodeId, OpKind, Phase, Recorded, Time};
 use crate::service::Service;
 
 pub(crate) struct Availability;
@@ -37,12 +37,12 @@ impl Checker for Availability {
         let healed_at = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
         let periods = [("drive", 0, healed_at), ("after the heal", healed_at, Time::MAX)];
         let mut summary = Vec::new();
-        let mut checked: BTreeMap<String, usize> = BTreeMap::new();
+        let mut checked: BTreeMap<String, u64> = BTreeMap::new();
         for (period, from, until) in periods {
             let mut worst: BTreeMap<OpKind, (Time, NodeId)> = BTreeMap::new();
             for (&(kind, node), gaps) in &gaps {
                 let longest = gaps.iter().map(|gap| gap.within(from, until)).max().unwrap_or(0);
-                checked.insert(format!("{node} {kind} {period} ms"), (longest / 1_000_000) as usize);
+                checked.insert(format!("{node} {kind} {period} ms"), longest / 1_000_000);
                 if worst.get(&kind).is_none_or(|(known, _)| *known < longest) {
                     worst.insert(kind, (longest, node));
                 }
@@ -71,8 +71,7 @@ impl Checker for Availability {
             valid.push_str(&format!("; not checked whether a connected majority serves: {reason}"));
         }
         let found = anomalies.len();
-        let finding = Finding::from_anomalies(self, anomalies, found, valid);
-        checked.iter().fold(finding, |finding, (what, ms)| finding.with_checked(what, *ms))
+        Finding { checked, ..Finding::from_anomalies(self, anomalies, found, valid) }
     }
 }
 
@@ -105,16 +104,9 @@ struct Demand {
 
 fn gaps(history: &History) -> BTreeMap<(OpKind, NodeId), Vec<Gap>> {
     let mut demands: BTreeMap<(OpKind, NodeId), Demand> = BTreeMap::new();
-    // The events of all operations, each with the index of its operation.
-    let mut changes: Vec<(EventIndex, usize)> = Vec::new();
-    for operation in history.operations().iter().filter(|operation| operation.node.is_some()) {
-        changes.push((operation.invoke_event, operation.index));
-        changes.extend(operation.complete_event.map(|event| (event, operation.index)));
-    }
-    changes.sort_unstable();
-    for (event, index) in changes {
-        let operation = &history.operations()[index];
-        let node = operation.node.expect("filtered above");
+    for (event, recorded) in history.recorded() {
+        let (Recorded::Invoke(operation) | Recorded::Complete(operation, _)) = recorded else { continue };
+        let Some(node) = operation.node else { continue };
         let demand = demands.entry((operation.op.kind(), node)).or_default();
         if event == operation.invoke_event {
             if demand.open == 0 {

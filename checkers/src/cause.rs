@@ -14,9 +14,12 @@ use crate::raft::names;
 /// Adds a likely cause to each invalid finding if an earlier power loss with `mode=strict` removed directory entries
 /// that common file systems keep.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
+    if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
+        return;
+    }
     let mut strict = disturbances(evidence);
     strict.retain(|fault| !fault.effect.lost_by_strict_mode.is_empty());
-    if strict.is_empty() || findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
+    if strict.is_empty() {
         return;
     }
     for finding in findings.iter_mut().filter(|finding| finding.verdict == Verdict::Invalid) {

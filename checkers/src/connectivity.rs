@@ -16,7 +16,7 @@ use crate::trace::TraceEvent;
 /// needs at most as many sets as there are nodes.
 const SETS_MAX: usize = 10_000;
 
-/// The periods of a run, without gaps, in order of time.
+/// The periods of a run, in order of time.
 pub(crate) struct Connectivity {
     periods: Vec<Period>,
 }
@@ -42,7 +42,8 @@ pub(crate) struct Period {
 }
 
 impl Connectivity {
-    pub(crate) fn of(evidence: &Evidence) -> Self {
+    /// Finds the periods that last longer than `length`.
+    pub(crate) fn longer_than(evidence: &Evidence, length: Time) -> Self {
         let faults = disturbances(evidence);
         let traced = Traced::of(evidence);
         let changing = changing(evidence);
@@ -69,7 +70,7 @@ impl Connectivity {
             let period = Period { from, until, settled, ..Period::default() };
             period.with(evidence, faults.iter().filter(in_force), &traced)
         };
-        Self { periods: edges.windows(2).map(period).collect() }
+        Self { periods: edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect() }
     }
 
     pub(crate) fn periods(&self) -> &[Period] {

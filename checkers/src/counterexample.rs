@@ -182,6 +182,8 @@ fn describe_diagnostic(event: &DiagnosticEvent) -> String {
             TransferPhase::Done => format!("has transferred its leadership to {to}"),
             TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
         },
+        DiagnosticEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
+        DiagnosticEvent::Messages { to, count } => format!("has sent {count} more messages to {to}"),
         DiagnosticEvent::State { index, state } => format!("has state {state} at index {index}"),
         DiagnosticEvent::SessionExpired { timeout_ms } => {
             format!("expires a session after {timeout_ms} ms without a heartbeat")

@@ -6,8 +6,8 @@
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
 use crate::history::{Event, FaultPhase, History, Outcome, Phase};
-use crate::situations;
 use crate::summary::{FaultCounts, OperationCounts, Summary};
+use crate::{situations, unproven};
 
 pub(crate) struct Coverage;
 
@@ -52,10 +52,11 @@ impl Checker for Coverage {
                     counts.skipped,
                     counts.indeterminate
                 ));
+                missing_items.extend(not_injected(history, counts));
             }
         }
         missing_items.extend(missed_situations(evidence));
-        missing_items.extend(history.incidents().iter().filter_map(|(_, event)| unproven_heal(event)));
+        missing_items.extend(history.incidents().iter().filter_map(|(_, event)| unproven::heal(event)));
         if history.phase_start(Phase::End).is_some() {
             missing_items.extend(never_healed(history));
         }
@@ -101,20 +102,13 @@ fn missed_situations(evidence: &Evidence) -> Vec<String> {
     missing_items
 }
 
-/// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been in force.
-/// An uncertain heal can also mean that the fault was incomplete. For example, the packets that passed through a cut
-/// link are counted only when the link is healed.
-fn unproven_heal(event: &Event) -> Option<String> {
-    let Event::Fault { time, fault, phase: FaultPhase::Heal, receipt, .. } = event else { return None };
-    if receipt.outcome != Outcome::Indeterminate {
-        return None;
+/// Explains why a fault is missing, if the cause is in the harness.
+fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
+    let attempts = counts.installed + counts.skipped + counts.indeterminate;
+    if attempts == 0 && history.phase_start(Phase::Recovery).is_some() {
+        return Some(format!("the harness never tried to inject {}", counts.name));
     }
-    // The last observation is the reason why the outcome is uncertain.
-    let seen = receipt.evidence.last().map_or("without evidence".to_owned(), |last| {
-        let node = last.node.map(|node| format!(" of {node}")).unwrap_or_default();
-        format!("{}{node}: {}", last.source, last.seen)
-    });
-    Some(format!("it is uncertain whether {fault} was healed at {}: {seen}", seconds(*time)))
+    history.incidents().iter().find_map(|(_, event)| unproven::injection(event, &counts.name))
 }
 
 /// Returns the faults that were never healed. The recovery phase and the final reads took place while these faults were

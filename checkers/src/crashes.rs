@@ -7,6 +7,8 @@
 //! A node may shut itself down while a fault affects its disk: after a failed sync, the node cannot know what the disk
 //! contains. But a panic counts as a crash even during a disk fault.
 
+use std::cell::LazyCell;
+
 use crate::disturbance::disturbances;
 use crate::evidence::Evidence;
 use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
@@ -27,7 +29,7 @@ impl Checker for Crashes {
         let mut crashes = Vec::new();
         let mut others = Vec::new();
         let mut stopped = 0;
-        let known = disturbances(evidence);
+        let known = LazyCell::new(|| disturbances(evidence));
         for &(index, ref event) in evidence.history.incidents() {
             let Event::Death { time, node, status, crash, log } = event else { continue };
             // The harness may notice the death of a node only after a disk fault was healed. So use the time at which

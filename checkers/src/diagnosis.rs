@@ -63,6 +63,8 @@ impl Diagnosis {
             Some(fault) if checker == "same-states" && fault.effect.lost_unsynced.is_empty() => {
                 Some(all_faults(case.faults()))
             }
+            // This checker reports only events that no fault explains.
+            _ if checker == "disturbance" => None,
             fault => fault.map(|fault| fault_sentence(evidence, fault, at)),
         };
         let replaced_leader = if anomaly.title == STALE_READ { case.replaced_leader() } else { None };
@@ -86,8 +88,14 @@ impl Diagnosis {
 }
 
 /// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote and log
-/// entries. A leader can lack a committed entry because its log was damaged before its election.
-const EITHER_FIRST: [[&str; 2]; 2] = [["durable-votes", "monotone"], ["leader-completeness", "log-matching"]];
+/// entries. A leader can lack a committed entry because its log was damaged before its election. A node can use a wrong
+/// configuration because a snapshot contained it. A damaged log can make a later vote or transfer wrong.
+const EITHER_FIRST: [[&str; 2]; 4] = [
+    ["durable-votes", "monotone"],
+    ["leader-completeness", "log-matching"],
+    ["membership", "snapshot-matches-log"],
+    ["elections", "log-matching"],
+];
 
 /// Puts the findings in causal order. The findings must be in the order of [`CHECKERS`](crate::CHECKERS). Only the pairs in
 /// [`EITHER_FIRST`] can change places: the violation that happened first is the cause.

@@ -54,6 +54,26 @@ pub struct Expectations {
     /// The limits that the scenario sets on the measures of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<Bound>,
+    /// The Raft settings of the nodes; `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft: Option<RaftSettings>,
+}
+
+/// The settings that determine when a Raft node must campaign, step down or send messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RaftSettings {
+    /// The interval between two heartbeats.
+    pub heartbeat_ms: u64,
+    /// The minimum election timeout. The maximum is twice as long.
+    pub election_ms: u64,
+    /// Whether nodes request PreVotes before a campaign.
+    pub pre_vote: bool,
+    /// Whether a leader without a majority steps down.
+    pub check_quorum: bool,
+    /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
+    /// sync takes at most a twentieth of `election_ms`.
+    pub punctual: bool,
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.

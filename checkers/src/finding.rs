@@ -143,6 +143,7 @@ pub fn check(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> 
 
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub(crate) fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
+    crate::unproven::excuse_outages(&evidence.history, &mut findings);
     crate::diagnosis::order(evidence, &mut findings);
     crate::diagnosis::refine_titles(evidence, &mut findings);
     crate::cause::add(evidence, &mut findings);

@@ -46,7 +46,7 @@ pub struct NodeId(pub u16);
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&format!("n{}", self.0))
+        if f.width().is_none() { write!(f, "n{}", self.0) } else { f.pad(&format!("n{}", self.0)) }
     }
 }
 

@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::history::Operation;
 
+/// The minimum number of operations for which threads save more time than their start takes.
+const PARALLEL_OPERATIONS_MIN: usize = 2000;
+
 /// Returns the operations of each key. Transactions are left out, because a transaction can access several keys.
 pub(crate) fn by_key<'h>(
     operations: impl IntoIterator<Item = &'h Operation>,
@@ -24,6 +27,9 @@ pub(crate) fn for_each_key<R: Send>(
     keys: &BTreeMap<&str, Vec<&Operation>>,
     work: impl Fn(&str, &[&Operation]) -> R + Sync,
 ) -> Vec<R> {
+    if keys.values().map(Vec::len).sum::<usize>() < PARALLEL_OPERATIONS_MIN {
+        return keys.iter().map(|(key, operations)| work(key, operations)).collect();
+    }
     let keys: Vec<(&str, &Vec<&Operation>)> =
         keys.iter().map(|(key, operations)| (*key, operations)).collect();
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(keys.len());

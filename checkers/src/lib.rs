@@ -26,6 +26,7 @@ mod exclusion;
 mod excuse;
 pub mod explain;
 pub mod finding;
+mod hash;
 pub mod history;
 mod json;
 pub mod judge;
@@ -42,10 +43,13 @@ pub mod raft;
 mod same_states;
 mod service;
 pub mod situations;
+#[doc(hidden)]
+pub mod story;
 mod summary;
 pub mod timeline;
 pub mod trace;
 pub mod transactions;
+mod unproven;
 mod unserved;
 
 use availability::Availability;
@@ -58,7 +62,8 @@ use crashes::Crashes;
 pub use diagnosis::Diagnosis;
 use event_ref::EventRef;
 pub use evidence::{
-    Consistency, Evidence, Expectations, ExpectedFault, MajorityService, ServiceTimes, TraceCoverage,
+    Consistency, Evidence, Expectations, ExpectedFault, MajorityService, RaftSettings, ServiceTimes,
+    TraceCoverage,
 };
 use exclusion::Exclusion;
 pub use finding::{Budget, Checker, Finding, Verdict, check, verdict};
@@ -83,6 +88,7 @@ pub const CHECKERS: &[&dyn Checker] = &[
     &raft::Monotone,
     &raft::Membership,
     // Elections and commits.
+    &raft::Elections,
     &raft::ElectionSafety,
     &raft::DurableCommit,
     &raft::LeaderAppendOnly,
@@ -92,6 +98,9 @@ pub const CHECKERS: &[&dyn Checker] = &[
     &raft::StateMachineSafety,
     &raft::SnapshotMatchesLog,
     &SameStates,
+    // How nodes execute requests.
+    &raft::AtMostOnce,
+    &raft::Reads,
     // Results that clients observe.
     &LostWrites,
     &Exclusion,
@@ -99,6 +108,13 @@ pub const CHECKERS: &[&dyn Checker] = &[
     &Sequential,
     &Staleness,
     &Append,
+    // Needless or missing elections and messages, which can interrupt the service.
+    &raft::ReadQuorum,
+    &raft::PreVote,
+    &raft::CheckQuorum,
+    &raft::MessageStorm,
+    &raft::StableLeader,
+    &raft::Replication,
     // Crashes, service to clients, and what the run exercised.
     &Crashes,
     &Recovery,

@@ -20,7 +20,6 @@ mod explain;
 mod future;
 #[cfg(test)]
 mod fuzz;
-mod hash;
 mod judge;
 mod layer;
 mod lists;

@@ -23,6 +23,9 @@ const WORD_MAX: usize = 120;
 /// Escapes a message like [`one_line`], and shortens long words: a key can have a megabyte.
 pub(crate) fn message(text: &str) -> String {
     let text = one_line(text);
+    if text.len() <= WORD_MAX || text.split(' ').all(|word| word.len() <= WORD_MAX) {
+        return text.into_owned();
+    }
     let shorten = |word: &str| match word.char_indices().nth(WORD_MAX) {
         Some((end, _)) => format!("{}… ({} bytes)", &word[..end], word.len()),
         None => word.to_owned(),

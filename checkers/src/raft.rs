@@ -4,39 +4,75 @@
 //! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only between
 //! two restarts.
 
+mod at_most_once;
+mod check_quorum;
+mod conditions;
 mod durable_commit;
 mod durable_votes;
 mod election_safety;
+mod elections;
 mod leader_append_only;
 mod leader_completeness;
+mod lineage;
 mod log_matching;
 pub(crate) mod log_view;
 mod membership;
+mod message_storm;
 mod monotone;
+mod pre_vote;
+mod read_quorum;
+mod reads;
+mod replication;
 mod snapshot_matches_log;
+mod stable_leader;
 mod state_machine_safety;
+mod steps;
 mod wipes;
 
+pub(crate) use at_most_once::AtMostOnce;
+pub(crate) use check_quorum::CheckQuorum;
 pub(crate) use durable_commit::DurableCommit;
 pub(crate) use durable_votes::DurableVotes;
 pub use election_safety::ElectionSafety;
+pub(crate) use elections::Elections;
 pub(crate) use leader_append_only::LeaderAppendOnly;
 pub(crate) use leader_completeness::LeaderCompleteness;
 pub use log_matching::LogMatching;
 pub(crate) use membership::Membership;
+pub(crate) use message_storm::MessageStorm;
 pub use monotone::Monotone;
+pub(crate) use pre_vote::PreVote;
+pub(crate) use read_quorum::ReadQuorum;
+pub(crate) use reads::Reads;
+pub(crate) use replication::Replication;
 pub(crate) use snapshot_matches_log::SnapshotMatchesLog;
+pub(crate) use stable_leader::StableLeader;
 pub(crate) use state_machine_safety::StateMachineSafety;
 
 use self::wipes::Wipes;
 use crate::evidence::Evidence;
 use crate::finding::{ANOMALIES_MAX, Anomaly, Checker, Finding, Verdict};
+use crate::hash::{BuildMix, FastMap};
 use crate::history::NodeId;
-use crate::trace::{Place, Trace, TraceEvent};
+use crate::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
 
 /// Returns all trace events of all nodes, grouped by node.
 fn events(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
     evidence.traces.iter().flat_map(Trace::events)
+}
+
+/// Returns whether the event shows that the process of the node has ended. A process can end between any two events.
+fn ends_process(event: &TraceEvent) -> bool {
+    matches!(
+        event,
+        TraceEvent::Boot { .. }
+            | TraceEvent::Diagnostic(DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. })
+    )
+}
+
+/// Returns a map that holds an item for each log entry of a short run without growing.
+fn entry_map<K, V>() -> FastMap<K, V> {
+    FastMap::with_capacity_and_hasher(200, BuildMix)
 }
 
 /// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the other nodes
@@ -52,6 +88,11 @@ fn without_traces(checker: &dyn Checker, evidence: &Evidence) -> Option<Finding>
     let has_events = |trace: &&Trace| !trace.lines().is_empty();
     let traced = evidence.traces.iter().filter(has_events).count();
     (traced == 0).then(|| Finding::new(checker, Verdict::Unknown, "no node left a trace"))
+}
+
+/// Returns the finding of a checker that was called although the run lacks the Raft settings that it needs.
+fn without_settings(checker: &dyn Checker) -> Finding {
+    Finding::new(checker, Verdict::Unknown, "not checked: the Raft settings of the run are unknown")
 }
 
 /// Formats nodes for a report: `n1 n2`.
@@ -100,6 +141,20 @@ impl Anomalies {
             self.listed.insert(position, (at_ns, Anomaly { title: title.to_owned(), text: text(), events }));
             self.listed.truncate(ANOMALIES_MAX);
         }
+    }
+
+    /// Adds an anomaly with one line for the wrong step of a node, and one for each event that proves it wrong. Each
+    /// text continues a sentence that [`when`] begins.
+    fn add_step<'a>(
+        &mut self,
+        evidence: &Evidence,
+        title: &str,
+        wrong: (Place<'a>, String),
+        proof: impl IntoIterator<Item = (Place<'a>, String)>,
+    ) {
+        let line = |(place, what)| (place, format!("{} {what}", when(evidence, place)));
+        let (places, text): (Vec<_>, Vec<_>) = [wrong].into_iter().chain(proof).map(line).unzip();
+        self.add(title, &places, || text);
     }
 
     fn finding(self, checker: &dyn Checker, evidence: &Evidence, valid: String) -> Finding {

@@ -24,7 +24,6 @@ const TIMERS: u64 = 5;
 /// The data and the time limits for checking the service to clients.
 pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
-    connectivity: Connectivity,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     unserved: Vec<&'a Operation>,
@@ -42,7 +41,7 @@ impl<'a> Service<'a> {
         };
         let operations = evidence.history.operations().iter();
         let unserved = operations.filter(|operation| !times.is_served(operation)).collect();
-        Self { evidence, connectivity: Connectivity::of(evidence), times, unserved }
+        Self { evidence, times, unserved }
     }
 
     /// Returns the completion times of the successful operations that `counts` accepts, in order.
@@ -71,8 +70,16 @@ impl<'a> Service<'a> {
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
         let served = self.served(is_update);
+        // No time without service is longer than its period, or than the gap between two successful updates.
+        let reported_min = limit_ms.saturating_mul(MILLISECOND).min(2 * self.times.answer);
+        let starts = [began].into_iter().chain(served.iter().copied());
+        let ends = served.iter().copied().chain([history.last_time()]);
+        if starts.zip(ends).all(|(from, until)| until.min(healed).saturating_sub(from) <= reported_min) {
+            return (anomalies, excused);
+        }
+        let connectivity = Connectivity::longer_than(self.evidence, reported_min);
         let driven = |period: &&Period| period.settled && period.from >= began && period.until <= healed;
-        for period in self.connectivity.periods().iter().filter(driven) {
+        for period in connectivity.periods().iter().filter(driven) {
             let limit = limit_ms.saturating_mul(MILLISECOND) + TIMERS * self.delay(period);
             let longest = |includes: &dyn Fn(NodeId) -> bool, over: Time| {
                 let updates = self.unserved.iter().copied().filter(|operation| {
@@ -154,9 +161,10 @@ impl<'a> Service<'a> {
             }
         }
         let mut anomalies = Vec::new();
+        let connectivity = Connectivity::longer_than(self.evidence, limit);
         for ((kind, node), requests) in groups {
             let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
-            let periods = self.connectivity.periods().iter().filter(|period| period.must_serve(node));
+            let periods = connectivity.periods().iter().filter(|period| period.must_serve(node));
             let longest = periods.filter_map(|period| {
                 let span = (period.from, period.until);
                 self.times.longest_unserved(requests.iter().copied(), &served, span)

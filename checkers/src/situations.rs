@@ -32,7 +32,7 @@ use crate::finding::EventRef;
 use crate::history::{Recorded, Time};
 
 use cluster::Cluster;
-use moment::{Moment, What, moments};
+use moment::{Frequent, Moment, What, moments};
 
 /// Every situation, in the order shown by `harness list`.
 pub const SITUATIONS: &[&Situation] = &[
@@ -99,6 +99,11 @@ pub struct Situation {
 
 /// A detector for one situation in one run.
 trait Watch {
+    /// Returns the frequent trace events that the detector needs. Every detector receives all other trace events.
+    fn frequent(&self) -> &'static [Frequent] {
+        &[]
+    }
+
     /// Returns `self` if the detector also needs the operations of clients.
     fn of_clients(&mut self) -> Option<&mut dyn WatchClients> {
         None
@@ -223,6 +228,13 @@ pub fn observe(evidence: &Evidence) -> Vec<Observed> {
     let needs_clients = |(watch, _): &mut (Box<dyn Watch>, Seen)| watch.of_clients().is_some();
     let client_watches: Vec<usize> =
         (0..watches.len()).filter(|&index| needs_clients(&mut watches[index])).collect();
+    let all_watches: Vec<usize> = (0..watches.len()).collect();
+    let mut frequent_watches: [Vec<usize>; Frequent::COUNT] = Default::default();
+    for (index, (watch, _)) in watches.iter().enumerate() {
+        for &kind in watch.frequent() {
+            frequent_watches[kind as usize].push(index);
+        }
+    }
     for moment in moments(evidence) {
         if let What::Recorded(_, event @ (Recorded::Invoke(_) | Recorded::Complete(..))) = moment.what {
             for &index in &client_watches {
@@ -232,9 +244,16 @@ pub fn observe(evidence: &Evidence) -> Vec<Observed> {
             }
             continue;
         }
-        watches.iter_mut().for_each(|(watch, seen)| watch.before(&moment, &cluster, seen));
+        let receivers = moment.frequent().map_or(&all_watches, |kind| &frequent_watches[kind as usize]);
+        for &index in receivers {
+            let (watch, seen) = &mut watches[index];
+            watch.before(&moment, &cluster, seen);
+        }
         cluster.follow(&moment);
-        watches.iter_mut().for_each(|(watch, seen)| watch.after(&moment, &cluster, seen));
+        for &index in receivers {
+            let (watch, seen) = &mut watches[index];
+            watch.after(&moment, &cluster, seen);
+        }
     }
     let finish = |(situation, (mut watch, mut seen)): (&&Situation, (Box<dyn Watch>, Seen))| {
         watch.end(&cluster, &mut seen);

@@ -80,6 +80,15 @@ pub enum SnapshotOrigin {
     Installed,
 }
 
+/// The membership configuration in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Members {
+    /// The nodes that vote.
+    pub voters: Vec<NodeId>,
+    /// The nodes that receive entries but do not vote.
+    pub learners: Vec<NodeId>,
+}
+
 /// One event of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -163,6 +172,10 @@ pub enum TraceEvent {
         digest: Digest,
         /// The digest of the whole state machine after the node applied the entry.
         state: Digest,
+        /// The id of the client request that the entry executed. `None` if the entry executed no request, such as a
+        /// no-op or a suppressed duplicate, or if the node does not record requests.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        request: Option<Digest>,
     },
     /// The node has stored a snapshot durably.
     Snapshot {
@@ -174,6 +187,9 @@ pub enum TraceEvent {
         origin: SnapshotOrigin,
         /// The digest of the encoded state in the snapshot.
         data: Digest,
+        /// The membership configuration in the snapshot; `None` if the node does not record it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        members: Option<Box<Members>>,
     },
     /// The node replaced the state of its state machine by the state in a snapshot. A node restores a snapshot at a
     /// boot, or when the leader sends a snapshot.
@@ -255,6 +271,18 @@ pub enum DiagnosticEvent {
         to: NodeId,
         /// The progress of the transfer.
         phase: TransferPhase,
+    },
+    /// The node has sent more messages to a peer.
+    Messages {
+        /// The receiver.
+        to: NodeId,
+        /// The number of messages since the previous event for this receiver.
+        count: u64,
+    },
+    /// The storage has reported that a vote is durable.
+    VoteStored {
+        /// The term of the vote.
+        term: Term,
     },
     /// The harness requested a digest of the node's state. Each system under test numbers its states differently.
     State {
@@ -377,7 +405,7 @@ impl Trace {
     /// Returns whether the trace contains a [`DiagnosticEvent::Exit`]. Traces of earlier versions never contain this
     /// event.
     pub(crate) fn records_exits(&self) -> bool {
-        self.lines.iter().any(|line| line.event == TraceEvent::Diagnostic(DiagnosticEvent::Exit))
+        self.lines.iter().any(|line| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)))
     }
 
     /// Returns the events with their places in the trace.
@@ -413,6 +441,11 @@ impl Place<'_> {
     /// Returns the file and the line of the event.
     pub(crate) fn locate(&self) -> EventRef {
         EventRef { file: self.trace.name.clone(), line: self.line() }
+    }
+
+    /// Returns the later events of the same trace.
+    pub(crate) fn following(&self) -> impl Iterator<Item = &TraceEvent> {
+        self.trace.lines[self.index + 1..].iter().map(|line| &line.event)
     }
 
     fn line(&self) -> usize {
@@ -463,12 +496,14 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             entry_term: number(line, "entry_term")?,
             digest: line.field("digest")?,
             state: line.field("state")?,
+            request: line.optional("request")?,
         },
         "snapshot" => TraceEvent::Snapshot {
             index: number(line, "index")?,
             entry_term: number(line, "entry_term")?,
             origin: line.field("origin")?,
             data: line.field("data")?,
+            members: line.optional("members")?,
         },
         "restore" => TraceEvent::Restore { index: number(line, "index")?, state: line.field("state")? },
         "members" => TraceEvent::Members {
@@ -513,6 +548,8 @@ fn read_diagnostic(line: &Line<'_>, event: &str) -> Result<Option<DiagnosticEven
             to: line.field("to")?,
             phase: line.field("phase")?,
         },
+        "vote_stored" => DiagnosticEvent::VoteStored { term: number(line, "term")? },
+        "messages" => DiagnosticEvent::Messages { to: line.field("to")?, count: line.field("count")? },
         "state" => DiagnosticEvent::State { index: number(line, "index")?, state: line.field("state")? },
         "session_expired" => DiagnosticEvent::SessionExpired { timeout_ms: line.field("timeout_ms")? },
         "group_role" => DiagnosticEvent::GroupRole {

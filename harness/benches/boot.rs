@@ -111,7 +111,7 @@ fn first_write(node: &NodeSpec, began: Instant) -> Result<Duration, Failure> {
         timeout: Duration::from_secs(2),
         reads: Reads::ReadIndex,
         object: Object::Register,
-        guarded: false,
+        guard: systems::Guard::Revision,
         lease: None,
         wait_replicas: 0,
     };

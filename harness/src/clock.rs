@@ -17,23 +17,23 @@ pub(crate) fn monotonic_ns() -> u64 {
 
 /// A clock that returns the time since the start of a run.
 #[derive(Clone, Copy, Debug)]
-pub struct Clock {
+pub(crate) struct Clock {
     origin_ns: u64,
 }
 
 impl Clock {
     /// Creates a clock that starts at zero now.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { origin_ns: monotonic_ns() }
     }
 
     /// The start of the run, in nanoseconds of `CLOCK_MONOTONIC`.
-    pub fn origin_ns(self) -> u64 {
+    pub(crate) fn origin_ns(self) -> u64 {
         self.origin_ns
     }
 
     /// The time since the start of the run, in nanoseconds.
-    pub fn now(self) -> Time {
+    pub(crate) fn now(self) -> Time {
         monotonic_ns() - self.origin_ns
     }
 }

@@ -18,7 +18,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId, Op, Phase};
-use nemesis::actor;
+use nemesis::schedule::Schedule;
+use nemesis::{actor, mutant};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
@@ -34,9 +35,9 @@ use crate::workload::{self, ClientSlot, Generator, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
 /// clients of this node would then retry in a busy loop.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two operations that check whether a node has recovered.
-const PROBE_PERIOD: Duration = Duration::from_millis(50);
+pub(crate) const PROBE_PERIOD: Duration = Duration::from_millis(50);
 /// Maximum number of attempts for a final read.
 const FINAL_READ_ATTEMPTS: u32 = 5;
 /// Maximum duration of the reads after a violation has ended the run.
@@ -122,6 +123,7 @@ async fn nemesis(
     let time_limit = Duration::from_millis(plan.time_limit_ms);
     let mut thread = tokio::task::spawn_blocking({
         let (schedule, mut cluster) = (plan.schedule.clone(), cluster.clone());
+        let schedule = if mutant::is("nemesis-does-nothing") { Schedule::default() } else { schedule };
         let (recorder, end, seed) = (Arc::clone(recorder), Arc::clone(&end), plan.streams.targets);
         move || {
             actor::run(&schedule, time_limit, &mut cluster, seed, &end, &mut |record: actor::FaultRecord| {
@@ -241,9 +243,10 @@ impl Process {
 
     async fn perform(&mut self, op: &Op) -> Completion {
         let operation = async {
-            self.recorder.invoke(self.id, self.node, op);
+            let ledger = self.recorder.ledger();
+            ledger.invoke(self.id, self.node, op, || self.recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
-            self.recorder.complete(self.id, &completion);
+            ledger.complete(self.id, &completion, || self.recorder.complete(self.id, &completion));
             completion
         };
         let completion = self.cluster.as_client(self.node, operation).await;

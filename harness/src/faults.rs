@@ -27,10 +27,10 @@ pub(crate) struct SelectedFaults {
 /// # Errors
 ///
 /// Fails if a requested fault does not exist, or if a fault that was requested by name is not supported.
-pub(crate) fn choose(
+pub(crate) fn choose<M: Into<Option<Capabilities>>>(
     text: &str,
     system: &dyn System,
-    probe: impl FnOnce() -> Capabilities,
+    probe: impl FnOnce() -> M,
 ) -> Result<SelectedFaults> {
     let (all, requested) = text.split(',').map(str::trim).partition::<Vec<_>, _>(|item| *item == "all");
     let requested =
@@ -42,7 +42,14 @@ pub(crate) fn choose(
     let all = if is_all { FAULTS } else { &[] };
 
     let is_special = |fault: &dyn Fault| !matches!(fault.needs(), Needs::Processes | Needs::Links);
-    let machine = requested_faults.clone().chain(all.iter().copied()).any(is_special).then(probe);
+    let machine =
+        requested_faults.clone().chain(all.iter().copied()).any(is_special).then(probe).and_then(Into::into);
+    // A group may omit what the machine lacks, but it must not hide a defect.
+    let mut missing =
+        machine.iter().flat_map(Capabilities::all).filter_map(|(_, found)| found.as_ref().err());
+    if let Some(defect) = missing.find(|missing| missing.is_defect()) {
+        return Err(Error::harness(defect).help(&defect.help));
+    }
     let unsupported_reason = |fault: &dyn Fault| unsupported_reason(fault, machine.as_ref(), system);
     let opt_in_reason =
         |fault: &dyn Fault| fault.opt_in_reason().or_else(|| (system.facts().opt_in_reason)(fault));

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use systems::error::{Error, Result};
 use systems::file;
 
+use crate::bugs::report::heat_map;
 use crate::page::{STYLE, content_security_policy};
 use crate::run_dir::{RunDir, date_of};
 use crate::saved::found;
@@ -144,6 +145,7 @@ pub(crate) fn to_html(results: &Path, entries: &[Entry]) -> String {
                     } }
                     tbody { @for entry in entries { (row(results, entry)) } }
                 }
+                (heat_map(results))
                 script { (PreEscaped(INDEX_SCRIPT)) }
             }
         }

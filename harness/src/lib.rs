@@ -12,6 +12,7 @@
 //! [`run`] executes the steps from [`boot`] to [`judge`].
 
 pub mod boot;
+mod bugs;
 mod child;
 pub mod cli;
 mod clock;
@@ -31,6 +32,7 @@ mod nightly;
 mod observer;
 mod page;
 pub mod plan;
+mod published;
 mod queue;
 mod recorded;
 mod recorder;
@@ -40,6 +42,7 @@ pub mod run;
 pub mod run_dir;
 pub mod saved;
 pub mod scenario;
+mod self_check;
 mod shrink;
 pub mod simulation;
 pub mod spec;

@@ -14,7 +14,9 @@ use std::time::Duration;
 use checkers::finding::count;
 use checkers::history::{NodeId, OpKind};
 use checkers::model::Object;
-use checkers::{Consistency, Expectations, ExpectedFault, MajorityService, SITUATIONS, ServiceTimes};
+use checkers::{
+    Consistency, Expectations, ExpectedFault, MajorityService, RaftSettings, SITUATIONS, ServiceTimes,
+};
 use nemesis::draw::{DrawError, ScheduleSpec, draw};
 use nemesis::schedule::Schedule;
 use rand::Rng;
@@ -23,11 +25,11 @@ use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::program::Program;
-use systems::{ClientOptions, DescriptionFile, Settings, StartNode, System};
+use systems::{ClientOptions, DescriptionFile, Guard, RaftKv, Settings, StartNode, System};
 use systems::{file, names, shell};
 
 use crate::spec::{RunConfig, RunSpec, Variety};
-use crate::workload::{GuardedTxn, Workload};
+use crate::workload::Workload;
 use crate::{simulation, swarm, workload};
 
 /// The version of the format of plans.
@@ -79,10 +81,9 @@ pub struct Plan {
     pub schedule: Schedule,
     /// What the checkers require of the run.
     pub expectations: Expectations,
-    /// The configuration of a simulated run. The fault schedule of a simulated run is empty, because the simulation
-    /// draws the faults itself.
+    /// The environment of a simulated run; `None` for a run on real processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub simulation: Option<simulation::Config>,
+    pub simulation: Option<simulation::Environment>,
 }
 
 /// The seeds of the random choices, with one seed for each purpose.
@@ -185,6 +186,22 @@ impl Plan {
         }
     }
 
+    /// The same plan for this simulated environment, or for real processes.
+    #[must_use]
+    pub fn in_environment(mut self, simulation: Option<simulation::Environment>) -> Self {
+        self.simulation = simulation;
+        self.expectations.raft = raft_settings(&self.system, &self.settings, simulation.is_some());
+        self
+    }
+
+    /// The same plan with other election timeouts and latencies. Number 0 is this plan itself.
+    #[must_use]
+    pub fn interleaving(&self, number: u64) -> Self {
+        let (nodes, packets) =
+            (self.streams.nodes.wrapping_add(number), self.streams.packets.wrapping_add(number));
+        Self { streams: Streams { nodes, packets, ..self.streams }, ..self.clone() }
+    }
+
     /// The system with its version, in the format of `--system`, for example `etcd@3.4.23`.
     pub fn system_label(&self) -> String {
         match &self.program {
@@ -215,7 +232,7 @@ impl Plan {
             timeout: Duration::from_millis(self.operation_timeout_ms),
             reads: self.settings.reads,
             object: Object::of_workload(&self.workload),
-            guarded: self.workload == GuardedTxn.name(),
+            guard: workload::find(&self.workload).map_or(Guard::Revision, Workload::guard),
             lease: workload::find(&self.workload).ok().and_then(Workload::lease),
             wait_replicas: self.settings.wait_replicas,
         }
@@ -310,11 +327,12 @@ pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
         faults: expected_faults(&schedule),
         situations: required_situations(config, system)?,
         recovery_limit_ms: config.recovery_limit_ms,
+        raft: raft_settings(&config.system, &config.settings, false),
         complete: true,
         consistency: config.consistency,
         trace_coverage: system.facts().trace_coverage,
         unavailable_max_ms: config.unavailable_max_ms.filter(|_| !is_check_quorum_drawn_off),
-        majority_service: majority_service(config, system, workload, is_check_quorum_drawn_off),
+        majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
         bounds: config
             .scenario
             .as_ref()
@@ -345,6 +363,18 @@ pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
     })
 }
 
+/// The settings for the checkers of timers and messages. Only the traces of raft-kv contain the necessary events.
+fn raft_settings(system: &str, settings: &Settings, punctual: bool) -> Option<RaftSettings> {
+    let Settings { heartbeat_ms, election_ms, pre_vote, check_quorum, .. } = *settings;
+    (system == RaftKv.name()).then_some(RaftSettings {
+        heartbeat_ms,
+        election_ms,
+        pre_vote,
+        check_quorum,
+        punctual,
+    })
+}
+
 /// Returns the system, the workload, and those operations of the workload that the clients of the system support. Fails
 /// if the system does not support the settings or the workload.
 fn check_system(config: &RunConfig) -> Result<(&'static dyn System, &'static dyn Workload, Vec<OpKind>)> {
@@ -359,7 +389,10 @@ fn check_system(config: &RunConfig) -> Result<(&'static dyn System, &'static dyn
     if workload.lease().is_some() && !facts.has_leases {
         return refuse("has no leases", "lock");
     }
-    if workload.name() == GuardedTxn.name() && !facts.compares_ranges {
+    if workload.guard() == Guard::Unguarded && !facts.has_unguarded_updates {
+        return refuse("has a client that guards every update of a list or counter", "append or counter");
+    }
+    if workload.guard() == Guard::Range && !facts.compares_ranges {
         return refuse("has no transactions that compare ranges of keys", "register");
     }
     Ok((system, workload, workload::operation_kinds(workload, system)?))
@@ -418,6 +451,7 @@ fn check_consistency(config: &RunConfig) -> Result<()> {
 /// the effect of the setting.
 fn majority_service(
     config: &RunConfig,
+    schedule: &Schedule,
     system: &dyn System,
     workload: &dyn Workload,
     is_check_quorum_drawn_off: bool,
@@ -440,7 +474,11 @@ fn majority_service(
         ));
     };
     MajorityService::Required(ServiceTimes {
-        limit_ms: config.settings.election_ms.saturating_mul(elections),
+        limit_ms: config
+            .settings
+            .election_ms
+            .saturating_mul(elections)
+            .saturating_add(schedule.packet_delay_ms()),
         answer_ms: config.settings.election_ms,
         operation_timeout_ms: config.operation_timeout_ms,
     })

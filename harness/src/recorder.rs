@@ -20,8 +20,10 @@ use systems::error::{Error, Result};
 use checkers::linearizable::{StreamChecker, Violation};
 use nemesis::actor::FaultRecord;
 use nemesis::faults::heal::FINAL_HEAL;
+use nemesis::mutant;
 
 use crate::clock::Clock;
+use crate::self_check::Ledger;
 use crate::stop::Stop;
 
 /// The history of one run, shared by all threads and tasks that record events.
@@ -31,6 +33,7 @@ pub struct Recorder {
     writer: Mutex<Writer>,
     next_process: AtomicU32,
     counts: Counts,
+    ledger: Ledger,
     in_force: Mutex<Vec<ActiveFault>>,
     /// The first write error. A write error ends the run, because the checkers cannot judge events that are not
     /// recorded.
@@ -65,7 +68,13 @@ pub struct Counts {
 impl Recorder {
     /// Creates the history file with its header. Returns an error if the file exists, so that no history is
     /// overwritten.
-    pub fn create(path: &Path, clock: Clock, header: &Header, stop: Stop) -> Result<Self> {
+    pub(crate) fn create(
+        path: &Path,
+        clock: Clock,
+        header: &Header,
+        ledger: Ledger,
+        stop: Stop,
+    ) -> Result<Self> {
         let mut file = File::options()
             .append(true)
             .create_new(true)
@@ -79,6 +88,7 @@ impl Recorder {
             writer: Mutex::new(Writer { file, stream_checker: None, violation: None }),
             next_process: AtomicU32::new(0),
             counts: Counts::default(),
+            ledger,
             in_force: Mutex::default(),
             write_error: Mutex::new(None),
             stop,
@@ -109,18 +119,22 @@ impl Recorder {
 
     /// Records the completion of an operation.
     pub fn complete(&self, process: ProcessId, completion: &Completion) {
+        if mutant::is("recorder-drops-completions") {
+            return;
+        }
         let count = match completion {
             Completion::Ok(_) => &self.counts.ok,
             Completion::Fail { .. } => &self.counts.fail,
             Completion::Info { .. } => &self.counts.info,
         };
         count.fetch_add(1, Ordering::Relaxed);
-        self.record(|time| Event::Complete { time, process, completion: completion.clone() });
+        let dated = |time| if mutant::is("recorder-misdates-completions") { time / 2 } else { time };
+        self.record(|time| Event::Complete { time: dated(time), process, completion: completion.clone() });
     }
 
     /// Records an injection or a heal by the nemesis.
     pub fn fault(&self, record: &FaultRecord) {
-        let FaultRecord { injection, fault, phase, nodes, receipt, took, effect } = record;
+        let FaultRecord { injection, fault, phase, nodes, receipt, .. } = record;
         let mut in_force = self.in_force.lock().expect("no thread panics while holding this lock");
         match *phase {
             FaultPhase::Inject if receipt.outcome == Outcome::Installed => {
@@ -131,16 +145,7 @@ impl Recorder {
             FaultPhase::Heal => in_force.retain(|(healed, ..)| healed != injection),
         }
         drop(in_force);
-        self.record(|time| Event::Fault {
-            time,
-            began: time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX)),
-            injection: *injection,
-            fault: fault.clone(),
-            phase: *phase,
-            nodes: nodes.clone(),
-            receipt: receipt.clone(),
-            effect: Box::new(effect.clone()),
-        });
+        self.record(|time| record.clone().into_event(time));
     }
 
     /// Records that a node ended without being killed by the harness.
@@ -164,6 +169,11 @@ impl Recorder {
         &self.counts
     }
 
+    /// The ledger in which the clients note their operations. The recorder never writes to it.
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
     /// Ends the recording and syncs the file.
     ///
     /// # Errors
@@ -185,7 +195,8 @@ impl Recorder {
         if self.write_error.lock().expect("no thread panics while recording").is_some() {
             return;
         }
-        let event = event(self.clock.now());
+        let now = self.clock.now();
+        let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
         let line = write_line(&event) + "\n";
         if let Err(error) = writer.file.write_all(line.as_bytes()) {
             let mut write_error = self.write_error.lock().expect("no thread panics while recording");

@@ -12,11 +12,12 @@ use systems::error::{Error, Result};
 use crate::boot::boot;
 use crate::clock::Clock;
 use crate::drive;
-use crate::judge::{Judgement, judge_run};
+use crate::judge::{Judgement, judge_new_run};
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::report::Progress;
 use crate::run_dir::RunDir;
+use crate::self_check::{self, Ledger};
 use crate::stop::Stop;
 
 /// Options of a run that are not part of the plan.
@@ -38,6 +39,7 @@ pub async fn run(
     progress: &Progress,
     stop: &Stop,
 ) -> Result<Judgement> {
+    self_check::test_checkers()?;
     let network = network(plan, run, sandbox, Some(run.pcap()))?;
     let clock = Clock::start();
     let header = Header {
@@ -46,7 +48,8 @@ pub async fn run(
         workload: plan.workload.clone(),
         seed: plan.seed,
     };
-    let recorder = Arc::new(Recorder::create(&run.history(), clock, &header, stop.clone())?);
+    let ledger = Ledger::default();
+    let recorder = Arc::new(Recorder::create(&run.history(), clock, &header, ledger.clone(), stop.clone())?);
     let cluster = boot(plan, run, network, progress, stop).await?;
     cluster.sync_disks()?;
     // Only linearizability of registers can be checked during the run.
@@ -102,11 +105,12 @@ pub async fn run(
     }
     let recorder =
         Arc::into_inner(recorder).expect("every process, the nemesis and the supervisor have ended");
-    // A warning is enough, because the verdict is never `valid` if the end of the history is missing.
-    recorder.finish().unwrap_or_else(warn);
+    // A warning is enough, because the verdict is never `valid` if the end of the history is missing. Such a
+    // history cannot agree with the ledger.
+    let ledger = recorder.finish().map_err(warn).is_ok().then_some(ledger);
 
     progress.phase("check", "reading and judging the run");
-    let judgement = judge_run(run)?;
+    let judgement = judge_new_run(run, ledger)?;
     match driven.and(observed) {
         // A warning is enough, because the recorded events already prove a violation.
         Err(error) if judgement.verdict == Verdict::Invalid => warn(error),

@@ -5,6 +5,7 @@
 //! the requested value, so that a finding does not depend on many unusual values at once. The plan records the drawn
 //! values like any other setting.
 
+use nemesis::draw::{BASIC_FAULTS, mix_size_max};
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -25,8 +26,14 @@ const RATE_PERCENT: &[u32] = &[25, 50, 150];
 pub(crate) fn draw(config: &RunConfig, seed: u64) -> RunConfig {
     let mut rng = Pcg64Mcg::seed_from_u64(seed);
     let base = &config.settings;
-    let (heartbeat_ms, election_ms) =
-        draw_or_keep((base.heartbeat_ms, base.election_ms), HEARTBEAT_AND_ELECTION_MS, &mut rng);
+    let requested = (base.heartbeat_ms, base.election_ms);
+    // A longer election timeout makes each fault longer. It must leave time for the basic faults and one more.
+    let leaves_time = |&(_, election_ms): &(u64, u64)| {
+        election_ms <= base.election_ms
+            || mix_size_max(config.time_limit_ms, election_ms) > BASIC_FAULTS.len()
+    };
+    let drawn = draw_or_keep(requested, HEARTBEAT_AND_ELECTION_MS, &mut rng);
+    let (heartbeat_ms, election_ms) = if leaves_time(&drawn) { drawn } else { requested };
     let settings = Settings {
         heartbeat_ms,
         election_ms,
@@ -77,6 +84,30 @@ mod tests {
         let settings = Settings { check_quorum: false, ..Settings::default() };
         let asked = plan(&RunConfig { settings, ..base }, 1).expect("it can run");
         assert!(matches!(asked.expectations.majority_service, MajorityService::Required(_)));
+    }
+
+    #[test]
+    fn kill_pause_and_partition_always_stay_if_they_were_requested() {
+        let cases = [("all", 3), ("kill:one,kill:leader,kill,pause,partition", 3), ("pause,delay,loss", 1)];
+        for (requested, basic) in cases {
+            for (variety, time_limit_ms) in
+                [(Variety::Mix, 11_000), (Variety::Swarm, 11_000), (Variety::Swarm, 30_000)]
+            {
+                let faults = nemesis::faults::selection::parse(requested).expect("they exist");
+                let idle = RunConfig::idle("raft-kv", 5, Settings::default());
+                let config = RunConfig { faults, variety, time_limit_ms, ..idle };
+                for seed in 0..100 {
+                    let steps = plan(&config, seed).expect("it can run").schedule.steps;
+                    let planned =
+                        BASIC_FAULTS.iter().filter(|name| steps.iter().any(|step| step.fault == **name));
+                    assert_eq!(
+                        planned.count(),
+                        basic,
+                        "{requested}, {variety:?}, {time_limit_ms} ms, seed {seed}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! [`run`] returns, it heals every fault in force. The function [`heal::everything_and_members`] then repairs all
 //! remaining effects of faults.
 //!
-//! Each injection and each heal is a [task](crate::task). If a task has to wait, the nemesis continues with other steps
+//! Each injection and each heal is a [`Task`]. If a task has to wait, the nemesis continues with other steps
 //! and resumes the task later. If an injection still waits when the duration of its step is over, the nemesis aborts
 //! the injection and heals its changes.
 //!
@@ -24,15 +24,15 @@ use std::time::Duration;
 use checkers::history::{FaultEffect, NodeId, Outcome, Receipt};
 
 use crate::cluster::Cluster;
-use crate::faults::active::ActiveFault;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs, Unknown, heal};
+use crate::injector::{Changes, Ended, Injector, Task, TaskState};
 use crate::pace::RealTime;
 use crate::params::Params;
 use crate::record::{FaultAction, Records, delayed_by, note, skipped, waited_for};
 use crate::schedule::{Schedule, Step};
 use crate::signals::Signals;
 use crate::target::Rng;
-use crate::task::{Ended, Task, TaskRunner, TaskState};
+use crate::task::TaskRunner;
 use crate::trigger::{Otherwise, Progress, View};
 
 pub use crate::pace::{Stop, TimeSource, WaitEnd};
@@ -106,48 +106,64 @@ pub fn run(
 ///
 /// As for [`run`].
 pub fn run_at(
-    pace: &dyn TimeSource,
+    pace: &(dyn TimeSource + Sync),
     schedule: &Schedule,
     time_limit: Duration,
     cluster: &mut (dyn Cluster + Send),
     targets_seed: u64,
     record: &mut dyn FnMut(FaultRecord),
 ) -> Result<Vec<String>, NemesisError> {
-    // The whole schedule is validated before any fault is injected, because the plan may have been edited by hand.
-    let steps = schedule.checked(cluster.nodes().len())?;
-    let start = cluster.signals();
-    let origin = pace.now();
     thread::scope(|scope| {
-        let mut nemesis = Nemesis {
-            runner: TaskRunner::new(scope, pace, cluster),
-            pace,
-            records: Records { pace, write: record },
-            targets_seed,
-            origin,
-            limit: origin.saturating_add(time_limit),
-            slack: time_limit.saturating_sub(schedule.ends_at()),
-            progress: vec![Progress::Pending; steps.len()],
-            steps,
-            next: 0,
-            recheck_at: None,
-            attempts: Vec::new(),
-            injections: Vec::new(),
-            removed: BTreeSet::new(),
-            delay: Duration::ZERO,
-            before: start.clone(),
-            start,
-            cut_short: Vec::new(),
-            is_over: false,
-        };
-        let done = nemesis.run_steps();
-        nemesis.skip_remaining();
-        let healed = nemesis.heal_all();
-        done.and(healed).map(|()| nemesis.cut_short)
+        run_with(TaskRunner::new(scope, pace, cluster), pace, schedule, time_limit, targets_seed, record)
     })
 }
 
-struct Nemesis<'a, 's, 'e> {
-    runner: TaskRunner<'s, 'e>,
+/// Like [`run_at`], for any environment.
+///
+/// # Errors
+///
+/// As for [`run`].
+pub fn run_with(
+    mut injector: impl Injector,
+    pace: &dyn TimeSource,
+    schedule: &Schedule,
+    time_limit: Duration,
+    targets_seed: u64,
+    record: &mut dyn FnMut(FaultRecord),
+) -> Result<Vec<String>, NemesisError> {
+    // The whole schedule is validated before any fault is injected, because the plan may have been edited by hand.
+    let steps = schedule.checked(injector.nodes().len())?;
+    let start = injector.signals();
+    let origin = pace.now();
+    let mut nemesis = Nemesis {
+        injector,
+        pace,
+        records: Records { pace, write: record },
+        targets_seed,
+        origin,
+        limit: origin.saturating_add(time_limit),
+        slack: time_limit.saturating_sub(schedule.ends_at()),
+        progress: vec![Progress::Pending; steps.len()],
+        steps,
+        next: 0,
+        recheck_at: None,
+        attempts: Vec::new(),
+        injections: Vec::new(),
+        removed: BTreeSet::new(),
+        delay: Duration::ZERO,
+        before: start.clone(),
+        start,
+        cut_short: Vec::new(),
+        is_over: false,
+    };
+    let done = nemesis.run_steps();
+    nemesis.skip_remaining();
+    let healed = nemesis.heal_all();
+    done.and(healed).map(|()| nemesis.cut_short)
+}
+
+struct Nemesis<'a, 'e, I: Injector> {
+    injector: I,
     pace: &'e dyn TimeSource,
     records: Records<'a>,
     targets_seed: u64,
@@ -161,7 +177,7 @@ struct Nemesis<'a, 's, 'e> {
     /// Steps whose injection had no effect so far and will be retried.
     attempts: Vec<Attempt>,
     /// Faults that are in force, or whose injection or heal is in progress.
-    injections: Vec<Injection<'e>>,
+    injections: Vec<Injection<'e, I>>,
     /// Nodes that any fault has removed from the cluster.
     removed: BTreeSet<NodeId>,
     /// The time at which the schedule began.
@@ -209,13 +225,13 @@ impl Attempt {
 }
 
 /// A fault that is in force, or whose injection or heal is in progress.
-struct Injection<'e> {
+struct Injection<'e, I: Injector> {
     /// The index of the step in the schedule.
     index: usize,
     step: &'e Step,
     fault: &'static dyn Fault,
     nodes: Vec<NodeId>,
-    active: ActiveFault,
+    active: I::Changes,
     /// The time at which the duration of the step is over.
     due: Duration,
     /// When to evaluate the `until` condition again; `None` if the duration of the step is not over yet.
@@ -225,7 +241,7 @@ struct Injection<'e> {
     /// The state of the cluster when the injection began.
     began: Signals,
     /// The task that injects or heals this fault, if the task is waiting.
-    in_progress: Option<(Work, Task<'e>)>,
+    in_progress: Option<(Work, Task<I>)>,
 }
 
 /// An injection or a heal that is in progress.
@@ -248,7 +264,7 @@ struct Pulse {
     next: Duration,
 }
 
-impl Injection<'_> {
+impl<I: Injector> Injection<'_, I> {
     fn wakes_at(&self) -> Duration {
         match &self.in_progress {
             Some((Work::Injection(_), task)) => task.wakes_at.min(self.due),
@@ -265,7 +281,7 @@ impl Injection<'_> {
     }
 }
 
-impl<'e> Nemesis<'_, '_, 'e> {
+impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Injects and heals faults until the schedule is complete, the time limit is reached, or the run is stopped.
     fn run_steps(&mut self) -> Result<(), NemesisError> {
         loop {
@@ -294,7 +310,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
     /// next step waits for an earlier step.
     fn begins_at(&self) -> Option<Duration> {
         let (step, _) = self.steps.get(self.next)?;
-        let outlasts = |injection: &Injection<'_>| {
+        let outlasts = |injection: &Injection<'_, I>| {
             injection.step.until.is_some() && step.at_ms >= injection.step.end_ms() && !injection.is_healing()
         };
         if self.injections.iter().any(outlasts)
@@ -326,7 +342,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
         let index = self.next;
         let (step, _) = self.steps[index];
         let (now, planned) = (self.pace.now(), self.planned(step.at_ms));
-        let signals = self.runner.cluster().signals();
+        let signals = self.injector.signals();
         let mut waited = None;
         let mut skips =
             (now > self.ends_by(step)).then(|| "too little time was left before the time limit".to_owned());
@@ -386,27 +402,25 @@ impl<'e> Nemesis<'_, '_, 'e> {
         // the same.
         let mut rng = Rng::new(self.targets_seed, step.at_ms);
         let affected = self.affected_nodes();
-        let resolved = step.target.resolve(self.runner.cluster(), &self.progress, &affected, &mut rng);
+        let (all, leader) = (self.injector.nodes(), self.injector.leader());
+        let resolved = step.target.resolve(all, leader, &self.progress, &affected, &mut rng);
         let resolved = resolved.and_then(|nodes| self.not_healing(fault, nodes));
         attempt.params = step.params.complete(fault.params(), &mut rng);
         let nodes = resolved.clone().unwrap_or_default();
         let state = match resolved {
-            Ok(targets) => {
-                let params = attempt.params.clone();
-                self.runner.start(move |cluster| {
-                    let (injection, mut active) =
-                        (InjectionParams { targets: &targets, params: &params }, ActiveFault::default());
-                    (fault.inject(cluster, &injection, &mut rng, &mut active), active)
-                })
-            }
-            Err(reason) => TaskState::Ended(Box::new((Ok(skipped(reason)), ActiveFault::default()))),
+            Ok(targets) => self.injector.inject(
+                fault,
+                InjectionParams { targets: &targets, params: &attempt.params },
+                rng,
+            ),
+            Err(reason) => TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default()))),
         };
         // The duration of a step is counted from the current attempt if later steps wait for this injection. If later
         // steps do not wait for this injection, the duration is counted from the first attempt to inject the fault.
         let from = if attempt.blocks_later_steps { attempt.began } else { attempt.since };
         let due = (from + Duration::from_millis(step.duration_ms)).min(self.ends_by(step));
         let began = attempt.signals.clone();
-        let (index, active, recheck_at, pulse) = (attempt.index, ActiveFault::default(), None, None);
+        let (index, active, recheck_at, pulse) = (attempt.index, I::Changes::default(), None, None);
         let injection =
             Injection { index, step, fault, nodes, active, due, recheck_at, pulse, began, in_progress: None };
         self.continue_injection(injection, attempt, state)
@@ -415,9 +429,9 @@ impl<'e> Nemesis<'_, '_, 'e> {
     /// Handles an injection whose task has begun to wait or has ended.
     fn continue_injection(
         &mut self,
-        mut injection: Injection<'e>,
+        mut injection: Injection<'e, I>,
         mut attempt: Attempt,
-        state: TaskState<'e>,
+        state: TaskState<I>,
     ) -> Result<(), NemesisError> {
         let (task, active) = match state {
             TaskState::Ended(ended) => return self.finish_injection(injection, attempt, *ended),
@@ -436,9 +450,9 @@ impl<'e> Nemesis<'_, '_, 'e> {
     /// schedules another attempt and records nothing.
     fn finish_injection(
         &mut self,
-        mut injection: Injection<'e>,
+        mut injection: Injection<'e, I>,
         mut attempt: Attempt,
-        (mut result, active): Ended,
+        (mut result, active): Ended<I::Changes>,
     ) -> Result<(), NemesisError> {
         let Injection { index, step, fault, .. } = injection;
         if let Ok(receipt) = &mut result {
@@ -463,10 +477,11 @@ impl<'e> Nemesis<'_, '_, 'e> {
             self.attempts.push(attempt);
             return Ok(());
         }
-        let began = active.acts_from.unwrap_or(attempt.began);
-        let action = FaultAction::inject(index, fault.name(), &injection.nodes, began, active.effect());
+        let began = active.began().unwrap_or(attempt.began);
+        let effect = active.effect();
+        self.removed.extend(&effect.removed);
+        let action = FaultAction::inject(index, fault.name(), &injection.nodes, began, effect);
         let error = self.records.add(action, result, Some(step));
-        self.removed.extend(&active.removed);
         self.progress[index] = Progress::Skipped;
         if !is_skipped || !active.is_empty() {
             self.progress[index] = Progress::InForce(injection.nodes.clone());
@@ -492,9 +507,8 @@ impl<'e> Nemesis<'_, '_, 'e> {
     fn affected_nodes(&mut self) -> BTreeSet<NodeId> {
         let mut affected =
             self.injections.iter().flat_map(|injection| injection.nodes.clone()).collect::<BTreeSet<_>>();
-        let cluster = self.runner.cluster();
-        let nodes = cluster.nodes();
-        affected.extend(nodes.into_iter().filter(|&node| cluster.processes().pid(node).is_none()));
+        let nodes = self.injector.nodes();
+        affected.extend(nodes.into_iter().filter(|&node| self.injector.is_down(node)));
         affected
     }
 
@@ -503,7 +517,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
     fn not_healing(&self, fault: &dyn Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
         let changes_membership = |fault: &dyn Fault| fault.needs() == Needs::Membership;
         let mut heals = self.injections.iter().filter(|injection| injection.is_healing());
-        let conflicts = |injection: &&Injection<'_>| {
+        let conflicts = |injection: &&Injection<'_, I>| {
             changes_membership(injection.fault) && injection.nodes.iter().any(|node| nodes.contains(node))
         };
         match heals.find(conflicts).filter(|_| changes_membership(fault)) {
@@ -516,7 +530,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
     fn resume_tasks(&mut self) -> Result<(), NemesisError> {
         let now = self.pace.now();
         let is_due =
-            |injection: &Injection<'_>| injection.in_progress.is_some() && injection.wakes_at() <= now;
+            |injection: &Injection<'_, I>| injection.in_progress.is_some() && injection.wakes_at() <= now;
         let due =
             self.injections.iter().filter(|injection| is_due(injection)).map(|injection| injection.index);
         for index in due.collect::<Vec<_>>() {
@@ -528,11 +542,11 @@ impl<'e> Nemesis<'_, '_, 'e> {
             let mut injection = self.injections.remove(at);
             match injection.in_progress.take().expect("only injections in progress are selected") {
                 (Work::Injection(attempt), task) => {
-                    let state = self.runner.resume(task, now < injection.due);
+                    let state = self.injector.resume(task.suspended, now < injection.due);
                     self.continue_injection(injection, *attempt, state)?;
                 }
                 (Work::Heal(heal), task) => {
-                    let state = self.runner.resume(task, true);
+                    let state = self.injector.resume(task.suspended, true);
                     self.continue_heal(injection, heal, state)?;
                 }
             }
@@ -556,7 +570,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
                 self.heal(at, None)?;
                 continue;
             };
-            let signals = self.runner.cluster().signals();
+            let signals = self.injector.signals();
             let began = &self.injections[at].began;
             let view = View { now: &signals, start: &self.start, step: began, steps: &self.progress };
             let holds = until.when.holds(&view);
@@ -578,7 +592,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
             let Some(pulse) = injection.pulse.as_mut().filter(|pulse| pulse.next <= self.pace.now()) else {
                 continue;
             };
-            let acted = injection.fault.pulse(self.runner.cluster(), &mut injection.active);
+            let acted = self.injector.pulse(injection.fault, &mut injection.active);
             // The period is counted from the end of the previous action. So even on a slow machine, there is a pause
             // between two actions.
             pulse.next = self.pace.now() + pulse.period;
@@ -603,18 +617,32 @@ impl<'e> Nemesis<'_, '_, 'e> {
 
     /// Begins to undo the changes of a fault. A change is not undone if another fault in force has made the same
     /// change.
-    fn begin_heal(&mut self, injection: &mut Injection<'e>) -> TaskState<'e> {
-        let others = ActiveFault::union(self.injections.iter().map(|other| &other.active));
-        let (fault, mut active) = (injection.fault, std::mem::take(&mut injection.active));
-        self.runner.start(move |cluster| (fault.heal(cluster, &mut active, &others), active))
+    fn begin_heal(&mut self, injection: &mut Injection<'e, I>) -> TaskState<I> {
+        let others = self.injections.iter().map(|other| &other.active).collect::<Vec<_>>();
+        self.injector.heal(injection.fault, std::mem::take(&mut injection.active), &others)
+    }
+
+    /// Runs a task until it ends. No other step of the schedule runs in the meantime.
+    fn finish(&mut self, mut state: TaskState<I>, may_continue: bool) -> Ended<I::Changes> {
+        loop {
+            match state {
+                TaskState::Ended(ended) => return *ended,
+                TaskState::Waiting(task, _) => {
+                    if may_continue {
+                        self.pace.sleep_until(task.wakes_at);
+                    }
+                    state = self.injector.resume(task.suspended, may_continue);
+                }
+            }
+        }
     }
 
     /// Handles a heal whose task has begun to wait or has ended.
     fn continue_heal(
         &mut self,
-        mut injection: Injection<'e>,
+        mut injection: Injection<'e, I>,
         heal: Heal,
-        state: TaskState<'e>,
+        state: TaskState<I>,
     ) -> Result<(), NemesisError> {
         match state {
             TaskState::Ended(ended) => self.finish_heal(injection, heal, *ended),
@@ -630,9 +658,9 @@ impl<'e> Nemesis<'_, '_, 'e> {
     /// Records a heal that has ended.
     fn finish_heal(
         &mut self,
-        injection: Injection<'_>,
+        injection: Injection<'_, I>,
         heal: Heal,
-        (mut result, _): Ended,
+        (mut result, _): Ended<I::Changes>,
     ) -> Result<(), NemesisError> {
         if let (Ok(receipt), Some(reason)) = (&mut result, heal.reason) {
             receipt.evidence.insert(0, note("until", reason));
@@ -640,7 +668,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
         let action =
             FaultAction::heal(Some(injection.index), injection.fault.name(), &injection.nodes, heal.began);
         let error = self.records.add(action, result, None);
-        let signals = self.runner.cluster().signals();
+        let signals = self.injector.signals();
         self.progress[injection.index] = Progress::Healed(injection.nodes, Box::new(signals));
         match error.filter(FaultError::is_trouble) {
             Some(source) => Err(NemesisError::Heal { fault: injection.fault.name(), source }),
@@ -655,7 +683,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
         for mut injection in std::mem::take(&mut self.injections) {
             match injection.in_progress.take() {
                 Some((Work::Injection(attempt), task)) => {
-                    let ended = self.runner.finish(TaskState::Waiting(task, Box::default()), false);
+                    let ended = self.finish(TaskState::Waiting(task, Box::default()), false);
                     // The error is ignored here, because `finish_injection` has already recorded it. `heal_all` undoes
                     // the changes of the aborted injection.
                     let _recorded = self.finish_injection(injection, *attempt, ended);
@@ -708,16 +736,15 @@ impl<'e> Nemesis<'_, '_, 'e> {
                     (Heal { began: self.pace.now(), reason }, self.begin_heal(&mut injection))
                 }
             };
-            let ended = self.runner.finish(state, true);
+            let ended = self.finish(state, true);
             // The error is ignored here, because `finish_heal` has already recorded it. The final heal below undoes the
             // remaining changes of the fault.
             let _recorded = self.finish_heal(injection, heal, ended);
         }
-        let nodes = self.runner.cluster().nodes();
+        let nodes = self.injector.nodes();
         let (began, removed) = (self.pace.now(), std::mem::take(&mut self.removed));
-        let everything = move |cluster: &mut dyn Cluster| heal::everything_and_members(cluster, &removed);
-        let state = self.runner.start(move |cluster| (everything(cluster), ActiveFault::default()));
-        let (healed, _) = self.runner.finish(state, true);
+        let state = self.injector.heal_everything(removed);
+        let (healed, _) = self.finish(state, true);
         match self.records.add(FaultAction::heal(None, heal::FINAL_HEAL, &nodes, began), healed, None) {
             Some(source) => Err(NemesisError::Heal { fault: heal::FINAL_HEAL, source }),
             None => Ok(()),
@@ -726,7 +753,7 @@ impl<'e> Nemesis<'_, '_, 'e> {
 
     /// If the time limit ends this fault too early, records this and returns a description. A fault ends too early if
     /// its duration is not over or its `until` condition does not hold yet.
-    fn record_cut_short(&mut self, injection: &Injection<'_>, now: Duration) -> Option<String> {
+    fn record_cut_short(&mut self, injection: &Injection<'_, I>, now: Duration) -> Option<String> {
         let left = injection.due.saturating_sub(now);
         let early = match &injection.step.until {
             _ if !left.is_zero() => format!("{:.1} s before its end", left.as_secs_f64()),

@@ -14,6 +14,10 @@ use crate::faults::Needs;
 use crate::net::doctor;
 use crate::proc;
 
+/// The advice for the user if the harness has detected a defect in itself.
+pub const DEFECT_HELP: &str =
+    "this is a defect of the harness and says nothing about the system under test; please report it";
+
 /// Why the machine does not support a kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
@@ -27,6 +31,11 @@ pub struct MissingCapability {
 impl MissingCapability {
     pub(crate) fn new(reason: &impl ToString, help: &str) -> Self {
         Self { reason: reason.to_string(), help: help.to_owned() }
+    }
+
+    /// Whether the cause is a defect of the harness, and not a limit of the machine.
+    pub fn is_defect(&self) -> bool {
+        self.help == DEFECT_HELP
     }
 }
 

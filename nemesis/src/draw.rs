@@ -15,7 +15,8 @@
 //!
 //! A **mix** is a schedule that includes each selected fault with a probability of 50 %. In a mix, even the first
 //! injection of a fault may overlap with other faults. About half of the settings in a mix keep the same value during
-//! the whole run. Runs that leave out some faults can reach states that runs with all faults never reach.
+//! the whole run. Runs that leave out some faults can reach states that runs with all faults never reach. Only the
+//! [`BASIC_FAULTS`] are never left out at random.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -29,6 +30,9 @@ mod kinds;
 mod overlap;
 
 use kinds::{Candidate, Kind};
+
+/// The faults that expose most bugs. If they are selected, every mix contains them, as far as its time limit allows.
+pub const BASIC_FAULTS: [&str; 3] = ["kill", "pause", "partition"];
 
 /// The parameters from which a schedule is drawn.
 #[derive(Clone, Copy, Debug)]
@@ -195,18 +199,30 @@ fn draw_span(span: Span, spare_ms: &mut u64, rng: &mut Rng) -> u64 {
 /// faults a random value that stays the same during the whole run.
 fn mixed(mut all: Vec<Candidate>, spec: &ScheduleSpec<'_>, rng: &mut Rng) -> Vec<Kind> {
     all.shuffle(rng);
-    let fits = spec.time_limit_ms / Durations::usual(spec.election_ms).round_min_ms();
     let chosen = all.iter().map(|_| rng.random_bool(0.5)).collect::<Vec<_>>();
     for candidate in &mut all {
         candidate.params = candidate.params.half(candidate.fault.params(), rng);
     }
-    // If no fault was chosen at random, the first fault is used.
-    let none_chosen = !chosen.contains(&true);
-    let chosen = all.into_iter().zip(chosen).enumerate();
-    let kept = chosen.filter(|(index, (_, chosen))| *chosen || (none_chosen && *index == 0));
-    kept.map(|(_, (candidate, _))| Kind::from(candidate))
-        .take(usize::try_from(fits).unwrap_or(usize::MAX).max(1))
-        .collect()
+    let (mut basic, mut others, mut left_out) = (Vec::<Candidate>::new(), Vec::new(), Vec::new());
+    for (candidate, is_chosen) in all.into_iter().zip(chosen) {
+        let name = candidate.fault.name();
+        // A fault can be selected several times with different targets. These must not displace another basic fault.
+        if BASIC_FAULTS.contains(&name) && basic.iter().all(|kept| kept.fault.name() != name) {
+            basic.push(candidate);
+        } else if is_chosen {
+            others.push(candidate);
+        } else {
+            left_out.push(candidate);
+        }
+    }
+    // A fault that was left out is used only if the mix would be empty.
+    let count = (basic.len() + others.len()).min(mix_size_max(spec.time_limit_ms, spec.election_ms)).max(1);
+    basic.into_iter().chain(others).chain(left_out).take(count).map(Kind::from).collect()
+}
+
+/// The number of different faults for which a mix has time.
+pub fn mix_size_max(time_limit_ms: u64, election_ms: u64) -> usize {
+    usize::try_from(time_limit_ms / Durations::usual(election_ms).round_min_ms()).unwrap_or(usize::MAX)
 }
 
 /// Why no schedule can be drawn.

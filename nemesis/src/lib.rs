@@ -7,6 +7,8 @@ pub mod cluster;
 pub mod disk;
 pub mod draw;
 pub mod faults;
+pub mod injector;
+pub mod mutant;
 pub mod net;
 pub mod node_processes;
 mod pace;

@@ -10,8 +10,8 @@ pub(crate) fn elapsed() -> Duration {
     ORIGIN.elapsed()
 }
 
-/// The time source of the nemesis. Tests use virtual time instead of real time.
-pub trait TimeSource: Sync {
+/// The time source of the nemesis. Tests and the simulation use virtual time instead of real time.
+pub trait TimeSource {
     /// The time since the nemesis was started.
     fn now(&self) -> Duration;
     /// Waits until `due`, or until the run is stopped.

@@ -126,6 +126,12 @@ impl Params {
         }
     }
 
+    /// The value of a parameter, if it is set to a number that is not negative.
+    pub(crate) fn unsigned(&self, name: &str) -> Option<u64> {
+        let Some(Value::Number(number)) = self.0.get(name) else { return None };
+        u64::try_from(*number).ok()
+    }
+
     /// Whether a parameter is set to this word.
     pub fn has_word(&self, name: &str, word: &str) -> bool {
         matches!(self.0.get(name), Some(Value::Word(set)) if set == word)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{Evidence, FaultEffect, FaultPhase, NodeId, Outcome, Receipt};
+use checkers::history::{Event, Evidence, FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Time};
 
 use crate::faults::FaultError;
 use crate::pace::TimeSource;
@@ -28,6 +28,15 @@ pub struct FaultRecord {
     pub took: Duration,
     /// The effect of the fault on the cluster until the heal. The record of a heal contains an empty effect.
     pub effect: FaultEffect,
+}
+
+impl FaultRecord {
+    /// The event of the history for a record that is complete at this time.
+    pub fn into_event(self, time: Time) -> Event {
+        let Self { injection, fault, phase, nodes, receipt, took, effect } = self;
+        let began = time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect: Box::new(effect) }
+    }
 }
 
 /// An injection or a heal, without its receipt.
@@ -86,6 +95,12 @@ impl Records<'_> {
                 (Receipt { outcome: Outcome::Indeterminate, evidence }, Some(error))
             }
         };
+        let is_observed =
+            receipt.evidence.iter().any(|seen| !matches!(seen.source.as_str(), "params" | "trigger"));
+        if phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
+            receipt.outcome = Outcome::Indeterminate;
+            receipt.evidence.push(note("receipt", "success was reported without evidence".to_owned()));
+        }
         if let Some(step) = step {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
             receipt.evidence.insert(0, note(&format!("target {}", step.target), seen));

@@ -12,7 +12,6 @@ use checkers::history::NodeId;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::Cluster;
 use crate::trigger::Progress;
 
 /// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always gives the
@@ -92,26 +91,27 @@ impl Target {
     /// The reason why the target cannot be resolved, as text that can follow "skipped: ".
     pub(crate) fn resolve(
         &self,
-        cluster: &dyn Cluster,
+        all: Vec<NodeId>,
+        leader: Option<NodeId>,
         steps: &[Progress],
         affected: &BTreeSet<NodeId>,
         rng: &mut Rng,
     ) -> Result<Vec<NodeId>, String> {
-        let all = cluster.nodes();
+        let leader = || leader.ok_or_else(|| "no leader is known".to_owned());
         self.check(all.len()).and_then(|()| match self {
             Self::One => Ok(sample(&all, 1, affected, rng)),
-            Self::Leader => Ok(vec![leader_of(cluster)?]),
+            Self::Leader => Ok(vec![leader()?]),
             Self::Follower => {
-                let leader = leader_of(cluster)?;
+                let leader = leader()?;
                 let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
                 Ok(sample(&others, 1, affected, rng))
             }
             Self::Followers => {
-                let leader = leader_of(cluster)?;
+                let leader = leader()?;
                 Ok(all.into_iter().filter(|&node| node != leader).collect())
             }
             Self::LeaderAnd(more) => {
-                let leader = leader_of(cluster)?;
+                let leader = leader()?;
                 let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
                 let mut nodes = sample(&others, *more, affected, rng);
                 nodes.push(leader);
@@ -119,7 +119,7 @@ impl Target {
                 Ok(nodes)
             }
             Self::SomeFollowers(many) => {
-                let leader = leader_of(cluster)?;
+                let leader = leader()?;
                 let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
                 Ok(sample(&others, *many, affected, rng))
             }
@@ -137,7 +137,7 @@ impl Target {
             Self::Beside(number) => {
                 let hit = steps.get(number - 1).and_then(Progress::hit);
                 let hit = hit.ok_or_else(|| format!("step {number} affected no node"))?;
-                let leader = leader_of(cluster)?;
+                let leader = leader()?;
                 let others =
                     all.into_iter().filter(|node| *node != leader && !hit.contains(node)).collect::<Vec<_>>();
                 if others.is_empty() {
@@ -205,10 +205,6 @@ impl Target {
             Self::One | Self::Minority | Self::Majority | Self::All | Self::Nodes(_) | Self::Step(_) => false,
         }
     }
-}
-
-fn leader_of(cluster: &dyn Cluster) -> Result<NodeId, String> {
-    cluster.leader().ok_or_else(|| "no leader is known".to_owned())
 }
 
 fn sample(nodes: &[NodeId], count: usize, affected: &BTreeSet<NodeId>, rng: &mut Rng) -> Vec<NodeId> {
@@ -284,25 +280,9 @@ impl<'de> Deserialize<'de> for Target {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Links, Processes};
 
-    struct Five {
-        leader: Option<NodeId>,
-    }
-
-    impl Cluster for Five {
-        fn nodes(&self) -> Vec<NodeId> {
-            (1..=5).map(NodeId).collect()
-        }
-        fn leader(&self) -> Option<NodeId> {
-            self.leader
-        }
-        fn processes(&mut self) -> &mut dyn Processes {
-            unreachable!("resolving a target uses no process")
-        }
-        fn links(&mut self) -> Option<&mut dyn Links> {
-            unreachable!("resolving a target uses no link")
-        }
+    fn five() -> Vec<NodeId> {
+        (1..=5).map(NodeId).collect()
     }
 
     fn resolve(text: &str, leader: Option<u16>, seed: u64) -> Result<Vec<u16>, String> {
@@ -317,8 +297,7 @@ mod tests {
     ) -> Result<Vec<u16>, String> {
         let target = text.parse::<Target>()?;
         let affected = affected.iter().copied().map(NodeId).collect();
-        let five = Five { leader: leader.map(NodeId) };
-        let nodes = target.resolve(&five, &[], &affected, &mut Rng::new(seed, 0))?;
+        let nodes = target.resolve(five(), leader.map(NodeId), &[], &affected, &mut Rng::new(seed, 0))?;
         Ok(nodes.into_iter().map(|node| node.0).collect())
     }
 
@@ -396,8 +375,7 @@ mod tests {
         let resolve = |text: &str, leader: Option<u16>, seed: u64| {
             let steps = [Progress::Skipped, Progress::InForce(vec![NodeId(2), NodeId(4)])];
             let target = text.parse::<Target>().expect("a target");
-            let five = Five { leader: leader.map(NodeId) };
-            target.resolve(&five, &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
+            target.resolve(five(), leader.map(NodeId), &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
         };
         assert_eq!(resolve("step-2", None, 1), Ok(vec![NodeId(2), NodeId(4)]));
         assert_eq!(resolve("step-1", None, 1), Err("step 1 affected no node".to_owned()));

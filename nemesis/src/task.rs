@@ -13,43 +13,35 @@
 //! same order as in a single-threaded program, even in tests with virtual time. When a fault waits, it returns the
 //! reference to the cluster and a list of its changes, which other faults do not undo.
 
+use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Receipt};
+use checkers::history::{FaultEffect, NodeId};
 
 use crate::cluster::{Clients, Clocks, Cluster, Disks, Failpoints, Links, Membership, Processes};
-use crate::faults::FaultError;
 use crate::faults::active::ActiveFault;
+use crate::faults::{Fault, FaultError, InjectionParams, heal};
+use crate::injector::{self, Changes, Injector, Task, TaskState};
 use crate::pace::TimeSource;
 use crate::signals::Signals;
+use crate::target::Rng;
 
 /// The exclusive reference to the cluster. At any time, either the schedule or one fault has this reference.
 type ClusterRef<'e> = &'e mut (dyn Cluster + Send + 'e);
 
-/// The result of an injection or a heal, and the changes of the fault that are still in force.
-pub(crate) type Ended = (Result<Receipt, FaultError>, ActiveFault);
+type Ended = injector::Ended<ActiveFault>;
 
 /// Starts and resumes tasks. The runner has the reference to the cluster as long as no task runs.
 pub(crate) struct TaskRunner<'s, 'e> {
     scope: &'s Scope<'s, 'e>,
-    pace: &'e dyn TimeSource,
+    pace: &'e (dyn TimeSource + Sync),
     cluster: Option<ClusterRef<'e>>,
 }
 
-/// The state of a task that has returned the reference to the cluster.
-pub(crate) enum TaskState<'e> {
-    /// The task waits. The changes that the task has made so far stay in force.
-    Waiting(Task<'e>, Box<ActiveFault>),
-    /// The task has ended.
-    Ended(Box<Ended>),
-}
-
-/// An injection or a heal that waits.
-pub(crate) struct Task<'e> {
-    /// When to resume the task.
-    pub(crate) wakes_at: Duration,
+/// The channels to the thread of a task that waits.
+pub(crate) struct Thread<'e> {
     resume: Sender<(ClusterRef<'e>, bool)>,
     returned: Receiver<Returned<'e>>,
 }
@@ -68,17 +60,21 @@ enum Reason {
 const RETURNED: &str = "a fault returns the cluster, unless it panics";
 
 impl<'s, 'e> TaskRunner<'s, 'e> {
-    pub(crate) fn new(scope: &'s Scope<'s, 'e>, pace: &'e dyn TimeSource, cluster: ClusterRef<'e>) -> Self {
+    pub(crate) fn new(
+        scope: &'s Scope<'s, 'e>,
+        pace: &'e (dyn TimeSource + Sync),
+        cluster: ClusterRef<'e>,
+    ) -> Self {
         Self { scope, pace, cluster: Some(cluster) }
     }
 
     /// The cluster, for use by the schedule itself.
-    pub(crate) fn cluster(&mut self) -> &mut (dyn Cluster + Send + 'e) {
+    fn cluster(&mut self) -> &mut (dyn Cluster + Send + 'e) {
         self.cluster.as_deref_mut().expect(RETURNED)
     }
 
     /// Starts an injection or a heal. Returns as soon as this task waits or has ended.
-    pub(crate) fn start(&mut self, work: impl FnOnce(&mut dyn Cluster) -> Ended + Send + 's) -> TaskState<'e>
+    fn start(&mut self, work: impl FnOnce(&mut dyn Cluster) -> Ended + Send + 's) -> TaskState<Self>
     where
         'e: 's,
     {
@@ -91,36 +87,88 @@ impl<'s, 'e> TaskRunner<'s, 'e> {
             let ended = Box::new(work(&mut borrowed));
             borrowed.return_cluster(Reason::Ended(ended));
         });
-        self.resume(Task { wakes_at: pace.now(), resume, returned }, true)
+        self.resume(Thread { resume, returned }, true)
+    }
+}
+
+impl<'e> Injector for TaskRunner<'_, 'e> {
+    type Changes = ActiveFault;
+    type Suspended = Thread<'e>;
+
+    fn nodes(&mut self) -> Vec<NodeId> {
+        self.cluster().nodes()
     }
 
-    /// Resumes a task. Returns as soon as the task waits again or has ended. If `may_continue` is false, the task must
-    /// end without another wait.
-    pub(crate) fn resume(&mut self, task: Task<'e>, may_continue: bool) -> TaskState<'e> {
+    fn leader(&mut self) -> Option<NodeId> {
+        self.cluster().leader()
+    }
+
+    fn is_down(&mut self, node: NodeId) -> bool {
+        self.cluster().processes().pid(node).is_none()
+    }
+
+    fn signals(&mut self) -> Signals {
+        self.cluster().signals()
+    }
+
+    fn inject(
+        &mut self,
+        fault: &'static dyn Fault,
+        injection: InjectionParams<'_>,
+        mut rng: Rng,
+    ) -> TaskState<Self> {
+        let (targets, params) = (injection.targets.to_vec(), injection.params.clone());
+        self.start(move |cluster| {
+            let (injection, mut active) =
+                (InjectionParams { targets: &targets, params: &params }, ActiveFault::default());
+            (fault.inject(cluster, &injection, &mut rng, &mut active), active)
+        })
+    }
+
+    fn pulse(&mut self, fault: &dyn Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
+        fault.pulse(self.cluster(), active)
+    }
+
+    fn heal(
+        &mut self,
+        fault: &'static dyn Fault,
+        mut active: ActiveFault,
+        others: &[&ActiveFault],
+    ) -> TaskState<Self> {
+        let others = ActiveFault::union(others.iter().copied());
+        self.start(move |cluster| (fault.heal(cluster, &mut active, &others), active))
+    }
+
+    fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self> {
+        self.start(move |cluster| (heal::everything_and_members(cluster, &removed), ActiveFault::default()))
+    }
+
+    fn resume(&mut self, task: Thread<'e>, may_continue: bool) -> TaskState<Self> {
         let cluster = self.cluster.take().expect(RETURNED);
         // Sending fails only if the fault has panicked, and then the next line panics as well.
         let _ = task.resume.send((cluster, may_continue));
         let Returned { cluster, reason } = task.returned.recv().expect(RETURNED);
         self.cluster = Some(cluster);
         match reason {
-            Reason::Waiting { until, active } => TaskState::Waiting(Task { wakes_at: until, ..task }, active),
+            Reason::Waiting { until, active } => {
+                TaskState::Waiting(Task { wakes_at: until, suspended: task }, active)
+            }
             Reason::Ended(ended) => TaskState::Ended(ended),
         }
     }
+}
 
-    /// Runs a task until it ends. No other step of the schedule runs in the meantime.
-    pub(crate) fn finish(&mut self, mut state: TaskState<'e>, may_continue: bool) -> Ended {
-        loop {
-            match state {
-                TaskState::Ended(ended) => return *ended,
-                TaskState::Waiting(task, _) => {
-                    if may_continue {
-                        self.pace.sleep_until(task.wakes_at);
-                    }
-                    state = self.resume(task, may_continue);
-                }
-            }
-        }
+impl Changes for ActiveFault {
+    fn is_empty(&self) -> bool {
+        ActiveFault::is_empty(self)
+    }
+
+    fn effect(&self) -> FaultEffect {
+        ActiveFault::effect(self)
+    }
+
+    fn began(&self) -> Option<Duration> {
+        self.acts_from
     }
 }
 
@@ -128,7 +176,7 @@ impl<'s, 'e> TaskRunner<'s, 'e> {
 /// wait is over.
 struct Borrowed<'e> {
     cluster: Option<ClusterRef<'e>>,
-    pace: &'e dyn TimeSource,
+    pace: &'e (dyn TimeSource + Sync),
     may_continue: bool,
     resumed: Receiver<(ClusterRef<'e>, bool)>,
     return_to: Sender<Returned<'e>>,

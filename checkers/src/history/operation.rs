@@ -4,10 +4,11 @@
 //! operations. All other events are stored as they were recorded. [`History::recorded`] returns all events in the order
 //! of recording.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Completion, Event, Header, MicroOp, NodeId, Op, Phase, ProcessId, Reply, Time, Value};
 use crate::event_ref::EventRef;
+use crate::hash::FastMap;
 use crate::json::Malformed;
 
 /// The position of an event in a history, counted from 0.
@@ -103,7 +104,7 @@ impl Operation {
 
 impl History {
     /// Creates a history from events in memory. The history gets the name `history.jsonl`, like the file in a run
-    /// directory.
+    /// directory, and each event gets the line number that it would have in this file.
     pub fn new(header: Header, events: Vec<Event>) -> Result<History, Malformed> {
         History::read("history.jsonl", header, events, None)
     }
@@ -309,7 +310,7 @@ enum ProcessState {
 #[derive(Default)]
 pub(super) struct Pairing {
     events: Events,
-    processes: HashMap<ProcessId, ProcessState>,
+    processes: FastMap<ProcessId, ProcessState>,
 }
 
 impl Pairing {

@@ -19,9 +19,9 @@ use std::hash::Hasher;
 use super::dense::{Act, Dense, INITIAL, Step};
 use super::depth_first::Progress;
 use super::future::Future;
-use super::hash::{BuildMix, Mix};
 use super::sets::Trails;
 use crate::finding::Budget;
+use crate::hash::{BuildMix, Mix};
 use crate::model::Model;
 
 const NONE: u32 = u32::MAX;

@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 
 use super::call::Call;
-use super::hash::BuildMix;
 use super::reductions::{Reduction, Reductions};
+use crate::hash::BuildMix;
 use crate::model::{Held, Model, RegisterView};
 
 /// The effect of a call on the register; `Opaque` if only the model can determine it.

@@ -13,9 +13,9 @@
 use std::collections::{HashMap, HashSet};
 
 use super::dense::{Act, Dense, INITIAL};
-use super::hash::{BuildMix, scatter};
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
+use crate::hash::{BuildMix, scatter};
 use crate::model::Model;
 
 /// The result of a search engine at the end of its turn.

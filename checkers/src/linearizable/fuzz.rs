@@ -5,12 +5,12 @@
 use stateright::semantics::SequentialSpec;
 
 use super::call::replay;
-use super::hash::scatter;
 use super::reductions::{REDUCTIONS, Reduction, Reductions};
 use super::search::{Engine, Outcome, search_by};
 use super::zones::{Zones, zones};
 use super::{Call, Judgement, judge};
 use crate::finding::Budget;
+use crate::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
 
 /// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that fail

@@ -21,12 +21,12 @@ mod repeated;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::call::{Call, replay};
-use super::hash::BuildMix;
 use super::judge::Judgement;
 use super::reductions::Reductions;
 use super::search::{Outcome, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
+use crate::hash::BuildMix;
 use crate::history::{Op, Reply, Value};
 use crate::model::{List, Register};
 

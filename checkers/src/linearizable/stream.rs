@@ -35,7 +35,7 @@ mod violation;
 
 use std::collections::{HashMap, VecDeque};
 
-use super::hash::BuildMix;
+use crate::hash::BuildMix;
 use crate::history::{Completion, Event, Op, ProcessId, Reply, Time};
 use crate::model::{Held, Model, Register, RegisterView};
 use in_doubt::InDoubt;

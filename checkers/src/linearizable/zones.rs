@@ -34,8 +34,8 @@
 use std::collections::HashMap;
 
 use super::call::{Call, replay};
-use super::hash::BuildNear;
 use super::overwritten::overwritten;
+use crate::hash::BuildNear;
 use crate::model::{Held, Model, RegisterView};
 
 /// The result of the fast check.

@@ -30,9 +30,11 @@ impl Object {
     /// workloads do.
     pub fn of_workload(name: &str) -> Object {
         match name {
-            "append" | "append-list" | "txn" | "locked-append" | "fenced-append" => Object::List,
+            "append" | "append-list" | "txn" | "locked-append" | "fenced-append" | "unguarded-append" => {
+                Object::List
+            }
             "set" => Object::Set,
-            "counter" => Object::Counter,
+            "counter" | "unguarded-counter" => Object::Counter,
             "queue" => Object::Queue,
             "lock" | "leased-lock" => Object::Lock,
             "election" => Object::Election,

@@ -14,15 +14,21 @@
 //! If a node truncates an entry that was on its disk, the copy still counts as on disk, because the leader may receive
 //! the acknowledgement later. A copy also counts as on disk if the traces do not show whether it was on disk, for
 //! example on a node without a trace. Counting too many copies can hide a violation, but never causes a false alarm.
+//!
+//! [`commits`] checks which entries a leader or a follower may commit.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod commits;
 
+use std::collections::BTreeSet;
+
+use self::commits::{Commit, Commits};
 use super::log_view::LogView;
-use super::{Anomalies, label, silent_nodes, when, without_traces};
+use super::{Anomalies, entry_map, label, silent_nodes, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
+use crate::hash::FastMap;
 use crate::history::NodeId;
-use crate::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
+use crate::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 
 pub(crate) struct DurableCommit;
 
@@ -32,7 +38,7 @@ impl Checker for DurableCommit {
     }
 
     fn about(&self) -> &'static str {
-        "an entry is committed only when a majority has it on disk (Raft, Figure 2 and thesis 10.2.1)"
+        "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)"
     }
 
     fn applies(&self, evidence: &Evidence) -> bool {
@@ -47,21 +53,30 @@ impl Checker for DurableCommit {
         if disks.iter().all(|disk| disk.durable_events == 0) {
             return Finding::new(self, Verdict::Unknown, "not checked: no node recorded what it has on disk");
         }
-        let commits = first_commits(evidence);
+        let all_commits = Commits::of(evidence);
+        let commits = all_commits.earliest();
         if commits.is_empty() {
             return Finding::new(self, Verdict::Unknown, "not checked: no entry was committed");
         }
         let all_nodes = all_nodes(evidence);
         let all_silent = silent_nodes(evidence);
         let mut anomalies = Anomalies::new();
-        for (&(index, term), &(place, voters)) in &commits {
-            // Only copies on voters count.
+        all_commits.judge_leaders(evidence, &mut anomalies);
+        if all_silent.is_empty() {
+            all_commits.judge_followers(evidence, &mut anomalies);
+        }
+        for &&Commit { entry: (index, term), place, voters, .. } in &commits {
+            // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
             let voters = voters.unwrap_or(&all_nodes);
             let (nodes, quorum) = (voters.len(), voters.len() / 2 + 1);
-            let silent = voters.iter().filter(|voter| all_silent.contains(&voter.to_string())).count();
+            let silent = voters
+                .iter()
+                .filter(|voter| all_silent.iter().any(|name| name.parse() == Ok(**voter)))
+                .count();
             let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
-            let stored: Vec<Place<'_>> = disks.clone().filter_map(|disk| disk.stored(index, term)).collect();
-            let in_time = stored.iter().filter(|stored| stored.at_ns() <= place.at_ns()).count();
+            let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
+            let in_time =
+                stored.clone().filter(|stored| stored.at_ns() <= place.at_ns()).take(quorum).count();
             if in_time + silent >= quorum {
                 continue;
             }
@@ -83,55 +98,6 @@ impl Checker for DurableCommit {
     }
 }
 
-/// The event that records a commit, and the voters in the configuration of the node at that time. The voters are `None`
-/// if the trace does not show them.
-type Commit<'a> = (Place<'a>, Option<&'a [NodeId]>);
-
-/// Returns the earliest event that records the commit of each entry. The leader records the earliest event, because
-/// followers learn of a commit from the leader. The leader counts copies by the latest configuration in its log (Raft
-/// thesis, §4.1).
-fn first_commits(evidence: &Evidence) -> BTreeMap<(LogIndex, Term), Commit<'_>> {
-    let mut commits: BTreeMap<(LogIndex, Term), Commit<'_>> = BTreeMap::new();
-    // A leader can commit several entries at once and record only the last commit index. A follower with another
-    // configuration may then be the first to record a lower commit index. The lower commit index is ignored, because
-    // the higher commit index of the leader is checked instead.
-    let mut by_leaders: Vec<(u64, LogIndex)> = Vec::new();
-    for trace in &evidence.traces {
-        let mut voters = None;
-        let mut leads = false;
-        for (place, event) in trace.events() {
-            match event {
-                TraceEvent::Members { voters: latest, .. } => voters = Some(latest.as_slice()),
-                TraceEvent::Boot { .. } => leads = false,
-                TraceEvent::Role { role, .. } => leads = *role == Role::Leader,
-                TraceEvent::Commit { index, entry_term, .. } => {
-                    if leads {
-                        by_leaders.push((place.at_ns(), *index));
-                    }
-                    let first = commits.entry((*index, *entry_term)).or_insert((place, voters));
-                    if place.at_ns() < first.0.at_ns() {
-                        *first = (place, voters);
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    by_leaders.sort_unstable();
-    // Replace each index by the highest index that any leader had committed up to that time.
-    let mut reached = 0;
-    for (_, index) in &mut by_leaders {
-        reached = reached.max(*index);
-        *index = reached;
-    }
-    commits.retain(|&(index, _), (place, _)| {
-        let by_then = by_leaders.partition_point(|(at, _)| *at <= place.at_ns());
-        let reached = by_then.checked_sub(1).map_or(0, |last| by_leaders[last].1);
-        reached <= index
-    });
-    commits
-}
-
 /// Returns all nodes of the run, for traces that do not contain the voters.
 fn all_nodes(evidence: &Evidence) -> Vec<NodeId> {
     let traced = evidence.traces.iter().map(Trace::node);
@@ -143,7 +109,7 @@ struct Disk<'a> {
     node: NodeId,
     /// The number of `durable` events in the trace of the node.
     durable_events: usize,
-    entries: HashMap<(LogIndex, Term), Place<'a>>,
+    entries: FastMap<(LogIndex, Term), Place<'a>>,
     /// Ranges of indexes whose terms the trace does not contain.
     unknown: Vec<(LogIndex, LogIndex, Place<'a>)>,
     /// Snapshots, by increasing index. A snapshot contains all entries up to its index.
@@ -155,7 +121,7 @@ impl<'a> Disk<'a> {
         let mut disk = Disk {
             node: trace.node(),
             durable_events: 0,
-            entries: HashMap::new(),
+            entries: entry_map(),
             unknown: Vec::new(),
             snapshots: Vec::new(),
         };

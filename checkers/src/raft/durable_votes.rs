@@ -4,13 +4,14 @@
 //! loses its vote can vote twice in the same term, and then two candidates can both win the election (§5.2). An actual
 //! double vote is rare, but every restart shows whether the disk contained the term and the vote.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::VecDeque;
 
 use super::{Anomalies, Wipes, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
+use crate::hash::FastMap;
 use crate::history::NodeId;
-use crate::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
 
 pub(crate) struct DurableVotes;
 
@@ -53,11 +54,13 @@ impl Checker for DurableVotes {
 #[derive(Default)]
 struct Voter<'a> {
     boots: usize,
-    votes: HashMap<Term, (NodeId, Place<'a>)>,
+    /// The latest term whose vote is known to be on disk; `None` until the trace shows that it reports stored votes.
+    stored: Option<Term>,
+    votes: FastMap<Term, (NodeId, Place<'a>)>,
     /// The highest term that must be on disk, and the event that shows this.
     persisted: Option<(Term, Place<'a>)>,
-    /// Entries that are not durable yet, with the term of the node when it appended them.
-    pending: BTreeMap<LogIndex, Term>,
+    /// Entries that are not durable yet, in order, with the term of the node when it appended them.
+    pending: VecDeque<(LogIndex, Term)>,
 }
 
 impl<'a> Voter<'a> {
@@ -74,14 +77,15 @@ impl<'a> Voter<'a> {
                     self.persisted = None;
                 }
                 TraceEvent::Boot { term, vote, .. } => self.boot(evidence, anomalies, place, term, vote),
+                TraceEvent::Diagnostic(DiagnosticEvent::VoteStored { term }) => self.stored = Some(term),
                 TraceEvent::Vote { term, candidate } => {
                     self.vote(evidence, anomalies, place, term, candidate);
                 }
                 TraceEvent::Append { term, first_index, ref entries, .. } => {
-                    self.pending.split_off(&first_index);
+                    self.cut(first_index);
                     self.pending.extend((first_index..).zip(entries).map(|(index, _)| (index, term)));
                 }
-                TraceEvent::Truncate { from_index } => drop(self.pending.split_off(&from_index)),
+                TraceEvent::Truncate { from_index } => self.cut(from_index),
                 TraceEvent::Durable { index, .. } => self.durable(place, index),
                 TraceEvent::Term { .. }
                 | TraceEvent::Role { .. }
@@ -150,6 +154,10 @@ impl<'a> Voter<'a> {
         term: Term,
         candidate: NodeId,
     ) {
+        if self.stored.is_some_and(|stored| stored < term) && !self.votes.contains_key(&term) {
+            let what = format!("voted for {candidate} in term {term} before this vote was on its disk");
+            anomalies.add_step(evidence, "vote sent before it was durable", (place, what), []);
+        }
         let (first_candidate, first) = *self.votes.entry(term).or_insert((candidate, place));
         if first_candidate != candidate {
             anomalies.add("two votes in one term", &[first, place], || {
@@ -169,11 +177,14 @@ impl<'a> Voter<'a> {
     /// Handles newly durable entries. If an entry is durable, the term in which the node appended the entry is durable
     /// too.
     fn durable(&mut self, place: Place<'a>, index: LogIndex) {
-        let later = self.pending.split_off(&(index + 1));
-        let confirmed = std::mem::replace(&mut self.pending, later);
-        if let Some(&term) = confirmed.values().max() {
+        let confirmed = std::iter::from_fn(|| self.pending.pop_front_if(|(pending, _)| *pending <= index));
+        if let Some(term) = confirmed.map(|(_, term)| term).max() {
             self.persist(term, place);
         }
+    }
+
+    fn cut(&mut self, from: LogIndex) {
+        while self.pending.pop_back_if(|(index, _)| *index >= from).is_some() {}
     }
 
     fn persist(&mut self, term: Term, place: Place<'a>) {

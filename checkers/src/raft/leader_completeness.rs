@@ -1,10 +1,8 @@
 //! Leader completeness: if an entry is committed in a given term, it is present in the logs of the leaders of
 //! all higher-numbered terms (Figure 3).
 
-use std::collections::BTreeMap;
-
 use super::log_view::{Holding, LogView};
-use super::{Anomalies, when, without_traces};
+use super::{Anomalies, entry_map, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::trace::{LogIndex, Place, Role, Term, TraceEvent};
@@ -67,8 +65,9 @@ struct Committed<'a> {
     place: Place<'a>,
 }
 
-fn committed(evidence: &Evidence) -> BTreeMap<LogIndex, Committed<'_>> {
-    let mut committed: BTreeMap<LogIndex, Committed<'_>> = BTreeMap::new();
+/// Returns the committed entries by increasing index.
+fn committed(evidence: &Evidence) -> Vec<(LogIndex, Committed<'_>)> {
+    let mut committed = entry_map();
     for trace in &evidence.traces {
         let mut log = LogView::default();
         let mut commit_index = 0;
@@ -80,27 +79,31 @@ fn committed(evidence: &Evidence) -> BTreeMap<LogIndex, Committed<'_>> {
                 TraceEvent::Commit { term, index, entry_term } => {
                     // A commit includes all entries before the commit index. The terms of these entries are known only
                     // if the reconstructed log contains the entry at the commit index.
-                    let known = log.term(index) == Some(entry_term);
-                    let before = known.then(|| log.terms(commit_index, index)).into_iter().flatten();
-                    for (at, entry_term) in before.chain([(index, entry_term)]) {
+                    let mut add = |(at, entry_term)| {
                         let fresh = Committed { entry_term, term, place };
                         let entry = committed.entry(at).or_insert(fresh);
                         if fresh.term < entry.term {
                             *entry = fresh;
                         }
+                    };
+                    if commit_index + 1 < index && log.term(index) == Some(entry_term) {
+                        log.terms(commit_index, index).for_each(&mut add);
                     }
+                    add((index, entry_term));
                     commit_index = index;
                 }
                 _ => {}
             }
         }
     }
+    let mut committed: Vec<_> = committed.into_iter().collect();
+    committed.sort_unstable_by_key(|(index, _)| *index);
     committed
 }
 
 fn check_leader(
     evidence: &Evidence,
-    committed: &BTreeMap<LogIndex, Committed<'_>>,
+    committed: &[(LogIndex, Committed<'_>)],
     log: &LogView,
     term: Term,
     place: Place<'_>,

@@ -5,13 +5,19 @@
 //! index and term identifies one entry *and the term of the previous entry*, on all nodes and over all restarts. If two
 //! logs contain the same entry, the previous entries then have the same index and the same term, so they are equal too.
 //! By induction, all earlier entries are equal.
+//!
+//! The terms in a log never decrease. [`removals`] checks which entries a node removes.
 
-use std::collections::HashMap;
+mod removals;
 
+use std::cell::OnceCell;
+
+use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
-use super::{Anomalies, label, when, without_traces};
+use super::{Anomalies, entry_map, label, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
+use crate::hash::FastMap;
 use crate::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 
 /// The checker for Raft's log matching property.
@@ -32,7 +38,7 @@ impl Checker for LogMatching {
     }
 
     fn about(&self) -> &'static str {
-        "logs that agree on an entry's index and term agree on all entries up to it (Raft, Figure 3)"
+        "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)"
     }
 
     fn applies(&self, evidence: &Evidence) -> bool {
@@ -43,11 +49,14 @@ impl Checker for LogMatching {
         if let Some(finding) = without_traces(self, evidence) {
             return finding;
         }
-        let mut check = Check { evidence, entries: HashMap::new(), anomalies: Anomalies::new() };
+        let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };
+        let lineage = OnceCell::new();
         for trace in &evidence.traces {
+            let mut removals = Removals::new(evidence, &lineage);
             let mut log = LogView::default();
             for (place, event) in trace.events() {
                 check.event(&log, place, event);
+                removals.event(&log, place, event, &mut check.anomalies);
                 log.follow(event);
             }
         }
@@ -62,7 +71,7 @@ impl Checker for LogMatching {
 
 struct Check<'a> {
     evidence: &'a Evidence,
-    entries: HashMap<(LogIndex, Term), Known<'a>>,
+    entries: FastMap<(LogIndex, Term), Known<'a>>,
     anomalies: Anomalies,
 }
 
@@ -74,6 +83,9 @@ impl<'a> Check<'a> {
                 let mut previous = *prev_term;
                 for (index, &(term, digest)) in (*first_index..).zip(entries) {
                     self.entry(place, index, term, digest, Some(previous));
+                    if term < previous {
+                        self.decreased(place, index, term, previous);
+                    }
                     previous = term;
                 }
             }
@@ -108,6 +120,15 @@ impl<'a> Check<'a> {
         };
         self.anomalies.add("entry appended at the wrong place", &[place], || {
             vec![format!("{} appended entry {first_index}, which {problem}", when(self.evidence, place))]
+        });
+    }
+
+    fn decreased(&mut self, place: Place<'a>, index: LogIndex, term: Term, previous: Term) {
+        self.anomalies.add("terms decrease in a log", &[place], || {
+            vec![format!(
+                "{} appended entry {index} of term {term} after an entry of term {previous}",
+                when(self.evidence, place)
+            )]
         });
     }
 

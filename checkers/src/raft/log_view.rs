@@ -3,17 +3,18 @@
 //! If a crash may have removed an entry, the entry is unknown until the trace shows it again. Checkers must not report
 //! a violation because of an unknown entry. This rule avoids false alarms, but may delay the detection of a violation.
 
-use std::collections::BTreeMap;
+mod terms;
 
+use self::terms::Terms;
 use crate::trace::{LogIndex, SnapshotOrigin, Term, TraceEvent};
 
 /// What a trace shows about the log at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogView {
     /// The known terms of the entries in memory.
-    terms: BTreeMap<LogIndex, Term>,
+    terms: Terms,
     /// The terms of the entries that were durable at the last `durable` event.
-    durable: BTreeMap<LogIndex, Term>,
+    durable: Terms,
     /// The index from which `durable` may differ from `terms`.
     unconfirmed_from: LogIndex,
     /// The index of the last entry; `None` while the end of the log is unknown.
@@ -55,6 +56,7 @@ pub(crate) enum Holding {
 
 impl LogView {
     /// Updates the reconstructed log with an event of the trace.
+    #[inline]
     pub(crate) fn follow(&mut self, event: &TraceEvent) {
         match event {
             &TraceEvent::Boot { snapshot_index, last_index, last_term, .. } => {
@@ -63,7 +65,7 @@ impl LogView {
             TraceEvent::Append { first_index, entries, .. } => {
                 self.cut(*first_index);
                 for (index, &(term, _)) in (*first_index..).zip(entries) {
-                    self.terms.insert(index, term);
+                    self.terms.push(index, term);
                 }
                 self.last = Some(first_index + entries.len() as LogIndex - 1);
             }
@@ -96,13 +98,13 @@ impl LogView {
             None => Attachment::Unknown,
             Some(last) if last + 1 != first_index => Attachment::Apart { last },
             Some(0) => Attachment::After(0),
-            Some(last) => self.terms.get(&last).map_or(Attachment::Unknown, |&term| Attachment::After(term)),
+            Some(last) => self.terms.get(last).map_or(Attachment::Unknown, Attachment::After),
         }
     }
 
     pub(crate) fn holding(&self, index: LogIndex) -> Holding {
-        match (self.terms.get(&index), self.last) {
-            (Some(&term), _) => Holding::Term(term),
+        match (self.terms.get(index), self.last) {
+            (Some(term), _) => Holding::Term(term),
             (None, Some(last)) if index > last && index > self.snapshot_index => Holding::Missing { last },
             (None, _) => Holding::Unknown,
         }
@@ -115,7 +117,7 @@ impl LogView {
 
     /// Returns the term of an entry, if the term is known.
     pub(crate) fn term(&self, index: LogIndex) -> Option<Term> {
-        self.terms.get(&index).copied()
+        self.terms.get(index)
     }
 
     /// Returns the known terms of the entries after `after` and before `before`.
@@ -124,7 +126,7 @@ impl LogView {
         after: LogIndex,
         before: LogIndex,
     ) -> impl Iterator<Item = (LogIndex, Term)> + use<'_> {
-        self.terms.range((after + 1).min(before)..before).map(|(&index, &term)| (index, term))
+        self.terms.range(after + 1, before)
     }
 
     /// Handles a restart. After a crash, the disk contains the durable log, the log that was in memory, or, after a
@@ -134,10 +136,10 @@ impl LogView {
     /// checker `log-matching` reports.
     fn restart(&mut self, snapshot_index: LogIndex, last_index: LogIndex, last_term: Term) {
         self.cut(last_index + 1);
-        self.durable.split_off(&(last_index + 1));
-        let ends_with_last = |terms: &BTreeMap<LogIndex, Term>| terms.get(&last_index) == Some(&last_term);
+        self.durable.cut(last_index + 1);
+        let ends_with_last = |terms: &Terms| terms.get(last_index) == Some(last_term);
         if !ends_with_last(&self.terms) {
-            self.terms = if ends_with_last(&self.durable) { self.durable.clone() } else { BTreeMap::new() };
+            self.terms = if ends_with_last(&self.durable) { self.durable.clone() } else { Terms::default() };
         }
         if last_index > 0 {
             self.terms.insert(last_index, last_term);
@@ -162,23 +164,24 @@ impl LogView {
         }
         self.installed_index = index;
         self.snapshot_index = self.snapshot_index.max(index);
-        self.terms.clear();
+        self.terms.cut(0);
         self.unconfirmed_from = 0;
         self.last = None;
     }
 
     fn cut(&mut self, from_index: LogIndex) {
-        self.terms.split_off(&from_index);
+        self.terms.cut(from_index);
         self.unconfirmed_from = self.unconfirmed_from.min(from_index);
     }
 
     /// Records that the log is durable up to `index`. Processes only the entries since the last call, because a long
     /// log would otherwise take quadratic time.
     fn confirm(&mut self, index: LogIndex) {
-        self.durable.split_off(&self.unconfirmed_from);
+        self.durable.cut(self.unconfirmed_from);
         if index >= self.unconfirmed_from {
-            let fresh = self.terms.range(self.unconfirmed_from..=index);
-            self.durable.extend(fresh.map(|(&index, &term)| (index, term)));
+            self.terms
+                .range(self.unconfirmed_from, index + 1)
+                .for_each(|(index, term)| self.durable.push(index, term));
             self.unconfirmed_from = index + 1;
         }
     }

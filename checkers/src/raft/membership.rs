@@ -7,10 +7,15 @@
 //! - a leader starts a change only after it has committed an entry of its own term (a correction from 2015, because
 //!   otherwise two leaders could each start a change);
 //! - a configuration whose entry was truncated is no longer in use.
+//!
+//! [`latest`] checks that each node uses the latest configuration in its log or snapshot.
+
+mod latest;
 
 use std::collections::BTreeSet;
 
-use super::{Anomalies, names, when, without_traces};
+use super::lineage::{Configuration, Lineage};
+use super::{Anomalies, ends_process, names, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::history::NodeId;
@@ -24,7 +29,7 @@ impl Checker for Membership {
     }
 
     fn about(&self) -> &'static str {
-        "membership changes one voter at a time, each change after the previous one is committed (Raft thesis, 4.1)"
+        "membership changes one voter at a time, each change after the previous one is committed, and nodes use their latest configuration (Raft thesis, 4.1)"
     }
 
     fn applies(&self, evidence: &Evidence) -> bool {
@@ -40,20 +45,18 @@ impl Checker for Membership {
         for trace in &evidence.traces {
             changes += Member::default().judge(evidence, trace, &mut anomalies);
         }
+        if changes > 0 {
+            let lineage = Lineage::of(evidence);
+            for trace in &evidence.traces {
+                latest::judge(evidence, &lineage, trace, &mut anomalies);
+            }
+        }
         let valid = match changes {
             0 => "the membership did not change".to_owned(),
             changes => format!("{} of the membership, one voter at a time", count(changes, "change")),
         };
         anomalies.finding(self, evidence, valid).with_checked("changes", changes)
     }
-}
-
-/// The configuration that a node uses.
-#[derive(Clone, Copy)]
-struct Configuration<'a> {
-    index: LogIndex,
-    voters: &'a [NodeId],
-    place: Place<'a>,
 }
 
 /// The membership state of one node.
@@ -75,7 +78,8 @@ impl<'a> Member<'a> {
         let mut changes = 0;
         for (place, event) in trace.events() {
             if let (Some(cut), Some(kept)) = (self.cut.take(), self.in_force)
-                && !matches!(event, TraceEvent::Members { .. } | TraceEvent::Boot { .. })
+                && !matches!(event, TraceEvent::Members { .. })
+                && !ends_process(event)
             {
                 kept_after_cut(evidence, anomalies, cut, kept);
             }
@@ -92,8 +96,8 @@ impl<'a> Member<'a> {
                         |in_force: Configuration<'_>| in_force.index > 0 && in_force.index >= *from_index;
                     self.cut = self.in_force.is_some_and(is_truncated).then_some(place);
                 }
-                TraceEvent::Members { index, voters, .. } => {
-                    let fresh = Configuration { index: *index, voters, place };
+                TraceEvent::Members { index, voters, learners } => {
+                    let fresh = Configuration { index: *index, voters, learners, place };
                     if let (Some(before), Some(term)) = (self.in_force, self.leads) {
                         changes += 1;
                         self.change(evidence, anomalies, term, before, fresh);

@@ -3,14 +3,17 @@
 //! A node takes a snapshot of its current state. The snapshot contains the index and the term of the last entry that
 //! the node has applied. A node that restores the snapshot must have the same state as if it had applied the entries.
 //! Equal states have equal encodings, so all snapshots up to the same index must be equal on all nodes.
+//!
+//! A snapshot contains the membership of its own index, not a later configuration that may still be truncated.
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
 
-use super::{Anomalies, events, label, when, without_traces};
+use super::lineage::{Configuration, Lineage};
+use super::{Anomalies, entry_map, events, label, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::history::NodeId;
-use crate::trace::{Digest, LogIndex, Place, SnapshotOrigin, Term, TraceEvent};
+use crate::hash::FastMap;
+use crate::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 
 pub(crate) struct SnapshotMatchesLog;
 
@@ -20,7 +23,7 @@ impl Checker for SnapshotMatchesLog {
     }
 
     fn about(&self) -> &'static str {
-        "a snapshot has the last index, the last term and the state of the entries that it replaces (Raft, section 7)"
+        "a snapshot has the last index, the last term, the membership and the state of the entries that it replaces (Raft, section 7)"
     }
 
     fn applies(&self, evidence: &Evidence) -> bool {
@@ -35,13 +38,17 @@ impl Checker for SnapshotMatchesLog {
             evidence,
             applied: applied(evidence),
             anomalies: Anomalies::new(),
-            encodings: HashMap::new(),
-            reached: HashMap::new(),
+            encodings: entry_map(),
+            lineage: OnceCell::new(),
+            reached: None,
             snapshots: 0,
             restores: 0,
         };
-        for (place, event) in events(evidence) {
-            check.event(place, event);
+        for trace in &evidence.traces {
+            check.reached = None;
+            for (place, event) in trace.events() {
+                check.event(place, event);
+            }
         }
         let (snapshots, restores) = (check.snapshots, check.restores);
         if snapshots + restores == 0 {
@@ -71,8 +78,8 @@ struct Applied<'a> {
 
 /// Returns the earliest event in which a node applied an entry, for each index. The checker `state-machine-safety`
 /// checks that all later events agree with the earliest event.
-fn applied(evidence: &Evidence) -> HashMap<LogIndex, Applied<'_>> {
-    let mut applied: HashMap<LogIndex, Applied<'_>> = HashMap::new();
+fn applied(evidence: &Evidence) -> FastMap<LogIndex, Applied<'_>> {
+    let mut applied: FastMap<LogIndex, Applied<'_>> = entry_map();
     for (place, event) in events(evidence) {
         if let &TraceEvent::Apply { index, entry_term: term, state, .. } = event {
             let first = applied.entry(index).or_insert(Applied { term, state, place });
@@ -86,12 +93,13 @@ fn applied(evidence: &Evidence) -> HashMap<LogIndex, Applied<'_>> {
 
 struct Check<'a> {
     evidence: &'a Evidence,
-    applied: HashMap<LogIndex, Applied<'a>>,
+    applied: FastMap<LogIndex, Applied<'a>>,
     anomalies: Anomalies,
     /// The first snapshot that contains the entries up to each index.
-    encodings: HashMap<LogIndex, (Digest, Place<'a>)>,
-    /// The last index that each node has applied since its last boot.
-    reached: HashMap<NodeId, LogIndex>,
+    encodings: FastMap<LogIndex, (Digest, Place<'a>)>,
+    /// The last index that the node whose trace is being checked has applied since its last boot.
+    reached: Option<LogIndex>,
+    lineage: OnceCell<Lineage<'a>>,
     snapshots: usize,
     restores: usize,
 }
@@ -100,23 +108,26 @@ impl<'a> Check<'a> {
     fn event(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
             TraceEvent::Boot { snapshot_index, .. } => {
-                self.reached.insert(place.node(), snapshot_index);
+                self.reached = Some(snapshot_index);
             }
             TraceEvent::Apply { index, .. } => {
-                self.reached.insert(place.node(), index);
+                self.reached = Some(index);
             }
             TraceEvent::Restore { index, state } => {
                 self.restores += 1;
-                self.reached.insert(place.node(), index);
+                self.reached = Some(index);
                 self.restored(place, index, state);
             }
-            TraceEvent::Snapshot { index, entry_term, origin, data } => {
+            TraceEvent::Snapshot { index, entry_term, origin, data, ref members } => {
                 self.snapshots += 1;
                 if origin == SnapshotOrigin::Taken {
                     self.taken(place, index);
                 }
                 self.last_term(place, index, entry_term);
                 self.encoding(place, index, data);
+                if let Some(members) = members {
+                    self.members(place, index, entry_term, members);
+                }
             }
             TraceEvent::Term { .. }
             | TraceEvent::Role { .. }
@@ -132,7 +143,7 @@ impl<'a> Check<'a> {
 
     /// Checks that a snapshot contains only entries that the node has applied.
     fn taken(&mut self, place: Place<'a>, index: LogIndex) {
-        let Some(&reached) = self.reached.get(&place.node()).filter(|reached| **reached < index) else {
+        let Some(reached) = self.reached.filter(|reached| *reached < index) else {
             return;
         };
         self.anomalies.add("snapshot of entries that were not applied", &[place], || {
@@ -157,6 +168,21 @@ impl<'a> Check<'a> {
                     when(self.evidence, applied.place),
                     applied.term
                 ),
+            ]
+        });
+    }
+
+    fn members(&mut self, place: Place<'a>, index: LogIndex, term: Term, members: &Members) {
+        let found = Configuration { index, voters: &members.voters, learners: &members.learners, place };
+        let lineage = self.lineage.get_or_init(|| Lineage::of(self.evidence));
+        let Some(latest) = lineage.contradiction((index, term), &found) else { return };
+        self.anomalies.add("snapshot with a wrong membership", &[latest.place, place], || {
+            vec![
+                format!(
+                    "{} stored a snapshot up to index {index} with {found} instead of {latest}",
+                    when(self.evidence, place)
+                ),
+                format!("{} applies at index {index}", latest.source()),
             ]
         });
     }

@@ -3,12 +3,10 @@
 //! nodes have the same state after the same index, even after a restart or the installation of a snapshot. The checker
 //! `snapshot-matches-log` checks the content of snapshots.
 
-use std::collections::HashMap;
-
-use super::{Anomalies, events, label, when, without_traces};
+use super::{Anomalies, entry_map, label, when, without_traces};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::history::NodeId;
+use crate::hash::FastMap;
 use crate::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 
 pub(crate) struct StateMachineSafety;
@@ -33,13 +31,16 @@ impl Checker for StateMachineSafety {
         let mut check = Check {
             evidence,
             anomalies: Anomalies::new(),
-            entries: HashMap::new(),
-            states: HashMap::new(),
-            terms: HashMap::new(),
-            progress: HashMap::new(),
+            entries: entry_map(),
+            states: entry_map(),
+            terms: entry_map(),
+            progress: None,
         };
-        for (place, event) in events(evidence) {
-            check.event(place, event);
+        for trace in &evidence.traces {
+            check.progress = None;
+            for (place, event) in trace.events() {
+                check.event(place, event);
+            }
         }
         let applied = check.entries.len();
         if applied == 0 && check.anomalies.found == 0 {
@@ -55,12 +56,13 @@ struct Check<'a> {
     evidence: &'a Evidence,
     anomalies: Anomalies,
     /// The first entry applied at each index.
-    entries: HashMap<LogIndex, (Digest, Place<'a>)>,
+    entries: FastMap<LogIndex, (Digest, Place<'a>)>,
     /// The first state recorded after each index.
-    states: HashMap<LogIndex, (Digest, Place<'a>)>,
+    states: FastMap<LogIndex, (Digest, Place<'a>)>,
     /// The first term recorded for each committed or applied index.
-    terms: HashMap<LogIndex, (Term, Place<'a>)>,
-    progress: HashMap<NodeId, Progress<'a>>,
+    terms: FastMap<LogIndex, (Term, Place<'a>)>,
+    /// The progress of the node whose trace is being checked; `None` before its first boot.
+    progress: Option<Progress<'a>>,
 }
 
 /// The last index that a node has applied since its last boot, and the event that shows this.
@@ -74,13 +76,12 @@ impl<'a> Check<'a> {
     fn event(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
             TraceEvent::Boot { snapshot_index, .. } => {
-                let start = Progress { applied: snapshot_index, place };
-                self.progress.insert(place.node(), start);
+                self.progress = Some(Progress { applied: snapshot_index, place });
             }
             TraceEvent::Commit { index, entry_term, .. } | TraceEvent::Snapshot { index, entry_term, .. } => {
                 self.term(place, index, entry_term);
             }
-            TraceEvent::Apply { index, entry_term, digest, state } => {
+            TraceEvent::Apply { index, entry_term, digest, state, .. } => {
                 self.apply_in_order(place, index);
                 // If two nodes applied different entries, the terms and the resulting states usually differ too. One
                 // anomaly is enough for all these differences.
@@ -90,7 +91,7 @@ impl<'a> Check<'a> {
                 }
             }
             TraceEvent::Restore { index, .. } => {
-                if let Some(progress) = self.progress.get_mut(&place.node()) {
+                if let Some(progress) = &mut self.progress {
                     *progress = Progress { applied: index, place };
                 }
             }
@@ -162,7 +163,7 @@ impl<'a> Check<'a> {
     }
 
     fn apply_in_order(&mut self, place: Place<'a>, index: LogIndex) {
-        let Some(progress) = self.progress.get_mut(&place.node()) else { return };
+        let Some(progress) = &mut self.progress else { return };
         let Progress { applied, place: before, .. } = *progress;
         progress.applied = index;
         progress.place = place;

@@ -197,7 +197,8 @@ impl<'a> Cluster<'a> {
             (_, Some((node, TraceEvent::Boot { .. } | TraceEvent::Diagnostic(DiagnosticEvent::Exit)))) => {
                 vec![node]
             }
-            _ => {
+            (_, Some(_)) => return Vec::new(),
+            (_, None) => {
                 let down = Self::installed(now).into_iter().flat_map(|effect| effect.down.iter().copied());
                 down.filter(|node| !self.exits.contains(node)).collect()
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch};
+use super::{Frequent, Seen, Situation, Watch};
 use crate::evidence::TraceCoverage;
 use crate::finding::EventRef;
 use crate::history::{NodeId, Time};
@@ -133,6 +133,10 @@ pub(super) const PRE_VOTE_REFUSED: Situation = Situation {
 struct PreVoteRefused;
 
 impl Watch for PreVoteRefused {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::PreVoteAnswer]
+    }
+
     fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         let Some((id, &TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { term, candidate, answer }))) =
             now.traced()
@@ -172,6 +176,10 @@ pub(super) const CONSTRAINED_ELECTION: Situation = Situation {
 struct ConstrainedElection;
 
 impl Watch for ConstrainedElection {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::PreVoteAnswer]
+    }
+
     fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         if Cluster::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
             seen.step(0);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch};
+use super::{Frequent, Seen, Situation, Watch};
 use crate::evidence::TraceCoverage;
 use crate::finding::{EventRef, count};
 use crate::history::{Event, FaultPhase, NodeId, Outcome};
@@ -99,6 +99,10 @@ struct CutLeader {
 }
 
 impl Watch for Isolation {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Append]
+    }
+
     fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         let mut overtaken = cluster.ended_by(now);
         if let Some((node, &TraceEvent::Role { role, term })) = now.traced() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::cluster::Cluster;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch};
+use super::{Frequent, Seen, Situation, Watch};
 use crate::evidence::TraceCoverage;
 use crate::finding::EventRef;
 use crate::history::NodeId;
@@ -34,6 +34,10 @@ struct DivergentLogs {
 }
 
 impl Watch for DivergentLogs {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Append]
+    }
+
     fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         let Some((id, event)) = now.traced() else { return };
         let TraceEvent::Append { term, first_index, entries, .. } = event else {
@@ -168,6 +172,10 @@ struct InheritedEntry {
 }
 
 impl Watch for Inherited {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Append, Frequent::Commit]
+    }
+
     fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         let Some((id, event)) = now.traced() else { return };
         match *event {

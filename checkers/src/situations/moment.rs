@@ -5,7 +5,7 @@ use std::iter;
 use crate::evidence::Evidence;
 use crate::finding::EventRef;
 use crate::history::{Event, EventIndex, FaultPhase, History, NodeId, Recorded, Time};
-use crate::trace::{Place, Trace, TraceEvent};
+use crate::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
 
 /// One event of the history or of a trace.
 pub(super) struct Moment<'a> {
@@ -24,7 +24,37 @@ pub(super) enum What<'a> {
     Traced(Place<'a>, &'a TraceEvent),
 }
 
+/// The kinds of event that make up most of a trace. Only the detectors that need them receive them.
+#[derive(Clone, Copy)]
+pub(super) enum Frequent {
+    Append,
+    Durable,
+    Commit,
+    Apply,
+    Snapshot,
+    PreVoteAnswer,
+    Read,
+}
+
+impl Frequent {
+    pub(super) const COUNT: usize = Self::Read as usize + 1;
+}
+
 impl<'a> Moment<'a> {
+    /// Returns the kind of the event, if it is a frequent trace event.
+    pub(super) fn frequent(&self) -> Option<Frequent> {
+        match self.traced()?.1 {
+            TraceEvent::Append { .. } => Some(Frequent::Append),
+            TraceEvent::Durable { .. } => Some(Frequent::Durable),
+            TraceEvent::Commit { .. } => Some(Frequent::Commit),
+            TraceEvent::Apply { .. } => Some(Frequent::Apply),
+            TraceEvent::Snapshot { .. } => Some(Frequent::Snapshot),
+            TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { .. }) => Some(Frequent::PreVoteAnswer),
+            TraceEvent::Diagnostic(DiagnosticEvent::Read { .. }) => Some(Frequent::Read),
+            _ => None,
+        }
+    }
+
     /// Returns the event, if it is a fault, a death or a phase of the history.
     pub(super) fn recorded(&self) -> Option<&'a Event> {
         match self.what {

@@ -1,12 +1,13 @@
 //! Situations of clients: requests during leader changes, and operations whose outcome was unknown.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::Cluster;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch, WatchClients};
+use super::{Frequent, Seen, Situation, Watch, WatchClients};
 use crate::evidence::TraceCoverage;
 use crate::finding::EventRef;
+use crate::hash::FastMap;
 use crate::history::{Completion, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Value};
 use crate::trace::{DiagnosticEvent, Role, Term, TraceEvent};
 
@@ -127,6 +128,10 @@ pub(super) const LEASE_UNDER_BENT_CLOCK: Situation = Situation {
 struct SkewedLease;
 
 impl Watch for SkewedLease {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Read]
+    }
+
     fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         if Cluster::installed(now).is_some_and(|effect| !effect.skewed.is_empty()) {
             seen.step(0);
@@ -166,7 +171,7 @@ pub(super) const INFO_OPERATION_TOOK_EFFECT: Situation = Situation {
 #[derive(Default)]
 struct TookEffect {
     /// The tracked updates by key and value; `None` before the first event.
-    updates: Option<HashMap<String, HashMap<Value, Update>>>,
+    updates: Option<FastMap<String, FastMap<Value, Update>>>,
 }
 
 /// The state of a value whose update ends without an answer.
@@ -227,8 +232,8 @@ fn is_unanswered(operation: &Operation) -> bool {
 }
 
 /// Returns the values written by updates that end without an answer.
-fn unanswered_updates(history: &History) -> HashMap<String, HashMap<Value, Update>> {
-    let mut updates: HashMap<String, HashMap<Value, Update>> = HashMap::new();
+fn unanswered_updates(history: &History) -> FastMap<String, FastMap<Value, Update>> {
+    let mut updates: FastMap<String, FastMap<Value, Update>> = FastMap::default();
     for operation in history.operations().iter().filter(|operation| is_unanswered(operation)) {
         for (key, value) in written(&operation.op) {
             updates.entry(key.to_owned()).or_default().insert(value, Update::NotWritten);
@@ -238,7 +243,7 @@ fn unanswered_updates(history: &History) -> HashMap<String, HashMap<Value, Updat
 }
 
 fn find<'u>(
-    updates: &'u mut HashMap<String, HashMap<Value, Update>>,
+    updates: &'u mut FastMap<String, FastMap<Value, Update>>,
     key: &str,
     value: Value,
 ) -> Option<&'u mut Update> {

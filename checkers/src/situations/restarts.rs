@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::cluster::Cluster;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch};
+use super::{Frequent, Seen, Situation, Watch};
 use crate::evidence::TraceCoverage;
 use crate::history::NodeId;
 use crate::trace::{DiagnosticEvent, LogIndex, SnapshotOrigin, TraceEvent};
@@ -26,6 +26,10 @@ struct CrashBeforeAck {
 }
 
 impl Watch for CrashBeforeAck {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Append, Frequent::Durable, Frequent::Snapshot]
+    }
+
     fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         for id in cluster.ended_by(now) {
             seen.step(0);
@@ -152,6 +156,10 @@ struct Installed {
 }
 
 impl Watch for Installed {
+    fn frequent(&self) -> &'static [Frequent] {
+        &[Frequent::Snapshot]
+    }
+
     fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
         if self.under_cut && Cluster::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
             seen.step(0);

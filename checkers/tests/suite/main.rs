@@ -7,6 +7,7 @@
 mod brute_force;
 mod conformance;
 mod consistency;
+mod expected;
 mod formats;
 #[allow(unreachable_pub, reason = "the library of the package `checkers/peers` also contains these modules")]
 mod histories;
@@ -19,7 +20,6 @@ mod recorded;
 mod recordings;
 mod situations;
 mod stories;
-mod story;
 mod stream;
 #[allow(unreachable_pub, reason = "as for `histories`")]
 mod tester;

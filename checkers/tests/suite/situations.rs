@@ -1,6 +1,6 @@
 //! Tests each situation with two stories: one story reaches the situation, and the other story nearly reaches it.
 
-use crate::story::look;
+use crate::expected::look;
 
 /// Declares one test for each situation, with both of its stories, and one test for each additional story.
 macro_rules! situations {

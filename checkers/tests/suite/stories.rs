@@ -1,7 +1,7 @@
 //! One test for each story. A *story* is a small history or trace with the expected finding of a checker. The name of a
 //! test states the fact that its story shows.
 
-use crate::story::check;
+use crate::expected::check;
 
 /// Declares one test for each story. For example, `durable_votes: kept` stands for the story
 /// `testdata/durable-votes/kept.txt`.
@@ -38,19 +38,35 @@ stories! {
         queue_element_twice, queue_first_in_first_out, read_from_the_future, reads_go_back,
         refused_for_no_reason, same_value_twice, set_in_any_order, set_lost_element, stale_read,
         stale_read_of_few_values, swapped_away, value_from_nowhere, wrong_object;
+    elections: early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
+        vote_durable_late, vote_of_an_old_term;
+    pre_vote: fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
+        newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted,
+        refused_without_leader, round_and_transfer, tally_kept, timer_reset;
+    read_quorum: isolated, lease, restart;
+    replication: cut_off, stalled;
+    check_quorum: followers_halted, loaded_machine, slow_clock, stays, steps_down;
+    disturbance: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
+        transfer;
+    message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
     election_safety: elected_twice, no_traces, nobody_led, one_leader_a_term, several_groups, silent_node,
         two_leaders_in_a_group, two_leaders_in_a_term, without_a_fault;
-    log_matching: append_before_the_snapshot_is_durable, gap, no_entries, overwritten_tail,
-        prev_log_check_skipped, same_term_other_entry, snapshot_replaces_the_log,
+    log_matching: append_before_the_snapshot_is_durable, committed_entry_removed, gap, no_entries,
+        overwritten_tail, prev_log_check_skipped, removed_after_a_snapshot, removed_for_a_snapshot,
+        removed_without_a_conflict, same_term_other_entry, snapshot_replaces_the_log, terms_decrease,
         truncation_lost_in_a_crash;
     state_machine_safety: applied_alike, applied_twice, two_entries_at_one_index;
-    durable_votes: disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes, vote_forgotten;
+    durable_votes: sent_too_early, disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes, vote_forgotten;
+    at_most_once: applied_twice, duplicate_suppressed, no_requests;
+    reads: before_the_commit, lease_after_a_transfer, older_state_after_a_restart, served_in_time,
+        term_lost_in_a_restart, without_a_no_op;
     same_states: a_node_with_another_state_is_found_without_a_read,
         nodes_that_have_applied_the_same_have_the_same_states;
     exclusion: elected_beside_a_sleeper, one_after_the_other;
     lost_writes: all_there, cut_short, elements_of_an_old_master, one_key_was_read, one_node_is_behind,
         overwritten_in_a_register, seen_through_one_node;
-    membership: before_a_commit_of_the_term, kept_after_the_entry, one_at_a_time, two_at_once, two_voters;
+    membership: before_a_commit_of_the_term, forgotten_at_a_restart, kept_after_the_entry, latest_in_use,
+        one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
     leader_completeness: held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
     recovery: all_serve, cut_short, no_recovery_phase, one_node_silent, reads_only, slow_one_first,
         too_late;
@@ -62,11 +78,12 @@ stories! {
     leader_append_only: appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;
     monotone: commit_index_goes_back, cut_before_the_crash, disk_emptied, durable_entries_lost,
         durable_snapshot_lost, forward, term_goes_back;
-    durable_commit: acknowledged_in_memory, after_a_majority, entry_of_another_term,
-        fewer_voters_need_fewer_copies, leader_counts_itself_late, nothing_durable, only_voters_count,
+    durable_commit: acknowledged_in_memory, after_a_majority, earlier_term_counted, earlier_term_included,
+        entry_of_another_term, fewer_voters_need_fewer_copies, follower_ahead, follower_with_another_entry,
+        leader_counts_itself_late, learner_counted, nothing_durable, only_voters_count,
         snapshot_stands_for_entries;
-    snapshot_matches_log: agrees, ahead_of_the_state, another_term, none_taken, snapshot_lost_data,
-        two_encodings;
+    snapshot_matches_log: agrees, ahead_of_the_state, another_term, later_members, members_of_its_index,
+        none_taken, snapshot_lost_data, two_encodings;
     availability: constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,
         leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
         nobody_asked, old_leader_blocks_a_majority, one_node_down_is_no_excuse, the_minority_side,

@@ -15,7 +15,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use tokio::net::TcpListener;
@@ -23,19 +22,14 @@ use tracing_subscriber::EnvFilter;
 
 use crate::bugs::{self, BUGS, Bug};
 use crate::hash::Hasher;
-use crate::node::{self, NodeError, Settings, TICK};
-use crate::raft::{Config, NodeId};
+use crate::node::process::{self, Paths};
+use crate::node::{NodeError, Settings, TICK, Tuning};
+use crate::raft::NodeId;
 use crate::storage::{StorageError, describe};
 use crate::transport::Membership;
 
 /// The exit status after a disk failure.
 const EXIT_DISK: u8 = 74;
-/// Maximum number of entries in one message to a follower.
-const APPEND_ENTRIES_MAX: usize = 128;
-/// The maximum number of unanswered messages with entries to one follower.
-const PIPELINE_MAX: usize = 16;
-/// The size of a snapshot chunk in bytes. Chunks are small, so that they do not delay the leader's heartbeats.
-const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 
 /// A node of raft-kv, a replicated key-value store with etcd's v3 JSON API.
 #[derive(Debug, Parser)]
@@ -82,23 +76,22 @@ struct Cli {
     lease_margin: f64,
     /// Time between two heartbeats of a leader, rounded down to ticks of 10 ms
     #[arg(long, value_name = "MS", default_value_t = 100)]
-    heartbeat_ms: u64,
+    heartbeat_ms: u32,
     /// Minimum time without a message from a leader after which a follower campaigns. The actual timeout is up to
     /// twice as long
     #[arg(long, value_name = "MS", default_value_t = 1000)]
-    election_ms: u64,
+    election_ms: u32,
     /// Number of applied entries between two snapshots
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     snapshot_entries: u64,
-    /// Time after which a client's request times out
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..))]
-    request_timeout_ms: u64,
     /// Seed of the random part of the election timeouts
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
     /// Activate a planted bug: one decision that deviates from the Raft paper
     #[arg(long, value_name = "NAME")]
     bug: Option<String>,
+    #[command(flatten)]
+    tuning: Tuning,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -144,7 +137,8 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
         .with_ansi(false)
         .with_target(false)
         .init();
-    match run(settings, cli.listen_client) {
+    let paths = Paths { data_dir: cli.data_dir, trace: cli.trace, failpoints: cli.failpoints };
+    match run(settings, paths, cli.listen_client) {
         Ok(()) => ExitCode::SUCCESS,
         Err((cli_error, status)) => print_error(&cli_error, status),
     }
@@ -168,10 +162,10 @@ fn print_error(cli_error: &CliError, status: u8) -> ExitCode {
     ExitCode::from(status)
 }
 
-fn run(settings: Settings, listen_client: SocketAddr) -> Result<(), (CliError, u8)> {
+fn run(settings: Settings, paths: Paths, listen_client: SocketAddr) -> Result<(), (CliError, u8)> {
     let id = settings.membership.id;
     let listen_peers = settings.membership.peers[&id];
-    let data_dir = settings.data_dir.display().to_string();
+    let data_dir = paths.data_dir.display().to_string();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         let what = format!("failed to start n{id}: start the runtime: {}", describe(&error));
         (CliError { what, help: "raise the limit of open files (ulimit -n)".into() }, 1)
@@ -186,7 +180,7 @@ fn run(settings: Settings, listen_client: SocketAddr) -> Result<(), (CliError, u
         );
         // Run the node as a task. The runtime would wake a future that runs directly in `block_on` through the kernel,
         // which is slower.
-        let node = tokio::spawn(node::run(settings, clients, peers));
+        let node = tokio::spawn(process::run(settings, paths, clients, peers));
         node.await.expect("a panic ends the process").map_err(|error| {
             let what = format!("n{id} has to stop: {error}");
             let (help, status) = help(&error);
@@ -268,12 +262,12 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
         [] => peers.keys().copied().collect(),
         founders => founders.iter().copied().collect(),
     };
-    let tick_ms = TICK.as_millis() as u64;
+    let tick_ms = TICK.subsec_millis();
     if cli.heartbeat_ms < tick_ms {
         let what = format!("--heartbeat-ms {}: shorter than a tick of {tick_ms} ms", cli.heartbeat_ms);
         return Err(cli_error(what, "choose 10 or more"));
     }
-    if cli.election_ms < 2 * cli.heartbeat_ms {
+    if cli.election_ms / 2 < cli.heartbeat_ms {
         let what =
             format!("--election-ms {}: less than two heartbeats of {} ms", cli.election_ms, cli.heartbeat_ms);
         return Err(cli_error(
@@ -281,7 +275,7 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
             "otherwise one lost heartbeat starts an election; ten heartbeats are usual",
         ));
     }
-    let lease_ms = match cli.reads {
+    let lease_margin = match cli.reads {
         Reads::ReadIndex => None,
         Reads::Lease if cli.check_quorum == Switch::Off => {
             let what =
@@ -293,39 +287,20 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
             let what = format!("--lease-margin {}: not a valid fraction", cli.lease_margin);
             return Err(cli_error(what, "choose a value above 0 and up to 1"));
         }
-        // Subtract one tick from the election timeout: a follower counts whole ticks, and its first tick may come
-        // immediately after the heartbeat.
-        Reads::Lease => Some(((cli.election_ms - tick_ms) as f64 * cli.lease_margin) as u64),
-    };
-    let ticks = |flag: &str, ms: u64| {
-        u32::try_from(ms / tick_ms)
-            .map_err(|_| cli_error(format!("{flag} {ms}: too long"), "choose a smaller value"))
+        Reads::Lease => Some(cli.lease_margin),
     };
     Ok(Settings {
-        raft: Config {
-            id: cli.id,
-            voters: founders.iter().copied().collect(),
-            joins: cli.join,
-            lease_ms,
-            heartbeat_ticks: ticks("--heartbeat-ms", cli.heartbeat_ms)?,
-            election_ticks: ticks("--election-ms", cli.election_ms)?,
-            pre_vote: cli.pre_vote == Switch::On,
-            check_quorum: cli.check_quorum == Switch::On,
-            append_entries_max: APPEND_ENTRIES_MAX,
-            pipeline_max: PIPELINE_MAX,
-            snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
-            // A follower that lacks fewer entries than `entries_kept` needs no snapshot.
-            entries_kept: cli.snapshot_entries / 2,
-            seed: cli.seed,
-        },
+        joins: cli.join,
+        pre_vote: cli.pre_vote == Switch::On,
+        check_quorum: cli.check_quorum == Switch::On,
+        lease_margin,
+        heartbeat_ms: cli.heartbeat_ms,
+        election_ms: cli.election_ms,
+        snapshot_entries: cli.snapshot_entries,
+        seed: cli.seed,
+        tuning: cli.tuning,
         bug: cli.bug.as_deref().map(find_bug).transpose()?,
         membership: Membership { id: cli.id, cluster: cluster_id(&peers, &founders), peers, founders },
-        election_timeout: Duration::from_millis(cli.election_ms),
-        data_dir: cli.data_dir.clone(),
-        trace: cli.trace.clone(),
-        failpoints: cli.failpoints.clone(),
-        snapshot_entries: cli.snapshot_entries,
-        request_timeout: Duration::from_millis(cli.request_timeout_ms),
     })
 }
 
@@ -381,15 +356,16 @@ mod tests {
     #[test]
     fn the_defaults_are_a_heartbeat_of_100_ms_and_an_election_timeout_of_1_s() {
         let settings = parse(GOOD).expect("good usage");
-        assert_eq!((settings.raft.heartbeat_ticks, settings.raft.election_ticks), (10, 100));
-        assert!(settings.raft.pre_vote && settings.raft.check_quorum);
-        assert_eq!(settings.raft.voters, [1, 2]);
-        assert_eq!(settings.raft.lease_ms, None);
-        let leases =
-            |more: &str| parse(&format!("{GOOD} --reads lease{more}")).map(|settings| settings.raft.lease_ms);
+        assert_eq!((settings.raft().heartbeat_ticks, settings.raft().election_ticks), (10, 100));
+        assert!(settings.raft().pre_vote && settings.raft().check_quorum);
+        assert_eq!(settings.raft().voters, [1, 2]);
+        assert_eq!(settings.raft().lease_ms, None);
+        let leases = |more: &str| {
+            parse(&format!("{GOOD} --reads lease{more}")).map(|settings| settings.raft().lease_ms)
+        };
         assert_eq!(leases(""), Ok(Some(891)), "0.9 of the election timeout less a tick");
         assert!(leases(" --check-quorum off").is_err() && leases(" --lease-margin 1.5").is_err());
-        assert!(!parse(&format!("{GOOD} --pre-vote off")).expect("good usage").raft.pre_vote);
+        assert!(!parse(&format!("{GOOD} --pre-vote off")).expect("good usage").raft().pre_vote);
     }
 
     #[test]

@@ -126,9 +126,14 @@ pub fn find(name: &str) -> Option<&'static Failpoint> {
 #[derive(Clone, Debug, Default)]
 pub struct Failpoints(Option<Arc<Shared>>);
 
+/// The payload with which a simulated node unwinds when it crashes at this failpoint.
+#[derive(Debug)]
+pub struct Crashed(pub &'static Failpoint);
+
 #[derive(Debug)]
 struct Shared {
-    path: PathBuf,
+    /// The failpoint file; `None` in the simulation.
+    path: Option<PathBuf>,
     /// Whether any failpoint is armed. If no failpoint is armed, reaching a failpoint costs only one atomic load.
     any: AtomicBool,
     state: Mutex<State>,
@@ -154,19 +159,33 @@ impl Failpoints {
     /// thread that reaches a failpoint may not own the node's main handle.
     #[must_use]
     pub fn watch(path: &Path, trace: TraceWriter) -> Self {
-        let state = State { text: String::new(), armed: Vec::new(), trace };
-        let shared = Shared { path: path.to_owned(), any: AtomicBool::new(false), state: Mutex::new(state) };
-        let failpoints = Self(Some(Arc::new(shared)));
+        let failpoints = Self::new(Some(path.to_owned()), trace);
         failpoints.refresh();
         failpoints
     }
 
+    /// Returns failpoints for a simulated node. An armed failpoint unwinds with [`Crashed`] and does not end the process.
+    #[must_use]
+    pub fn unwinding() -> Self {
+        Self::new(None, TraceWriter::none(0))
+    }
+
+    fn new(path: Option<PathBuf>, trace: TraceWriter) -> Self {
+        let state = Mutex::new(State { text: String::new(), armed: Vec::new(), trace });
+        Self(Some(Arc::new(Shared { path, any: AtomicBool::new(false), state })))
+    }
+
     /// Reads the failpoint file again and updates the armed failpoints.
     pub fn refresh(&self) {
-        let Some(shared) = &self.0 else { return };
+        let Some(path) = self.0.as_ref().and_then(|shared| shared.path.as_ref()) else { return };
         // A missing file counts as empty. The file is small, so reading it costs hardly more than checking its
         // modification time.
-        let text = std::fs::read_to_string(&shared.path).unwrap_or_default();
+        self.arm(std::fs::read_to_string(path).unwrap_or_default());
+    }
+
+    /// Replaces the armed failpoints. `text` has the format of the failpoint file.
+    pub fn arm(&self, text: String) {
+        let Some(shared) = &self.0 else { return };
         let mut state = shared.state.lock().expect("no thread panics with the failpoints locked");
         if text == state.text {
             return;
@@ -191,6 +210,11 @@ impl Failpoints {
         let Some(armed) = state.armed.iter_mut().find(|armed| armed.name == point.name) else { return };
         armed.hits_left -= 1;
         if armed.hits_left == 0 {
+            if shared.path.is_none() {
+                state.armed.clear();
+                drop(state);
+                std::panic::resume_unwind(Box::new(Crashed(point)));
+            }
             state.trace.push(TraceEvent::Failpoint { name: point.name.to_owned() });
             if let Err(error) = state.trace.flush() {
                 eprintln!("failpoint {}: write the trace: {error}", point.name);

@@ -1,20 +1,52 @@
 //! The decisions on which Raft's safety and liveness depend. Each decision is a method of [`Rules`].
 //!
-//! The protocol in [`crate::raft`] calls a method of [`Rules`] wherever the paper uses "must". The default methods
-//! implement the paper, so [`Paper`] needs no methods of its own. A planted bug ([`crate::bugs`]) overrides only the
-//! methods that contain its mistake. Tests with a planted bug therefore run the same protocol code as tests without a
-//! bug.
+//! The protocol in [`crate::raft`] calls a method of [`Rules`] wherever the paper uses "must". So do the storage, the
+//! transport, the node and the API. The default methods are correct. A planted bug ([`crate::bugs`]) overrides only the
+//! methods that contain its mistake. Tests with a planted bug therefore run the same code as tests without a bug.
 //!
 //! "Raft paper" is "In Search of an Understandable Consensus Algorithm (Extended Version)" (Ongaro, Ousterhout 2014),
 //! cited by section (§5.1) and figure. "Thesis" is "Consensus: Bridging Theory and Practice" (Ongaro 2014).
 
-use crate::raft::{Index, NodeId, Term};
+use std::ops::Deref;
+
+use crate::node::Host;
+use crate::raft::{Index, NodeId, Role, Term};
 
 /// The rules of Raft as published.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Paper;
 
-impl Rules for Paper {}
+impl Rules for Paper {
+    fn enforces_invariants(&self) -> bool {
+        true
+    }
+}
+
+/// The rules that were selected at the start. With the feature `fixed-rules`, they are always [`Paper`], so that the
+/// compiler removes the calls. The benchmark `rules` compares both builds.
+#[derive(Clone, Copy)]
+pub(crate) struct Selected(&'static dyn Rules);
+
+impl Selected {
+    const IS_FIXED: bool = cfg!(feature = "fixed-rules");
+
+    pub(crate) fn new(rules: &'static dyn Rules) -> Self {
+        assert!(
+            !Self::IS_FIXED || rules.enforces_invariants(),
+            "a planted bug needs a build without the feature fixed-rules"
+        );
+        Self(rules)
+    }
+}
+
+impl Deref for Selected {
+    type Target = dyn Rules;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        if Self::IS_FIXED { &Paper } else { self.0 }
+    }
+}
 
 /// The last entry of a log. Elections compare logs by the term first, then by the index (§5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +58,7 @@ pub struct LogEnd {
 }
 
 /// The decisions on which safety and liveness depend. The default implementation of each method follows the paper. The
-/// documentation of each method explains what goes wrong if a node decides differently.
+/// planted bug that overrides a method explains what goes wrong if a node decides differently.
 pub trait Rules: Sync {
     /// Whether `votes` out of `voters` are enough to win an election, commit an entry, serve a read or stay leader.
     ///
@@ -42,7 +74,7 @@ pub trait Rules: Sync {
     /// planted bug violates invariants on purpose. A node with a planted bug continues, so that the checkers can find
     /// the effects of the bug.
     fn enforces_invariants(&self) -> bool {
-        true
+        false
     }
 
     // Elections.
@@ -93,6 +125,21 @@ pub trait Rules: Sync {
         true
     }
 
+    /// Whether a follower keeps its term when it receives an `Append` of an earlier term (§5.1).
+    fn term_never_decreases(&self) -> bool {
+        true
+    }
+
+    /// Whether a leader steps down when a reply contains a newer term (Figure 2, rules for all servers).
+    fn adopts_term_of_append_reply(&self) -> bool {
+        true
+    }
+
+    /// Whether a candidate requests and counts only the votes of voters (thesis §4.2.1).
+    fn only_voters_elect(&self) -> bool {
+        true
+    }
+
     // PreVote and CheckQuorum.
 
     /// Whether a node that receives a `PreVote` request keeps its own term (thesis §9.6).
@@ -123,6 +170,49 @@ pub trait Rules: Sync {
     ///
     /// Otherwise, a leader that can send but not receive prevents its followers from electing a working leader.
     fn leader_checks_quorum(&self) -> bool {
+        true
+    }
+
+    /// Whether a node with this role sends `PreVote` requests when its election timeout expires, if PreVote is on
+    /// (thesis §9.6).
+    fn asks_for_pre_votes(&self, role: Role) -> bool {
+        let _ = role;
+        true
+    }
+
+    /// Whether a node leaves its election timer running when it grants a PreVote (thesis §9.6).
+    fn pre_vote_keeps_timer(&self) -> bool {
+        true
+    }
+
+    /// Whether a follower treats a `PreVote` request of its former leader like any other (thesis §9.6).
+    fn grants_pre_vote_to_former_leader(&self) -> bool {
+        true
+    }
+
+    /// Whether a pre-candidate adopts a newer term from a refusal (§5.1).
+    fn adopts_term_of_pre_vote_refusal(&self) -> bool {
+        true
+    }
+
+    /// Whether a node forgets its leader when it becomes a pre-candidate (thesis §9.6).
+    fn pre_candidate_forgets_leader(&self) -> bool {
+        true
+    }
+
+    /// Whether each round of `PreVote` requests starts without grants (thesis §9.6).
+    fn discards_old_pre_votes(&self) -> bool {
+        true
+    }
+
+    /// Whether a leader ignores a PreVote that arrives after its election (thesis §9.6).
+    fn ignores_late_pre_votes(&self) -> bool {
+        true
+    }
+
+    /// Whether a node ignores `Vote` requests while it receives messages from a leader, if CheckQuorum is on (thesis
+    /// §4.2.3).
+    fn sticks_to_leader(&self) -> bool {
         true
     }
 
@@ -176,6 +266,21 @@ pub trait Rules: Sync {
     /// Data that is written but not synced exists only in the kernel's page cache. A crash of the node does not destroy
     /// this data, but a power loss does.
     fn syncs_writes(&self) -> bool {
+        true
+    }
+
+    /// Whether only a successful reply changes the match index of a follower (Figure 2, leaders).
+    fn rejection_keeps_match_index(&self) -> bool {
+        true
+    }
+
+    /// Whether a follower also removes the first conflicting entry itself (Figure 2, AppendEntries step 3).
+    fn truncates_conflicting_entry(&self) -> bool {
+        true
+    }
+
+    /// Whether a leader continues with earlier entries after a rejection (§5.3).
+    fn backs_up_after_rejection(&self) -> bool {
         true
     }
 
@@ -269,6 +374,16 @@ pub trait Rules: Sync {
         true
     }
 
+    /// Whether a node that starts uses the latest configuration in its log, applied or not (thesis §4.1).
+    fn recovers_members_from_log(&self) -> bool {
+        true
+    }
+
+    /// Whether a leader without a quorum leaves the membership unchanged (thesis §4.1).
+    fn keeps_unreachable_members(&self) -> bool {
+        true
+    }
+
     // Leases (thesis §6.4.1).
 
     /// Whether a lease starts when the leader sends the heartbeat, not when the replies of a majority arrive.
@@ -289,6 +404,12 @@ pub trait Rules: Sync {
     /// election timeout.
     fn lease_ms(&self, granted_ms: u64) -> u64 {
         granted_ms
+    }
+
+    /// Returns the time in ms with which leases are measured. `ticks` is the number of ticks since the node started.
+    fn lease_clock_ms(&self, host: &dyn Host, ticks: u64) -> u64 {
+        let _ = ticks;
+        host.monotonic_ms()
     }
 
     // Reads.
@@ -322,6 +443,11 @@ pub trait Rules: Sync {
         true
     }
 
+    /// Whether a restarted node asks the leader for a read index, even before it has applied its log again (§8).
+    fn reads_wait_for_replay(&self) -> bool {
+        true
+    }
+
     // Snapshots and the state machine.
 
     /// Whether a follower keeps its state when it receives a snapshot that ends at or before its commit index.
@@ -337,6 +463,102 @@ pub trait Rules: Sync {
     fn state_salt(&self, node: NodeId) -> u64 {
         let _ = node;
         0
+    }
+
+    /// Returns the last index of a snapshot whose state includes the entries up to `applied` (§7).
+    fn snapshot_index(&self, applied: Index) -> Index {
+        applied
+    }
+
+    /// Whether a follower keeps the entries after a received snapshot that matches its log (Figure 13, step 6).
+    fn snapshot_keeps_later_entries(&self) -> bool {
+        true
+    }
+
+    /// Whether a snapshot contains the session table (thesis §6.3).
+    fn snapshots_contain_sessions(&self) -> bool {
+        true
+    }
+
+    /// Whether a leader sends its snapshot to a follower that needs compacted entries (§7).
+    fn sends_snapshots(&self) -> bool {
+        true
+    }
+
+    /// Returns the index whose membership configuration a snapshot up to `index` contains. `last` is the last index of
+    /// the log (§7).
+    fn snapshot_members_index(&self, index: Index, last: Index) -> Index {
+        let _ = last;
+        index
+    }
+
+    /// Whether followers execute committed commands (Figure 2, rules for all servers).
+    fn followers_apply(&self) -> bool {
+        true
+    }
+
+    // Storage.
+
+    /// Whether a new term and the vote in this term are stored in one record (Figure 2, persistent state).
+    fn writes_term_and_vote_together(&self) -> bool {
+        true
+    }
+
+    /// Whether the log on disk is discarded when a snapshot replaces the log in memory (Figure 13, step 7).
+    fn snapshot_resets_stored_log(&self) -> bool {
+        true
+    }
+
+    /// Whether a snapshot file is synced before it is renamed and the log is compacted (thesis §5.1).
+    fn syncs_snapshots(&self) -> bool {
+        true
+    }
+
+    /// Whether a node refuses to start if a synced record of its log is damaged.
+    fn refuses_damaged_log(&self) -> bool {
+        true
+    }
+
+    /// Whether a node stops when a sync of its log fails.
+    fn stops_after_failed_sync(&self) -> bool {
+        true
+    }
+
+    /// Whether a node leaves a damaged data directory to the operator (thesis §3.8).
+    fn keeps_damaged_directory(&self) -> bool {
+        true
+    }
+
+    // Transport and client requests.
+
+    /// Whether the state machine skips a retried request that it has executed before (thesis §6.3).
+    fn detects_duplicates(&self) -> bool {
+        true
+    }
+
+    /// Whether the API reports that a write that has timed out may still take effect (§8).
+    fn timeouts_are_indefinite(&self) -> bool {
+        true
+    }
+
+    /// Whether a node answers a client only when the applied entry contains the request of this client (§8).
+    fn answers_by_request_id(&self) -> bool {
+        true
+    }
+
+    /// Whether a node repeats a write under the id of the original request (thesis §6.3).
+    fn retries_keep_request_id(&self) -> bool {
+        true
+    }
+
+    /// Returns how many of the last messages of a failed connection the transport sends again.
+    fn messages_resent_after_reconnect(&self) -> usize {
+        0
+    }
+
+    /// Whether the transport verifies the checksum of each message.
+    fn verifies_frames(&self) -> bool {
+        true
     }
 }
 

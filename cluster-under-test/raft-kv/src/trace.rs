@@ -21,7 +21,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::hash::Hasher;
-use crate::raft::{Entry, Index, Member, NodeId, Payload, Role, Suffrage, Term};
+use crate::raft::{Entry, Index, Member, NodeId, Payload, RequestId, Role, Suffrage, Term};
 
 /// The version of the trace format.
 pub const FORMAT: u32 = 1;
@@ -35,6 +35,18 @@ impl Digest {
     #[must_use]
     pub fn of_bytes(bytes: &[u8]) -> Self {
         Self(Hasher::default().field(bytes).finish())
+    }
+
+    /// Returns the digest of the id of a request.
+    #[must_use]
+    pub fn of_request(request: RequestId) -> Self {
+        Self(
+            Hasher::default()
+                .number(request.node)
+                .number(request.incarnation)
+                .number(request.sequence)
+                .finish(),
+        )
     }
 
     /// Returns the digest of an entry: its index, term and payload.
@@ -167,6 +179,9 @@ pub enum TraceEvent {
         digest: Digest,
         /// Digest of the whole state after applying the entry.
         state: Digest,
+        /// Digest of the id of the request that was executed. Missing if the entry contains no command, or a duplicate.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        request: Option<Digest>,
     },
     /// A snapshot is durable.
     Snapshot {
@@ -178,6 +193,8 @@ pub enum TraceEvent {
         origin: SnapshotOrigin,
         /// Digest of the encoded state.
         data: Digest,
+        /// The membership configuration in the snapshot.
+        members: Box<MemberIds>,
     },
     /// The state of the state machine was replaced by a snapshot: when the node started, or when it installed a
     /// snapshot.
@@ -254,11 +271,35 @@ pub enum TraceEvent {
         /// The phase.
         phase: TransferPhase,
     },
+    /// The node has sent more messages to a peer.
+    Messages {
+        /// The peer.
+        #[serde(with = "node_name")]
+        to: NodeId,
+        /// The number of messages since the last such event for this peer, or since the node started.
+        count: u64,
+    },
+    /// The storage has reported that a vote is durable.
+    VoteStored {
+        /// The term of the vote.
+        term: Term,
+    },
     /// The node crashes at a failpoint.
     Failpoint {
         /// The failpoint's name.
         name: String,
     },
+}
+
+/// The members of a membership configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberIds {
+    /// The members with a vote.
+    #[serde(with = "node_name::list")]
+    pub voters: Vec<NodeId>,
+    /// The members without a vote.
+    #[serde(with = "node_name::list")]
+    pub learners: Vec<NodeId>,
 }
 
 /// The answer to a `PreVote` request.

@@ -46,13 +46,24 @@ pub struct ClientOptions {
     /// The type of the objects that the client accesses. For example, an `add` to a set needs a different request than
     /// an `add` to a counter.
     pub object: Object,
-    /// Whether each write is a transaction whose condition applies to a range of keys.
-    pub guarded: bool,
+    /// The condition of updates. Only the client for etcd's gateway uses this option.
+    pub guard: Guard,
     /// How updates depend on a lease. `None` if the client uses no leases.
     pub lease: Option<Lease>,
     /// The number of replicas that must have received a write before the client reports success. Only the client for
     /// Redis uses this option.
     pub wait_replicas: u16,
+}
+
+/// The condition under which an update takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guard {
+    /// An update of a list or a counter requires that the key still has the revision that the client has read.
+    Revision,
+    /// Each write of a register is a transaction whose condition applies to a range of keys.
+    Range,
+    /// An update of a list or a counter has no condition. If the system applies it twice, it takes effect twice.
+    Unguarded,
 }
 
 /// How updates depend on a lease.

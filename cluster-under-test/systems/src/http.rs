@@ -23,10 +23,11 @@ pub(super) struct Connection {
 
 /// The reason why a request failed.
 #[derive(Debug)]
-pub(super) struct RequestError {
+pub struct RequestError {
     /// Whether the request may have taken effect, or may still take effect.
-    pub(super) may_have_effect: bool,
-    pub(super) reason: String,
+    pub may_have_effect: bool,
+    /// The cause, for the history.
+    pub reason: String,
 }
 
 impl Connection {

@@ -32,9 +32,11 @@ mod system;
 mod zookeeper;
 
 pub use bully::Bully;
-pub use client::{Client, ClientOptions, Lease, SESSION};
+pub use client::{Client, ClientOptions, Guard, Lease, SESSION};
 pub use described::DescriptionFile;
 pub use etcd::Etcd;
+pub use etcd::gateway::{Posted, simulated_client};
+pub use http::RequestError;
 pub use node::NodeSpec;
 pub use observe::{LogLine, Observe, State, Translator};
 pub use raft_kv::{RaftKv, rules};

@@ -128,7 +128,8 @@ impl StartNode for RaftKv {
             .args(["--snapshot-entries", &settings.snapshot_entries.to_string()])
             .args(["--reads", reads(settings.reads)])
             .args(["--lease-margin", &format!("{:.2}", f64::from(settings.lease_margin_percent) / 100.0)])
-            .args(["--seed", &node.seed.to_string()]);
+            .args(["--seed", &node.seed.to_string()])
+            .args(settings.tuning.options());
         if let Some(path) = &node.failpoints {
             command.arg("--failpoints").arg(path);
         }

@@ -1,5 +1,6 @@
 //! The settings of the nodes, for all systems.
 
+use raft_kv::node::Tuning;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -38,6 +39,9 @@ pub struct Settings {
     /// Redis uses this setting.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub wait_replicas: u16,
+    /// The settings that only raft-kv has.
+    #[serde(default, skip_serializing_if = "Tuning::is_default")]
+    pub tuning: Tuning,
     /// The name of the planted bug, if any.
     pub bug: Option<String>,
 }
@@ -78,6 +82,7 @@ impl Default for Settings {
             lease_margin_percent: default_lease_margin(),
             unsafe_no_fsync: false,
             wait_replicas: 0,
+            tuning: Tuning::default(),
             bug: None,
         }
     }

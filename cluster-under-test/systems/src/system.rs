@@ -115,6 +115,8 @@ pub struct Facts {
     pub has_leases: bool,
     /// Whether the condition of a transaction can apply to a range of keys.
     pub compares_ranges: bool,
+    /// Whether clients can update a list or a counter with one request that has no condition.
+    pub has_unguarded_updates: bool,
     /// The port to which a user can send requests by hand. `None` if the adapter does not know such a port.
     pub client_endpoint: Option<ClientEndpoint>,
     /// The failpoints at which a node can be made to crash, if the system has failpoints.
@@ -150,6 +152,7 @@ impl Default for Facts {
             states: None,
             has_leases: false,
             compares_ranges: false,
+            has_unguarded_updates: true,
             client_endpoint: None,
             failpoints: None,
             members: None,

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fs::File;
 use std::net::Ipv4Addr;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use checkers::history::NodeId;
 use harness::plan::Plan;
@@ -44,6 +44,11 @@ impl Loopback {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
         for spec in &started.specs {
             for mut command in system.launch(spec, &plan.settings)? {
+                // A separate program of raft-kv has the options of the subcommand.
+                if let ("raft-kv", Some(program)) = (plan.system.as_str(), &plan.program) {
+                    let subcommand = std::mem::replace(&mut command, Command::new(&program.path));
+                    command.args(subcommand.get_args().skip(1));
+                }
                 let (stdout, stderr) = (File::create(spec.stdout())?, File::create(spec.stderr())?);
                 command.stdin(Stdio::null()).stdout(stdout).stderr(stderr);
                 started.nodes.push(command.spawn()?);

@@ -21,6 +21,7 @@ use crate::report::NextSteps;
 use crate::run_dir::RunDir;
 use crate::spec::RunConfig;
 
+mod bugs;
 mod check;
 mod clean;
 mod compare;
@@ -65,7 +66,12 @@ enum Command {
     /// Run systems with documented behaviour and report where the verdict differs from the documentation
     Conformance(conformance::Args),
     /// Simulate raft-kv in virtual time with many seeds; starts no nodes
+    ///
+    /// With --faults or --scenario, a seed has the same plan as in `harness test`. Otherwise, each seed draws many
+    /// overlapping faults, and also the size, settings, workload and rate that you do not set, in place of their defaults.
     Simulate(simulate::Args),
+    /// Test the harness itself: search for each planted bug of raft-kv, and for false alarms
+    Bugs(bugs::Args),
     /// Check recorded runs or history files again; starts no nodes
     Check(check::Args),
     /// Write the HTML report of a recorded run, or the index of a results directory
@@ -139,6 +145,7 @@ fn run(command: &Command) -> Result<ExitCode> {
         Command::Compare(args) => compare::run(args),
         Command::Elections(args) => elections::run(args),
         Command::Conformance(args) => conformance::run(args),
+        Command::Bugs(args) => bugs::run(args),
         Command::Simulate(args) => simulate::run(args),
         Command::Check(args) => check::run(args),
         Command::Nightly(args) => nightly::run(args),

@@ -121,7 +121,7 @@ pub(super) fn init(args: &Init) -> Result<ExitCode> {
 }
 
 /// Parses `90m`, `2h` or `600s`.
-fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
+pub(super) fn duration(text: &str) -> std::result::Result<Duration, &'static str> {
     const EXPECTED: &str = "write a whole number with a unit, such as 90m or 2h";
     match limits::seconds(text) {
         None => Err(EXPECTED),

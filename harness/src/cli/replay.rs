@@ -9,6 +9,7 @@ use super::place::Place;
 use crate::child::{Runner, default_jobs};
 use crate::consent;
 use crate::judge::judge_run;
+use crate::plan::Plan;
 use crate::replay::{Repetition, replay};
 use crate::run_dir::RunDir;
 use crate::simulation;
@@ -27,6 +28,12 @@ pub(super) struct Args {
     /// Inject faults at the times of the plan, instead of at the events that preceded them in the recorded run
     #[arg(long)]
     as_planned: bool,
+    /// Run the plan of a simulated run on real processes
+    #[arg(long)]
+    real: bool,
+    /// Run the plan of a real run of raft-kv in the simulation; each repetition has other election timeouts and latencies
+    #[arg(long, conflicts_with = "real")]
+    simulated: bool,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -53,8 +60,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         as_planned: args.as_planned,
     };
     let mut plan = recorded.read_plan()?;
-    if let Some(config) = &plan.simulation {
-        return simulated(&recorded, config);
+    if plan.simulation.is_some() && !args.real {
+        return simulated(&recorded, &plan);
+    }
+    plan = plan.in_environment(args.simulated.then(simulation::Environment::default));
+    if args.simulated {
+        simulation::check_system(&plan.system)?;
     }
     consent::admit(&mut plan, args.allow_programs)?;
     let mut replayed = replay(&recorded, plan, &runner, repetition)?;
@@ -64,8 +75,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// Simulates a recorded run again and checks that it has the same events.
-fn simulated(recorded: &RunDir, config: &simulation::Config) -> Result<ExitCode> {
-    if !simulation::is_same(recorded, config)? {
+fn simulated(recorded: &RunDir, plan: &Plan) -> Result<ExitCode> {
+    if !simulation::is_same(recorded, plan)? {
         let message = "the simulation differs from the saved run, because this version of harness simulates differently";
         return Err(Error::harness(message).help("use the version that saved the run; plan.json contains it"));
     }

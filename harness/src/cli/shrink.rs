@@ -1,6 +1,5 @@
 //! `harness shrink`: finds the smallest plan that still fails.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,10 +9,11 @@ use systems::error::{Error, Result};
 use super::place::Place;
 use crate::child::{Runner, default_jobs, print_progress};
 use crate::consent;
-use crate::judge::{judge_and_report, judge_run};
-use crate::run_dir::{RunDir, fresh_directory};
+use crate::judge::judge_run;
+use crate::plan::Plan;
+use crate::run_dir::RunDir;
 use crate::shrink::{Effort, shrink};
-use crate::simulation::{self, Config};
+use crate::simulation;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -42,8 +42,8 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let failed = RunDir::open(&args.run)?;
     let mut plan = failed.read_plan()?;
-    if let Some(config) = &plan.simulation {
-        return simulated(&failed, config, args);
+    if plan.simulation.is_some() {
+        return simulated(&failed, &plan, args);
     }
     consent::admit(&mut plan, args.allow_programs)?;
     plan.commands().iter().for_each(|command| print_progress(command));
@@ -75,21 +75,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// Finds a smaller simulated run, and saves it as a run directory.
-fn simulated(failed: &RunDir, config: &simulation::Config, args: &Args) -> Result<ExitCode> {
+fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
     let Some(diagnosis) = judge_run(failed)?.diagnosis else {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));
     };
-    let smallest = simulation::shrink(config, &diagnosis.checker)?;
-    let Config { seed, nodes, processes, drive_ticks, .. } = &smallest.config;
-    let directory = fresh_directory(&args.place.results.join("shrink"), &format!("simulated-{seed}"))?;
-    fs::remove_dir(&directory).map_err(|error| Error::io("replace", &directory, &error))?;
-    let run = simulation::save(&directory, &smallest.config, &smallest.recording)?;
-    judge_and_report(&run, true)?;
+    let smallest = simulation::shrink(plan, &diagnosis.checker);
+    let run = simulation::save_in(&args.place.results.join("shrink"), &smallest)?;
     let (program, run) = (super::program(), super::path_argument(run.path()));
-    super::print(&format!(
-        "  smallest  {nodes} nodes, {processes} clients, {drive_ticks} ticks, seed {seed} (before: {} nodes, {} clients, {} ticks)\n  \
-         explain   {program} explain {run}\n",
-        config.nodes, config.processes, config.drive_ticks,
-    ))?;
+    super::print(&format!("  smallest  {}\n  explain   {program} explain {run}\n", smallest.summary()))?;
     Ok(ExitCode::SUCCESS)
 }

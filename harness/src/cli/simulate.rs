@@ -3,17 +3,24 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use checkers::{Finding, Verdict, finding, verdict};
-use clap::builder::NonEmptyStringValueParser;
+use checkers::finding::count;
+use checkers::situations::{self, Observed};
+use checkers::{Finding, SITUATIONS, Verdict, verdict};
+use nix::time::{ClockId, clock_gettime};
 use serde_json::json;
+use sha2::{Digest, Sha256};
 use systems::error::{Error, Result};
-use systems::{Reads, Settings};
 
-use crate::judge::judge_and_report;
-use crate::simulation::{Config, save, simulate, sweep};
-use crate::spec::Switch;
+use crate::child::print_progress;
+use crate::report::Many;
+use crate::self_check::test_checkers;
+use crate::simulation::{Planner, SimulationSpec, save, simulate, simulate_with_files, sweep};
 
+/// Number of runs between two updates of the progress. Situations are counted only in the first of these batches,
+/// because they do not affect the verdict.
+const BATCH: u64 = 1000;
 /// Maximum number of seeds whose findings are printed. Further seeds usually fail in the same way.
 const PRINTED_SEEDS_MAX: usize = 5;
 
@@ -23,26 +30,13 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u64,
     /// Number of runs; each has the next seed
-    #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     runs: u64,
-    /// Number of nodes
-    #[arg(long, default_value_t = 5, value_name = "N")]
-    nodes: u16,
-    /// PreVote: a node asks whether it could win before it starts an election (Raft thesis, 9.6)
-    #[arg(long, default_value = "on", value_name = "on|off")]
-    pre_vote: Switch,
-    /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2)
-    #[arg(long, default_value = "on", value_name = "on|off")]
-    check_quorum: Switch,
-    /// How a node serves reads: `read-index` asks a majority each time; `lease` trusts the leader's lease
-    #[arg(long, default_value = "read-index", value_name = "read-index|lease", hide_possible_values = true)]
-    reads: Reads,
-    /// Make the clocks of leaders so slow that lease reads can be stale
+    #[command(flatten)]
+    spec: SimulationSpec,
+    /// Print the SHA-256 of all histories and traces, which is the same for the same seeds in every build of this version
     #[arg(long)]
-    skewed_clocks: bool,
-    /// Run raft-kv with this planted bug (`harness list bugs`)
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    bug: Option<String>,
+    hash: bool,
     /// Save a run that is not valid as a run directory for `explain`, `replay` and `shrink`: the one that shows the cause best;
     /// the directory must not exist
     #[arg(long, value_name = "DIR")]
@@ -52,94 +46,157 @@ pub(super) struct Args {
     json: bool,
 }
 
-impl Args {
-    fn config(&self, seed: u64) -> Config {
-        let config = Config::new(seed);
-        let settings = Settings {
-            pre_vote: self.pre_vote == Switch::On,
-            check_quorum: self.check_quorum == Switch::On,
-            reads: self.reads,
-            bug: self.bug.clone(),
-            ..config.settings
-        };
-        Config { nodes: self.nodes, skewed_clocks: self.skewed_clocks, settings, ..config }
-    }
+/// The result of one seed.
+struct Run {
+    /// The findings that are not valid.
+    findings: Vec<Finding>,
+    reached: Vec<bool>,
+    hash: Option<Sha256>,
+    duration: Duration,
+    operations: usize,
+}
+
+/// The results of all seeds.
+#[derive(Default)]
+struct Totals {
+    runs: usize,
+    failed: Vec<(u64, Vec<Finding>)>,
+    /// The number of runs that reached each situation, which shows how much the valid runs have tested.
+    reached: Vec<usize>,
+    hash: Option<Sha256>,
+    duration: Duration,
+    operations: usize,
+    cpu: Duration,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    if !(1..=99).contains(&args.nodes) {
-        return Err(Error::usage(format!("--nodes {}: choose 1 to 99 nodes", args.nodes)));
-    }
-    if args.reads == Reads::Serializable {
-        return Err(Error::usage("--reads serializable: not supported; choose read-index or lease"));
-    }
-    args.config(args.seed).settings.check()?;
+    let planner = Planner::new(args.spec.clone())?;
     let seeds = super::seeds(args.seed, args.runs)?;
     if args.write.as_ref().is_some_and(|directory| directory.exists()) {
         return Err(Error::usage("--write: the directory exists").help("choose a new directory"));
     }
-    // Report an unknown bug once, before the threads start.
-    systems::rules(args.bug.as_deref())?;
-    // The panic of a simulated node becomes a finding with the panic message, so do not print a backtrace for each.
-    std::panic::set_hook(Box::new(|_| ()));
-    let simulated = sweep(seeds, |seed| {
-        simulate(&args.config(seed)).map(|recording| (recording.judge(), recording.observe()))
-    });
-    let mut judged = Vec::new();
-    // The number of runs that reached each situation shows how much the valid runs have tested.
-    let mut situations =
-        checkers::SITUATIONS.iter().map(|situation| (situation.name, 0_u64)).collect::<Vec<_>>();
-    for (seed, outcome) in simulated {
-        let (findings, observed) = outcome?;
-        judged.push((seed, findings));
-        for ((_, runs), observed) in situations.iter_mut().zip(observed) {
-            *runs += u64::from(observed.reached());
+    test_checkers()?;
+    let cpu = || clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).map(Duration::from).unwrap_or_default();
+    let (progress, cpu_before) = (Many::new("simulate", args.runs as u32), cpu());
+    let mut totals = Totals { reached: vec![0; SITUATIONS.len()], ..Totals::default() };
+    for first in seeds.clone().step_by(BATCH as usize) {
+        let batch = first..seeds.end.min(first.saturating_add(BATCH));
+        for (seed, run) in sweep(batch, |seed| run_seed(&planner, seed, args)) {
+            totals.add(seed, run?);
         }
+        progress.at(totals.runs as u64, &format!("{} not valid", totals.failed.len()));
     }
-    let failed =
-        judged.iter().filter(|(_, findings)| verdict(findings) != Verdict::Valid).collect::<Vec<_>>();
-    let worst = judged.iter().map(|(_, findings)| verdict(findings)).max().unwrap_or(Verdict::Unknown);
-    let by_checker = count(failed.iter().flat_map(|(_, findings)| findings));
-
-    let text = if args.json {
-        let checkers = by_checker
-            .iter()
-            .map(|((checker, verdict), runs)| json!({ "checker": checker, "verdict": verdict, "runs": runs }))
-            .collect::<Vec<_>>();
-        let situations = situations
-            .iter()
-            .map(|(name, runs)| json!({ "name": name, "reached": *runs > 0, "runs": runs }))
-            .collect::<Vec<_>>();
-        let seeds = failed.iter().map(|(seed, _)| seed).collect::<Vec<_>>();
-        let runs = judged.len();
-        let object = json!({ "format": 1, "verdict": worst, "runs": runs, "not_valid": seeds, "checkers": checkers, "situations": situations });
-        format!("{object}\n")
-    } else {
-        let mut text = String::new();
-        for (seed, findings) in failed.iter().take(PRINTED_SEEDS_MAX) {
-            for finding in findings.iter().filter(|finding| finding.verdict != Verdict::Valid) {
-                let Finding { verdict, checker, summary, .. } = finding;
-                text.push_str(&format!("  seed {seed}: {verdict} {checker}: {summary}\n"));
-            }
-        }
-        text.push_str(&format!("  {} runs, {} not valid\n", judged.len(), failed.len()));
-        for ((checker, verdict), runs) in &by_checker {
-            text.push_str(&format!("  {checker}: {verdict} in {}\n", finding::count(*runs as usize, "run")));
-        }
-        for (name, runs) in situations.iter().filter(|(_, runs)| *runs > 0) {
-            text.push_str(&format!("  {name}: reached in {}\n", finding::count(*runs as usize, "run")));
-        }
-        text
-    };
-    let mut result = super::print(&text);
-    let clearest = failed.iter().min_by_key(|(_, findings)| distance_from_cause(findings));
+    progress.clear();
+    totals.cpu = cpu().saturating_sub(cpu_before);
+    // The speed goes to standard error, so that the same seeds always give the same standard output.
+    print_progress(&totals.speed());
+    let mut result = super::print(&if args.json { totals.to_json() } else { totals.to_text() });
+    let clearest = totals.failed.iter().min_by_key(|(_, findings)| distance_from_cause(findings));
     if let (Some(directory), Some((seed, _))) = (&args.write, clearest) {
-        let config = args.config(*seed);
-        let saved =
-            save(directory, &config, &simulate(&config)?).and_then(|run| judge_and_report(&run, true));
-        result = result.and(saved.map(drop));
+        result = result.and(save(directory, &planner.plan(*seed)?).map(drop));
     }
-    super::conclude(worst, result)
+    super::conclude(totals.verdict(), result)
+}
+
+fn run_seed(planner: &Planner, seed: u64, args: &Args) -> Result<Run> {
+    let recording = if args.hash { simulate_with_files } else { simulate }(&planner.plan(seed)?)?;
+    let observed =
+        if seed - args.seed < BATCH { situations::observe(&recording.evidence) } else { Vec::new() };
+    let findings = recording.judge().into_iter().filter(|finding| finding.verdict != Verdict::Valid);
+    Ok(Run {
+        findings: findings.map(|finding| Finding { anomalies: Vec::new(), ..finding }).collect(),
+        reached: observed.iter().map(Observed::reached).collect(),
+        hash: args
+            .hash
+            .then(|| recording.files.iter().fold(Sha256::new(), |hash, (_, text)| hash.chain_update(text))),
+        duration: recording.duration,
+        operations: recording.evidence.history.operations().len(),
+    })
+}
+
+impl Totals {
+    fn add(&mut self, seed: u64, run: Run) {
+        self.runs += 1;
+        self.duration += run.duration;
+        self.operations += run.operations;
+        self.reached.iter_mut().zip(run.reached).for_each(|(runs, reached)| *runs += usize::from(reached));
+        if let Some(hash) = run.hash {
+            self.hash.get_or_insert_default().update(hash.finalize());
+        }
+        if !run.findings.is_empty() {
+            self.failed.push((seed, run.findings));
+        }
+    }
+
+    fn verdict(&self) -> Verdict {
+        self.failed.iter().map(|(_, findings)| verdict(findings)).max().unwrap_or(Verdict::Valid)
+    }
+
+    fn hash(&self) -> Option<String> {
+        self.hash.clone().map(|hash| format!("{:x}", hash.finalize()))
+    }
+
+    /// The seeds in which each checker had each verdict.
+    fn by_checker(&self) -> BTreeMap<(&str, Verdict), Vec<u64>> {
+        let mut seeds = BTreeMap::<_, Vec<u64>>::new();
+        for (seed, findings) in &self.failed {
+            findings.iter().for_each(|finding| {
+                seeds.entry((&*finding.checker, finding.verdict)).or_default().push(*seed);
+            });
+        }
+        seeds
+    }
+
+    fn to_json(&self) -> String {
+        let checkers = self.by_checker().into_iter().map(|((checker, verdict), seeds)| json!({ "checker": checker, "verdict": verdict, "runs": seeds.len() }));
+        let situations = SITUATIONS.iter().zip(&self.reached);
+        let situations = situations
+            .map(|(situation, runs)| json!({ "name": situation.name, "reached": *runs > 0, "runs": runs }));
+        let object = json!({
+            "format": 1,
+            "verdict": self.verdict(),
+            "runs": self.runs,
+            "not_valid": self.failed.iter().map(|(seed, _)| seed).collect::<Vec<_>>(),
+            "checkers": checkers.collect::<Vec<_>>(),
+            "situations": situations.collect::<Vec<_>>(),
+            "operations": self.operations,
+            "virtual_s": self.duration.as_secs(),
+            "hash": self.hash(),
+        });
+        format!("{object}\n")
+    }
+
+    fn to_text(&self) -> String {
+        let mut lines = Vec::new();
+        for (seed, findings) in self.failed.iter().take(PRINTED_SEEDS_MAX) {
+            let line = |Finding { verdict, checker, summary, .. }: &Finding| {
+                format!("seed {seed}: {verdict} {checker}: {summary}")
+            };
+            lines.extend(findings.iter().map(line));
+        }
+        lines.push(format!("{}, {} not valid", count(self.runs, "run"), self.failed.len()));
+        for ((checker, verdict), seeds) in self.by_checker() {
+            lines.push(format!(
+                "{checker}: {verdict} in {}, first with seed {}",
+                count(seeds.len(), "run"),
+                seeds[0]
+            ));
+        }
+        let sample = if self.runs as u64 > BATCH { format!(" of the first {BATCH}") } else { String::new() };
+        for (situation, runs) in SITUATIONS.iter().zip(&self.reached).filter(|(_, runs)| **runs > 0) {
+            lines.push(format!("{}: reached in {}{sample}", situation.name, count(*runs, "run")));
+        }
+        lines.extend(self.hash().map(|hash| format!("hash {hash}")));
+        lines.iter().map(|line| format!("  {line}\n")).collect()
+    }
+
+    fn speed(&self) -> String {
+        let (operations, seconds) = (self.operations, self.duration.as_secs());
+        let speed = self.duration.div_duration_f64(self.cpu);
+        format!(
+            "{operations} operations in {seconds} virtual seconds, {speed:.0} virtual seconds per CPU second"
+        )
+    }
 }
 
 /// How far the first violation of a run is from its cause. A run in which a rule of Raft was broken shows more than one in
@@ -152,12 +209,4 @@ fn distance_from_cause(findings: &[Finding]) -> u8 {
         Some("lost-writes" | "exclusion" | "linearizable" | "sequential" | "staleness" | "append") => 1,
         Some(_) => 0,
     }
-}
-
-fn count<'a>(findings: impl Iterator<Item = &'a Finding>) -> BTreeMap<(&'a str, Verdict), u64> {
-    let mut counts = BTreeMap::new();
-    for finding in findings.filter(|finding| finding.verdict != Verdict::Valid) {
-        *counts.entry((finding.checker.as_str(), finding.verdict)).or_default() += 1;
-    }
-    counts
 }

@@ -63,11 +63,15 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             let mut plan = Plan::read(path)?;
             if plan.simulation.is_some() {
                 return Err(Error::usage(format!("{}: this is the plan of a simulated run", path.display()))
-                    .help("use `harness replay` with its run directory"));
+                    .help("use `harness replay` with its run directory; add --real for real processes"));
             }
             consent::admit(&mut plan, args.allow_programs)?;
             plan.check_system()?;
-            (plan, Vec::new())
+            if plan.schedule.needs(nemesis::faults::Needs::Disks) {
+                nemesis::disk::self_test().map_err(|missing| Error::harness(&missing).help(missing.help))?;
+            }
+            // The settings may have been edited, so derive the expectations that depend on them again.
+            (plan.in_environment(None), Vec::new())
         }
         None => {
             let Resolved { config, left_out } = args.spec.resolve(&args.place.tun)?;

@@ -13,6 +13,7 @@ use nemesis::clock::{Change, Clock, Level, NodeClock};
 use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
+use nemesis::mutant;
 use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule};
 use nemesis::proc::{self, Stat};
 use nix::unistd::Pid;
@@ -34,6 +35,9 @@ impl Disks for Cluster {
 
 impl Links for Cluster {
     fn set(&mut self, link: Link, rule: Rule) {
+        if mutant::is("heal-misses-a-link") && link == Link::new(NodeId(1), NodeId(2)) && !rule.block {
+            return;
+        }
         self.shared.network.set(link.from, link.to, rule);
     }
 
@@ -66,6 +70,7 @@ impl Links for Cluster {
 
 impl Clocks for Cluster {
     fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> std::result::Result<(), ClusterError> {
+        let change = if mutant::is("clock-does-nothing") { Change::Step { offset_ns: 0 } } else { change };
         self.clock(node).skew(clock, change).map_err(|source| os("skew a clock of", node, source))
     }
 

@@ -87,17 +87,13 @@ fn repeat(
 ) -> Result<()> {
     let failed = RunDir::open(run)?;
     let plan = failed.read_plan()?;
-    if let Some(config) = &plan.simulation {
+    if plan.simulation.is_some() {
         // A simulated run always gives the same result.
         group.replayed = Some((1, 1));
         if budget < SIMULATED_SHRINK_MIN {
             return Ok(());
         }
-        let smallest = simulation::shrink(config, &group.signature.checker)?.config;
-        group.smallest = Some(format!(
-            "{} nodes, {} clients, {} ticks, seed {}",
-            smallest.nodes, smallest.processes, smallest.drive_ticks, smallest.seed
-        ));
+        group.smallest = Some(simulation::shrink(&plan, &group.signature.checker).summary());
         return Ok(());
     }
     let jobs = default_jobs();

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 use systems::error::{Error, Result};
-use systems::{Reads, Settings, file};
+use systems::file;
 
-use crate::simulation::Config;
-use crate::spec::{RunSpec, Switch};
+use crate::simulation::SimulationSpec;
+use crate::spec::RunSpec;
 
 /// The entries that run if there is no file. `harness init` writes this text.
 pub(crate) const BUILT_IN: &str = include_str!("nightly.toml");
@@ -40,36 +40,7 @@ pub(crate) enum Work {
     /// Runs on real processes.
     Run(Box<RunSpec>),
     /// Simulated runs.
-    Simulate(SimulationSpec),
-}
-
-/// A configuration of the simulation. The fields have the names of the options of `harness simulate`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct SimulationSpec {
-    nodes: Option<u16>,
-    pre_vote: Option<Switch>,
-    check_quorum: Option<Switch>,
-    reads: Option<Reads>,
-    skewed_clocks: bool,
-    bug: Option<String>,
-}
-
-impl SimulationSpec {
-    /// The configuration of the run with this seed.
-    pub(crate) fn config(&self, seed: u64) -> Config {
-        let config = Config::new(seed);
-        let is_on = |switch: Option<Switch>| switch != Some(Switch::Off);
-        let settings = Settings {
-            pre_vote: is_on(self.pre_vote),
-            check_quorum: is_on(self.check_quorum),
-            reads: self.reads.unwrap_or(config.settings.reads),
-            bug: self.bug.clone(),
-            ..config.settings
-        };
-        let nodes = self.nodes.unwrap_or(config.nodes);
-        Config { nodes, skewed_clocks: self.skewed_clocks, settings, ..config }
-    }
+    Simulate(Box<SimulationSpec>),
 }
 
 impl Entry {
@@ -77,7 +48,7 @@ impl Entry {
     pub(crate) fn bug(&self) -> Option<&str> {
         match &self.work {
             Work::Run(spec) => spec.cluster.bug.as_deref(),
-            Work::Simulate(spec) => spec.bug.as_deref(),
+            Work::Simulate(spec) => spec.run.cluster.bug.as_deref(),
         }
     }
 }
@@ -97,7 +68,16 @@ struct RawEntry {
     #[serde(default = "one")]
     weight: u32,
     run: Option<Map<String, Json>>,
-    simulate: Option<SimulationSpec>,
+    simulate: Option<RawSimulation>,
+}
+
+/// The fields have the names of the options of `harness simulate`.
+#[derive(Deserialize)]
+struct RawSimulation {
+    #[serde(default, rename = "skewed-clocks")]
+    skewed_clocks: bool,
+    #[serde(flatten)]
+    run: Map<String, Json>,
 }
 
 fn one() -> u32 {
@@ -126,7 +106,8 @@ fn parse(text: &str, name: &str) -> Result<Matrix> {
     for RawEntry { name, weight, run, simulate } in raw.entries {
         let work = match (run, simulate) {
             (Some(fields), None) => RunSpec::from_table(fields).map(|spec| Work::Run(Box::new(spec))),
-            (None, Some(spec)) => Ok(Work::Simulate(spec)),
+            (None, Some(RawSimulation { skewed_clocks, run })) => RunSpec::from_table(run)
+                .map(|run| Work::Simulate(Box::new(SimulationSpec { run, skewed_clocks }))),
             _ => Err(Error::usage("write either [entries.run] or [entries.simulate]")),
         };
         let work = work.map_err(|error| refuse(format!("entry {name}: {}", error.message)))?;

@@ -8,15 +8,15 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use systems::error::{Error, Result};
 
-use super::matrix::{Entry, SimulationSpec, Work};
+use super::matrix::{Entry, Work};
 use super::record::{Failure, Outcome};
 use super::signature;
 use crate::child::{ChildProcesses, Runner};
-use crate::judge::{judge_run, read_evidence};
+use crate::judge::read_evidence;
 use crate::plan::plan;
-use crate::run_dir::{RunDir, fresh_directory};
+use crate::run_dir::RunDir;
 use crate::saved::{Found, found};
-use crate::simulation::{save, simulate};
+use crate::simulation::{Planner, SimulationSpec, save_in, simulate};
 use crate::spec::RunConfig;
 
 /// Number of simulated runs in a unit.
@@ -60,7 +60,7 @@ impl<'a> Worker<'a> {
         first_seed: u64,
     ) -> Result<Self> {
         let config = |entry: &Entry| match &entry.work {
-            Work::Simulate(spec) => spec.config(first_seed).settings.check().map(|()| None),
+            Work::Simulate(spec) => Planner::new((**spec).clone()).map(|_| None),
             Work::Run(spec) => {
                 let config = spec.resolve(&runner.tun)?.config;
                 // Drawing a plan finds mistakes that depend on the number of faults and the time limit.
@@ -127,16 +127,14 @@ impl<'a> Worker<'a> {
         // A repeated failure is a single seed.
         let seeds = if unit.number.is_some() { BATCH } else { 1 };
         let mut failures = Vec::new();
+        let planner = Planner::new(spec.clone())?;
         for seed in unit.seed..unit.seed + seeds {
-            let config = spec.config(seed);
-            let recording = simulate(&config)?;
+            let plan = planner.plan(seed)?;
+            let recording = simulate(&plan)?;
             if checkers::verdict(&recording.judge()) == Verdict::Valid {
                 continue;
             }
-            let directory = fresh_directory(&self.runner.results.join("simulated"), &seed.to_string())?;
-            std::fs::remove_dir(&directory).map_err(|error| Error::io("remove", &directory, &error))?;
-            let run = save(&directory, &config, &recording)?;
-            judge_run(&run)?;
+            let run = save_in(&self.runner.results.join("simulated"), &plan)?;
             failures.extend(signature::failure(&run, "raft-kv (simulated)", seed)?);
         }
         Ok((seeds, failures))

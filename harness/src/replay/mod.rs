@@ -18,6 +18,7 @@ use crate::plan::Plan;
 use crate::report::Many;
 use crate::run_dir::RunDir;
 use crate::saved::found;
+use crate::simulation::save_in;
 use crate::statistics::rate;
 
 pub use anchor::{anchor, needs_ms, resolve};
@@ -77,10 +78,10 @@ pub fn replay(recorded: &RunDir, plan: Plan, runner: &Runner, repetition: Repeti
     let checkers = original.failed_checkers();
     let mut runs = BTreeMap::new();
     let progress = Many::new("replay", times);
-    let repeated = runner.repeat(&plan, times, jobs, |nth, ran| {
-        let found_again = found(ran.run.path())?;
+    let mut record = |nth: u32, run: RunDir| {
+        let found_again = found(run.path())?;
         let is_same = if checkers.is_empty() {
-            ran.verdict == original.verdict
+            found_again.verdict == original.verdict
         } else {
             found_again.failed_checkers().iter().any(|checker| checkers.contains(checker))
         };
@@ -92,16 +93,21 @@ pub fn replay(recorded: &RunDir, plan: Plan, runner: &Runner, repetition: Repeti
         let first = found_again
             .findings
             .iter()
-            .find(|finding| finding.verdict == ran.verdict && ran.verdict != Verdict::Valid);
+            .find(|finding| finding.verdict == found_again.verdict && found_again.verdict != Verdict::Valid);
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
-        progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, ran.verdict));
+        progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
         // The repetitions end in any order. The map sorts them by number.
-        runs.insert(nth, Repeat { verdict: ran.verdict, is_same, is_same_kind, run: ran.run });
+        runs.insert(nth, Repeat { verdict: found_again.verdict, is_same, is_same_kind, run });
         let hits = runs.values().filter(|repeat| repeat.is_same).count();
         progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
-        Ok(ControlFlow::Continue(()))
-    });
+        Ok(())
+    };
+    let repeated = if plan.simulation.is_some() {
+        (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
+    } else {
+        runner.repeat(&plan, times, jobs, |nth, ran| record(nth, ran.run).map(ControlFlow::Continue))
+    };
     progress.clear();
     let trouble = repeated.err();
     if runs.is_empty() {

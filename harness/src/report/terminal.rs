@@ -92,10 +92,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
                 _ => line(text, "VALID", &format!("({checkers})")),
             }
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
-                let shown_by = match bug.shown_by.arguments(bug.name) {
-                    Some(arguments) => format!("this command shows it: {} {arguments}", next.program),
-                    None => "only a scripted test of raft-kv shows it".to_owned(),
-                };
+                let shown_by = format!("this command searches for it: {} bugs {}", next.program, bug.name);
                 line(
                     text,
                     "but",

@@ -107,6 +107,7 @@ pub(crate) fn options(plan: &Plan) -> String {
         }),
         settings.unsafe_no_fsync.then(|| "--unsafe-no-fsync".to_owned()),
         (settings.wait_replicas > 0).then(|| format!("--wait-replicas {}", settings.wait_replicas)),
+        (!settings.tuning.is_default()).then(|| settings.tuning.options().join(" ")),
         settings.bug.as_ref().map(|bug| format!("--bug {bug}")),
         (plan.workload != "register").then(|| format!("--workload {}", plan.workload)),
         (settings.pre_vote != defaults.pre_vote).then(|| format!("--pre-vote {}", switch(settings.pre_vote))),

@@ -1,234 +1,262 @@
-//! The clients of a simulation. Simulated clients follow the rules of real clients: one operation at a time, no
-//! retries, and `info` if the outcome is unknown. After an `info`, the client continues as a new process.
+//! The clients of a simulation. They use the client code of real runs and the API code of the node, and they keep the
+//! pace of the clients in [`crate::drive`]. Only HTTP is left out: requests and responses are JSON values.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
-use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Reply, Time, Value, write_line};
-use raft_kv::kv::{self, Compare, KeyRange, OpResult, Outcome, Pair, Relation, Target, Txn};
-use raft_kv::raft::RequestId;
-use rand::{RngExt, SeedableRng};
+use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Time};
+use raft_kv::api::{Call, Response};
+use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use serde_json::Value;
+use systems::{Posted, RequestError, simulated_client};
+use tokio::sync::{mpsc, oneshot};
 
-use super::node::{Response, TICK_NS};
-use crate::workload::{ClientSlot, Generator};
+use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
+use super::machine::Machine;
+use super::world::Shared;
+use crate::drive::{PROBE_PERIOD, RETRY_DELAY};
+use crate::plan::Plan;
+use crate::workload::{ClientSlot, Generator, has_written};
 
-/// Time after which a client stops waiting for a response, in ticks: two election timeouts.
-const TIMEOUT_TICKS: u64 = 40;
-/// Maximum pause between two operations of a process, in ticks.
-const PAUSE_TICKS_MAX: u64 = 8;
+/// What a client does.
+pub(super) enum Job {
+    /// The client sends operations at the rate of the plan.
+    Work(ClientSlot),
+    /// The client sends operations until a write has succeeded.
+    Probe(ClientSlot),
+    /// The client ends when it holds no lock.
+    Finish(ClientSlot),
+    /// The client repeats each of these reads until it succeeds.
+    Read(Vec<Op>),
+}
 
-/// Writes the history, with strictly increasing times.
+/// Whether clients can use a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Open,
+    Cut,
+    Paused,
+}
+
+/// Set when a node has replied to one of its clients.
 #[derive(Default)]
-pub(super) struct HistoryWriter {
-    pub(super) text: String,
-    last: Time,
-    processes: u32,
-}
+pub(super) struct Replied(AtomicBool);
 
-impl HistoryWriter {
-    /// Records an event at this tick. Events of the same tick are 1 ns apart, in the order of the calls.
-    pub(super) fn record(&mut self, tick: u64, event: impl FnOnce(Time) -> Event) {
-        self.last = (tick * TICK_NS).max(self.last + 1);
-        self.text.push_str(&write_line(&event(self.last)));
-        self.text.push('\n');
-    }
-
-    fn new_process(&mut self) -> ProcessId {
-        self.processes += 1;
-        ProcessId(self.processes - 1)
+impl Replied {
+    pub(super) fn take(&self) -> bool {
+        self.0.load(Ordering::Relaxed) && self.0.swap(false, Ordering::Relaxed)
     }
 }
 
-/// The source of the operations of a client.
-pub(super) enum Source {
-    /// An unlimited number of operations of the workload.
-    Generator(Arc<dyn Generator>, ClientSlot),
-    /// A list of operations, which the client sends from the last to the first. Each operation is repeated until it
-    /// succeeds.
-    List(Vec<Op>),
+impl Wake for Replied {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
-/// A client that always uses the same node.
+type Outcome = Result<(u16, Value), RequestError>;
+type Operation = Pin<Box<dyn Future<Output = (Box<dyn systems::Client>, Op, Completion)>>>;
+
 pub(super) struct Client {
-    pub(super) node: u64,
-    process: ProcessId,
-    source: Source,
-    pending: Option<Pending>,
-    due: u64,
-    rng: Pcg64Mcg,
+    number: u32,
+    pub(super) node: NodeId,
+    pub(super) job: Job,
+    pub(super) access: Access,
     /// The number of successful operations.
-    pub(super) ok: u32,
-    /// Whether a write has succeeded.
-    pub(super) written: bool,
+    pub(super) acknowledged: u64,
+    pub(super) alarm: Time,
+    process: ProcessId,
+    generator: Arc<dyn Generator>,
+    /// The client code. During an operation, `operation` owns it.
+    idle: Option<Box<dyn systems::Client>>,
+    operation: Option<Operation>,
+    posted: mpsc::UnboundedReceiver<Posted>,
+    request: Option<Request>,
+    replied: Waker,
+    /// The start of the current operation, or of the next one.
+    due: Time,
+    period: Time,
+    timeout: Time,
+    rng: Pcg64Mcg,
 }
 
-struct Pending {
-    op: Op,
-    request: RequestId,
-    deadline: u64,
+/// A request that waits for its response.
+struct Request {
+    respond: oneshot::Sender<Outcome>,
+    /// The call at the node, and the time at which the node gives up. `None` if a partition has dropped the request.
+    call: Option<(Call, Time)>,
 }
 
 impl Client {
-    pub(super) fn new(node: u64, source: Source, history: &mut HistoryWriter, seed: u64) -> Self {
-        let process = history.new_process();
-        let rng = Pcg64Mcg::seed_from_u64(seed);
-        Self { node, process, source, pending: None, due: 0, rng, ok: 0, written: false }
+    pub(super) fn new(
+        number: u32,
+        node: NodeId,
+        job: Job,
+        plan: &Plan,
+        replied: Waker,
+        shared: &mut Shared,
+    ) -> Self {
+        let (requests, posted) = mpsc::unbounded_channel();
+        let mut rng = Pcg64Mcg::new(shared.operations.random());
+        let period = SECOND * Time::from(plan.concurrency) / Time::from(plan.rate);
+        let due =
+            shared.agenda.now + if matches!(job, Job::Work(_)) { rng.random_range(0..=period) } else { 0 };
+        shared.agenda.add(due, Due::Client(number));
+        Self {
+            number,
+            node,
+            job,
+            access: Access::Open,
+            acknowledged: 0,
+            alarm: due,
+            process: shared.new_process(),
+            generator: Arc::clone(&shared.generator),
+            idle: Some(simulated_client(number, requests, plan.client_options())),
+            operation: None,
+            posted,
+            request: None,
+            replied,
+            due,
+            period,
+            timeout: plan.operation_timeout_ms * MILLISECOND,
+            rng,
+        }
     }
 
-    /// Whether all operations of the client's [`Source::List`] have succeeded.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.operation.is_some()
+    }
+
     pub(super) fn is_done(&self) -> bool {
-        self.pending.is_none() && matches!(&self.source, Source::List(list) if list.is_empty())
+        !self.is_waiting()
+            && match &self.job {
+                Job::Work(_) | Job::Probe(_) => false,
+                Job::Finish(slot) => self.generator.holds(*slot).is_none(),
+                Job::Read(reads) => reads.is_empty(),
+            }
     }
 
-    /// The operation that the client sends at this tick, if any. The caller must then call [`Client::sent`] or
-    /// [`Client::refused`].
-    pub(super) fn next(&mut self, tick: u64, history: &mut HistoryWriter) -> Option<(Op, Txn)> {
-        if self.pending.is_some() || tick < self.due {
-            return None;
+    /// Does the work that is due, and schedules the next call.
+    pub(super) fn run(&mut self, machine: &mut Machine, shared: &mut Shared) {
+        if self.access == Access::Paused || self.is_done() {
+            return;
         }
-        let op = match &self.source {
-            Source::Generator(generator, slot) => generator.next(*slot, &mut self.rng),
-            Source::List(list) => list.last()?.clone(),
-        };
-        let (process, node) = (self.process, history_node(self.node));
-        history.record(tick, |time| Event::Invoke { time, process, node: Some(node), op: op.clone() });
-        let Some(txn) = transaction(&op) else {
-            let completion = Completion::Fail { reason: format!("raft-kv does not support {}", op.kind()) };
-            self.complete(&op, &completion, tick, history);
-            return None;
-        };
-        Some((op, txn))
-    }
-
-    /// Records that the node has received the request.
-    pub(super) fn sent(&mut self, op: Op, request: RequestId, tick: u64) {
-        self.pending = Some(Pending { op, request, deadline: tick + TIMEOUT_TICKS });
-    }
-
-    /// Records that no request was sent, because the node is down.
-    pub(super) fn refused(&mut self, op: &Op, tick: u64, history: &mut HistoryWriter) {
-        let completion = Completion::Fail { reason: "connection refused".into() };
-        self.complete(op, &completion, tick, history);
-    }
-
-    /// Handles a response. Ignores a response to another client, or to a request that has timed out.
-    pub(super) fn on_response(
-        &mut self,
-        request: RequestId,
-        response: &Response,
-        tick: u64,
-        history: &mut HistoryWriter,
-    ) {
-        if let Some(pending) = self.pending.take_if(|pending| pending.request == request) {
-            let completion = match response {
-                Response::Done(outcome) => Completion::Ok(reply(&pending.op, outcome)),
-                Response::Early => match &pending.op {
-                    Op::Write { .. } => Completion::Ok(Reply::Write),
-                    Op::Cas { .. } => Completion::Ok(Reply::Swapped),
-                    Op::Delete { .. } => Completion::Ok(Reply::Delete),
-                    other => {
-                        unreachable!(
-                            "{} is not replicated, so the bug cannot acknowledge it early",
-                            other.kind()
-                        )
-                    }
-                },
-                Response::Rejected(reason) => Completion::Fail { reason: format!("{reason:?}") },
-            };
-            self.complete(&pending.op, &completion, tick, history);
+        if !self.is_waiting() && self.due <= shared.agenda.now {
+            self.invoke(shared);
         }
-    }
-
-    /// Ends the pending operation if it has timed out or if its node has crashed.
-    pub(super) fn end_if_expired(&mut self, tick: u64, node_crashed: bool, history: &mut HistoryWriter) {
-        if let Some(pending) = self.pending.take_if(|pending| node_crashed || pending.deadline <= tick) {
-            let reason = if node_crashed { "connection reset" } else { "timeout" }.to_owned();
-            let completion = match pending.op {
-                Op::Read { .. } => Completion::Fail { reason },
-                _ => Completion::Info { reason },
-            };
-            self.complete(&pending.op, &completion, tick, history);
-        }
-    }
-
-    fn complete(&mut self, op: &Op, completion: &Completion, tick: u64, history: &mut HistoryWriter) {
-        let process = self.process;
-        history.record(tick, |time| Event::Complete { time, process, completion: completion.clone() });
-        match completion {
-            Completion::Ok(_) => {
-                self.ok += 1;
-                self.written |= matches!(op, Op::Write { .. });
-                if let Source::List(list) = &mut self.source {
-                    list.pop();
+        while self.is_waiting() && self.receive(machine, shared.agenda.now) {
+            let operation = self.operation.as_mut().expect("the client is waiting");
+            match operation.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Pending => self.send(machine, shared),
+                Poll::Ready((client, op, completion)) => {
+                    (self.idle, self.operation) = (Some(client), None);
+                    self.complete(&op, completion, shared);
                 }
             }
-            Completion::Info { .. } => self.process = history.new_process(),
-            Completion::Fail { .. } => (),
         }
-        if let Source::Generator(generator, slot) = &self.source {
-            generator.completed(*slot, op, completion);
+        let next = self.request.as_ref().map_or(self.due, |request| {
+            let gives_up = request.call.as_ref().map(|(_, at)| *at).filter(|at| *at > shared.agenda.now);
+            gives_up.unwrap_or(NEVER).min(self.due + self.timeout)
+        });
+        shared.agenda.wake(&mut self.alarm, next, Due::Client(self.number));
+    }
+
+    fn invoke(&mut self, shared: &mut Shared) {
+        let op = match &self.job {
+            Job::Work(slot) | Job::Probe(slot) | Job::Finish(slot) => {
+                self.generator.next(*slot, &mut self.rng)
+            }
+            Job::Read(reads) => reads.last().expect("the client is not done").clone(),
+        };
+        shared.record(|time| Event::Invoke {
+            time,
+            process: self.process,
+            node: Some(self.node),
+            op: op.clone(),
+        });
+        self.due = shared.agenda.now;
+        let mut client = self.idle.take().expect("a client has one operation at a time");
+        self.operation = Some(Box::pin(async move {
+            let completion = client.invoke(&op).await;
+            (client, op, completion)
+        }));
+    }
+
+    fn send(&mut self, machine: &mut Machine, shared: &mut Shared) {
+        let Posted { path, body, respond } =
+            self.posted.try_recv().expect("a client waits only for responses");
+        if self.access == Access::Cut {
+            self.request = Some(Request { respond, call: None });
+        } else if machine.raft().is_none() {
+            let _ = respond
+                .send(Err(RequestError { may_have_effect: false, reason: "connection refused".into() }));
+        } else {
+            match machine.gateway.begin(path, body) {
+                Err(invalid) => drop(respond.send(received(invalid))),
+                Ok((request, call)) => {
+                    let gives_up = shared.agenda.now + nanos(machine.settings.request_timeout());
+                    self.request = Some(Request { respond, call: Some((call, gives_up)) });
+                    machine.request(request, shared);
+                }
+            }
         }
-        self.due = tick + self.rng.random_range(1..=PAUSE_TICKS_MAX);
+    }
+
+    /// Passes a response or a timeout to the client code. Returns false if the client must continue to wait.
+    fn receive(&mut self, machine: &Machine, now: Time) -> bool {
+        let Some(Request { respond, mut call }) = self.request.take() else { return true };
+        let is_open = self.access == Access::Open;
+        let outcome = if let Some((call, _)) = call.as_mut().filter(|_| is_open)
+            && let Poll::Ready(response) = Pin::new(call).poll(&mut Context::from_waker(&self.replied))
+        {
+            received(response)
+        } else if let Some((call, _)) =
+            call.take_if(|(_, gives_up)| *gives_up <= now && is_open && !machine.is_paused())
+        {
+            received(call.time_out())
+        } else if self.due + self.timeout <= now {
+            Err(RequestError { may_have_effect: true, reason: "timeout".into() })
+        } else {
+            self.request = Some(Request { respond, call });
+            return false;
+        };
+        respond.send(outcome).expect("the operation waits for this response");
+        true
+    }
+
+    fn complete(&mut self, op: &Op, completion: Completion, shared: &mut Shared) {
+        let (now, is_ok, process) =
+            (shared.agenda.now, matches!(completion, Completion::Ok(_)), self.process);
+        let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
+        self.acknowledged += u64::from(is_ok);
+        self.due = match self.job {
+            Job::Work(slot) | Job::Finish(slot) => {
+                self.generator.completed(slot, op, &completion);
+                let planned = self.due + self.period / 2 + self.rng.random_range(0..=self.period);
+                self.generator.holds(slot).map_or(planned.max(earliest), |time| earliest + nanos(time))
+            }
+            Job::Probe(slot) => {
+                self.generator.completed(slot, op, &completion);
+                if has_written(op, &completion) {
+                    self.job = Job::Finish(slot);
+                }
+                earliest + nanos(PROBE_PERIOD)
+            }
+            Job::Read(ref mut reads) => {
+                reads.pop_if(|_| is_ok);
+                earliest
+            }
+        };
+        if matches!(completion, Completion::Info { .. }) {
+            self.process = shared.new_process();
+        }
+        shared.record(|time| Event::Complete { time, process, completion });
     }
 }
 
-pub(super) fn history_node(node: u64) -> NodeId {
-    NodeId(u16::try_from(node).expect("a simulated cluster is small"))
-}
-
-/// The request for an operation. `None` if raft-kv does not support the operation.
-fn transaction(op: &Op) -> Option<Txn> {
-    let put = |key: &str, value: Value| kv::Op::Put {
-        key: key.into(),
-        value: value.to_string().into_bytes(),
-        prev_kv: false,
-    };
-    let range =
-        |key: &str| kv::Op::Range { keys: KeyRange::one(key), limit: 0, keys_only: false, count_only: false };
-    Some(match op {
-        Op::Read { key } => Txn::only(range(key)),
-        Op::Write { key, value } => Txn::only(put(key, *value)),
-        Op::Cas { key, from, to } => Txn {
-            compares: vec![Compare {
-                keys: KeyRange::one(key.as_str()),
-                target: Target::Value(from.to_string().into_bytes()),
-                relation: Relation::Equal,
-            }],
-            success: vec![put(key, *to)],
-            failure: vec![range(key)],
-        },
-        Op::Delete { key } => {
-            Txn::only(kv::Op::DeleteRange { keys: KeyRange::one(key.as_str()), prev_kv: false })
-        }
-        Op::Append { .. }
-        | Op::Add { .. }
-        | Op::Enqueue { .. }
-        | Op::Dequeue { .. }
-        | Op::Acquire { .. }
-        | Op::Release { .. }
-        | Op::Campaign { .. }
-        | Op::Resign { .. }
-        | Op::Txn { .. }
-        | Op::Other { .. } => return None,
-    })
-}
-
-fn reply(op: &Op, outcome: &Outcome) -> Reply {
-    let value = || match outcome.results.first() {
-        Some(OpResult::Range { kvs, .. }) => kvs.first().map(value_of),
-        other => unreachable!("the result of a read is a range, not {other:?}"),
-    };
-    match op {
-        Op::Read { .. } => Reply::Read { value: value() },
-        Op::Write { .. } => Reply::Write,
-        Op::Cas { .. } if outcome.succeeded => Reply::Swapped,
-        Op::Cas { .. } => Reply::NotSwapped { seen: value() },
-        Op::Delete { .. } => Reply::Delete,
-        other => unreachable!("{} was not sent to raft-kv", other.kind()),
-    }
-}
-
-fn value_of((_, entry): &Pair) -> Value {
-    let text = std::str::from_utf8(&entry.value).expect("the simulation writes decimal numbers");
-    text.parse().expect("the simulation writes decimal numbers")
+fn received(response: Response) -> Outcome {
+    Ok((response.status.as_u16(), response.body))
 }

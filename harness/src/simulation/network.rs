@@ -1,100 +1,284 @@
-//! A simulated network that can lose, duplicate, delay and reorder messages, and cut links.
+//! A simulated network that carries the frames of raft-kv's transport. The links apply the rules of the real switch
+//! ([`nemesis::net::link`]) to frames instead of packets.
+//!
+//! By default, a link behaves like TCP: frames stay in order, a lost frame arrives later, and a cut link holds its frames
+//! until the heal or until the sender gives up the connection. With [`Environment::datagrams`], faults really lose,
+//! duplicate and reorder frames, which Raft must also tolerate.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::time::Duration;
 
-use raft_kv::raft::{Envelope, Message, NodeId};
-use rand::RngExt;
+use checkers::history::Time;
+use nemesis::net::Rule;
+use nemesis::net::link::{self, Fate, Passage};
+use raft_kv::raft::{Envelope, Message};
+use raft_kv::rules::Rules;
+use raft_kv::transport::frame::{Decoder, Encoder};
+use raft_kv::transport::{backoff, unacknowledged_max};
+use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-#[derive(Clone, Copy, Debug)]
-pub(super) struct MessageFaults {
-    /// Share of messages that are lost.
-    pub(super) loss: f64,
-    /// Share of messages that arrive twice.
-    pub(super) duplicate: f64,
-    /// Maximum delay of a message, in ticks. The minimum delay is 1 tick. Different delays reorder messages.
-    pub(super) delay_max: u64,
-}
+use super::Environment;
+use super::agenda::{Agenda, Due, MICROSECOND, MILLISECOND, SECOND, nanos};
+use crate::plan::Plan;
 
-impl MessageFaults {
-    /// No message faults: every message arrives at the next tick.
-    pub(super) const NONE: Self = Self { loss: 0.0, duplicate: 0.0, delay_max: 1 };
-}
+/// The id of every simulated cluster.
+pub(super) const CLUSTER: u64 = 1;
+/// The time after which TCP sends a lost segment again.
+const RETRANSMISSION: Time = 200 * MILLISECOND;
+/// The number of datagrams that a cut link delivers at its heal, however old they are.
+const STRAGGLERS: usize = 3;
+/// The number of messages on one link within a second at which the run ends. The checker `message-storm` reports it.
+const FLOOD_MESSAGES: u32 = 20_000;
 
 pub(super) struct Network {
-    message_faults: MessageFaults,
-    cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Messages in transit, ordered by the tick of arrival and then by the order of sending.
-    in_transit: BinaryHeap<Reverse<(u64, u64, InTransit)>>,
-    sent: u64,
+    nodes: usize,
+    /// The links, by sender and then by receiver.
+    links: Vec<Link>,
+    /// Whether each node accepts connections.
+    is_listening: Vec<bool>,
+    /// The frames in transit, and the unused frames that `unused` lists.
+    frames: Vec<Frame>,
+    unused: Vec<u32>,
+    environment: Environment,
+    unacknowledged_max: Time,
+    rules: &'static dyn Rules,
     rng: Pcg64Mcg,
+    /// The number of messages that the nodes have sent.
+    pub(super) messages: u64,
+    pub(super) is_flooded: bool,
 }
 
-/// All messages in transit compare as equal, so that their content does not affect the order of the heap.
-struct InTransit(Envelope);
+struct Link {
+    /// `None` while no fault affects the link.
+    rule: Option<Rule>,
+    switch: link::Link,
+    /// The sender's end, and whether it is connected.
+    encoder: Option<Encoder>,
+    is_connected: bool,
+    /// The time of the sender's first connection attempt that has not succeeded yet.
+    connects_at: Time,
+    /// The receiver's end of the connection with the number `connection`.
+    decoder: Option<Decoder>,
+    connection: u32,
+    /// The frames that wait for the end of a cut.
+    held: Vec<u32>,
+    held_since: Time,
+    last_arrival: Time,
+    /// A second of the run, and the number of messages in it.
+    load: (u64, u32),
+}
 
-impl PartialEq for InTransit {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-impl Eq for InTransit {}
-impl PartialOrd for InTransit {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for InTransit {
-    fn cmp(&self, _: &Self) -> std::cmp::Ordering {
-        std::cmp::Ordering::Equal
-    }
+#[derive(Clone, Default)]
+struct Frame {
+    link: usize,
+    connection: u32,
+    bytes: Vec<u8>,
+    may_duplicate: bool,
 }
 
-/// Whether the network may duplicate a message. The Raft protocol tolerates duplicates of its own messages. But if a
-/// client request that a follower forwards arrived twice, the leader would execute the request twice. The real
-/// transport never duplicates a message: a connection delivers a frame at most once, and a frame is never sent again on
-/// another connection. So the simulation must not duplicate forwarded requests.
-fn can_be_duplicated(message: &Envelope) -> bool {
-    !matches!(message.message, Message::Propose { .. } | Message::Change { .. })
+impl Link {
+    fn is_down(&mut self, now: Time) -> bool {
+        self.rule.as_ref().is_some_and(|rule| self.switch.is_down(rule, Duration::from_nanos(now)))
+    }
 }
 
 impl Network {
-    pub(super) fn new(message_faults: MessageFaults, rng: Pcg64Mcg) -> Self {
-        Self { message_faults, cuts: BTreeSet::new(), in_transit: BinaryHeap::new(), sent: 0, rng }
-    }
-
-    /// Sets the faults for messages that are sent from now on.
-    pub(super) fn set_message_faults(&mut self, message_faults: MessageFaults) {
-        self.message_faults = message_faults;
-    }
-
-    /// Cuts these links, each only in the direction from the first node to the second, and restores all other links.
-    pub(super) fn set_cuts(&mut self, cuts: BTreeSet<(NodeId, NodeId)>) {
-        self.cuts = cuts;
-    }
-
-    pub(super) fn send(&mut self, message: &Envelope, now: u64) {
-        let copies =
-            1 + u32::from(self.rng.random_bool(self.message_faults.duplicate) && can_be_duplicated(message));
-        for _ in 0..copies {
-            if self.rng.random_bool(self.message_faults.loss) {
-                continue;
-            }
-            let arrival = now + self.rng.random_range(1..=self.message_faults.delay_max);
-            self.sent += 1;
-            self.in_transit.push(Reverse((arrival, self.sent, InTransit(message.clone()))));
+    pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static dyn Rules) -> Self {
+        let (nodes, mut rng) = (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.streams.packets));
+        let link = |_| Link {
+            rule: None,
+            switch: link::Link::new(Pcg64Mcg::new(rng.random())),
+            encoder: None,
+            is_connected: false,
+            connects_at: 0,
+            decoder: None,
+            connection: 0,
+            held: Vec::new(),
+            held_since: 0,
+            last_arrival: 0,
+            load: (0, 0),
+        };
+        Self {
+            nodes,
+            links: (0..nodes * nodes).map(link).collect(),
+            is_listening: vec![false; nodes],
+            frames: Vec::new(),
+            unused: Vec::new(),
+            environment,
+            unacknowledged_max: nanos(unacknowledged_max(Duration::from_millis(plan.settings.election_ms))),
+            rules,
+            rng,
+            messages: 0,
+            is_flooded: false,
         }
     }
 
-    /// The next message that has arrived at tick `now`. Messages that arrive on a cut link are lost.
-    pub(super) fn deliver(&mut self, now: u64) -> Option<Envelope> {
-        while self.in_transit.peek().is_some_and(|Reverse((arrival, ..))| *arrival <= now) {
-            let Reverse((_, _, InTransit(message))) = self.in_transit.pop().expect("`peek` has returned it");
-            if !self.cuts.contains(&(message.from, message.to)) {
-                return Some(message);
+    /// Replaces the rules of all links. Each item contains the indexes of sender and receiver, and one of their rules.
+    pub(super) fn set_rules(
+        &mut self,
+        rules: impl Iterator<Item = (usize, usize, Rule)>,
+        agenda: &mut Agenda,
+    ) {
+        self.links.iter_mut().for_each(|link| link.rule = None);
+        for (from, to, rule) in rules {
+            let link = &mut self.links[from * self.nodes + to];
+            link.rule = Some(link.rule.map_or(rule, |other| other.and(rule)));
+        }
+        (0..self.links.len()).for_each(|link| self.release(link, agenda));
+    }
+
+    /// Records that a node has started or ended. Frames that the node has already sent still arrive.
+    pub(super) fn set_running(&mut self, node: usize, is_running: bool, now: Time) {
+        self.is_listening[node] = is_running;
+        for peer in 0..self.nodes {
+            let (to, from) = (node * self.nodes + peer, peer * self.nodes + node);
+            (self.links[to].encoder, self.links[from].decoder) = (None, None);
+            self.disconnect(to);
+            self.disconnect(from);
+            self.links[to].connects_at = now;
+            // While the node was down, it has refused the attempts of its peer.
+            let (attempt, mut refusals) = (&mut self.links[from].connects_at, 0);
+            while is_running && *attempt < now {
+                *attempt += nanos(backoff(refusals)).max(MILLISECOND);
+                refusals += 1;
+            }
+            *attempt = now.max(*attempt);
+        }
+    }
+
+    pub(super) fn send(&mut self, envelope: &Envelope, agenda: &mut Agenda) {
+        self.messages += 1;
+        let to = (envelope.to as usize).wrapping_sub(1);
+        if self.is_listening.get(to) != Some(&true) {
+            return;
+        }
+        let index = (envelope.from as usize - 1) * self.nodes + to;
+        self.release(index, agenda);
+        let (link, second) = (&mut self.links[index], agenda.now / SECOND);
+        link.load = (second, if link.load.0 == second { link.load.1 + 1 } else { 1 });
+        self.is_flooded |= link.load.1 >= FLOOD_MESSAGES;
+        if !link.is_connected && (agenda.now < link.connects_at || link.is_down(agenda.now)) {
+            return;
+        }
+        let number = self.unused_frame();
+        let (link, frame) = (&mut self.links[index], &mut self.frames[number as usize]);
+        let encoder =
+            link.encoder.get_or_insert_with(|| Encoder::new(CLUSTER, envelope.from, envelope.to, self.rules));
+        if !link.is_connected {
+            let mut hello = Vec::new();
+            encoder.hello(&mut hello);
+            link.decoder.insert(Decoder::new(CLUSTER, envelope.to, self.rules)).push(&hello);
+            (link.is_connected, link.connection) = (true, link.connection + 1);
+        }
+        frame.bytes.clear();
+        encoder.message(envelope, &mut frame.bytes);
+        (frame.link, frame.connection) = (index, link.connection);
+        // The protocol requires that a forwarded request arrives at most once.
+        frame.may_duplicate = !matches!(envelope.message, Message::Propose { .. } | Message::Change { .. });
+        self.transmit(number, agenda);
+    }
+
+    /// Passes the messages in a frame that has arrived to `receive`.
+    pub(super) fn deliver(&mut self, number: u32, now: Time, mut receive: impl FnMut(Envelope)) {
+        let frame = &self.frames[number as usize];
+        let link = &mut self.links[frame.link];
+        if link.is_down(now) {
+            return self.hold(number, now);
+        }
+        self.unused.push(number);
+        let Some(decoder) = link.decoder.as_mut().filter(|_| link.connection == frame.connection) else {
+            return;
+        };
+        // Now and then, a frame arrives in two parts.
+        let part_bytes = if now.is_multiple_of(16) { self.rng.random_range(1..frame.bytes.len()) } else { 0 };
+        let (start, rest) = frame.bytes.split_at(part_bytes);
+        for part in [start, rest].into_iter().filter(|part| !part.is_empty()) {
+            decoder.push(part);
+            while let Some(decoded) = decoder.message().transpose() {
+                let Ok(envelope) = decoded else {
+                    (link.decoder, link.is_connected) = (None, false);
+                    return;
+                };
+                receive(envelope);
             }
         }
-        None
+    }
+
+    fn transmit(&mut self, number: u32, agenda: &mut Agenda) {
+        let (frame, now) = (&self.frames[number as usize], agenda.now);
+        let link = &mut self.links[frame.link];
+        let Some(rule) = &link.rule else { return self.schedule(number, now, agenda) };
+        match link.switch.decide(rule, Duration::from_nanos(now), frame.bytes.len()) {
+            Fate::Blocked => self.hold(number, now),
+            Fate::Lost => self.pass(number, Passage::Overflowed, agenda),
+            Fate::Sent(first, second) => {
+                if let Some(second) = second.filter(|_| self.environment.datagrams && frame.may_duplicate) {
+                    let copy = self.unused_frame();
+                    self.frames[copy as usize] = self.frames[number as usize].clone();
+                    self.pass(copy, second, agenda);
+                }
+                self.pass(number, first, agenda);
+            }
+        }
+    }
+
+    fn pass(&mut self, number: u32, passage: Passage, agenda: &mut Agenda) {
+        if let Passage::Due { at, corrupt: None, alter, .. } = passage {
+            let bytes = &mut self.frames[number as usize].bytes;
+            if let Some(bit) = alter.map(|random| random as usize % (8 * bytes.len())) {
+                bytes[bit / 8] ^= 1 << (bit % 8);
+            }
+            self.schedule(number, nanos(at), agenda);
+        } else if self.environment.datagrams {
+            self.unused.push(number);
+        } else {
+            self.schedule(number, agenda.now + RETRANSMISSION, agenda);
+        }
+    }
+
+    fn schedule(&mut self, number: u32, leaves: Time, agenda: &mut Agenda) {
+        let link = &mut self.links[self.frames[number as usize].link];
+        let latency = Time::from(self.environment.latency_us) * MICROSECOND;
+        let mut arrival = leaves + self.rng.random_range(latency / 4..=latency);
+        if !self.environment.datagrams || link.rule.is_none() {
+            arrival = arrival.max(link.last_arrival + 1);
+            link.last_arrival = arrival;
+        }
+        agenda.add(arrival, Due::Frame(number));
+    }
+
+    fn hold(&mut self, number: u32, now: Time) {
+        let link = &mut self.links[self.frames[number as usize].link];
+        if link.held.is_empty() {
+            link.held_since = now;
+        }
+        let is_kept = link.is_connected
+            && (!self.environment.datagrams || link.held.len() < STRAGGLERS && self.rng.random());
+        if is_kept { &mut link.held } else { &mut self.unused }.push(number);
+    }
+
+    /// Sends the held frames if the link works again, or closes the connection if they have waited for too long.
+    fn release(&mut self, index: usize, agenda: &mut Agenda) {
+        let link = &mut self.links[index];
+        if link.held.is_empty() {
+            return;
+        }
+        if agenda.now > link.held_since + self.unacknowledged_max && !self.environment.datagrams {
+            self.disconnect(index);
+        } else if !link.is_down(agenda.now) {
+            std::mem::take(&mut link.held).into_iter().for_each(|frame| self.transmit(frame, agenda));
+        }
+    }
+
+    fn disconnect(&mut self, index: usize) {
+        self.links[index].is_connected = false;
+        self.unused.append(&mut self.links[index].held);
+    }
+
+    fn unused_frame(&mut self) -> u32 {
+        self.unused.pop().unwrap_or_else(|| {
+            self.frames.push(Frame::default());
+            self.frames.len() as u32 - 1
+        })
     }
 }

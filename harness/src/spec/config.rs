@@ -126,6 +126,12 @@ impl RunConfig {
     /// Checks that all values are in range.
     pub fn check(&self) -> Result<()> {
         self.settings.check()?;
+        if !self.settings.tuning.is_default() && self.system != "raft-kv" {
+            return Err(Error::usage(format!(
+                "{}: only raft-kv has this setting",
+                self.settings.tuning.options()[0]
+            )));
+        }
         // The version is used as the name of a directory, so it must not contain path separators.
         if let Some(program) = self.program.as_ref().filter(|program| !is_plain_name(&program.version)) {
             return Err(Error::usage(format!("`{}` is not a version of {}", program.version, self.system)));

@@ -12,6 +12,7 @@ use checkers::Consistency;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use nemesis::capability::Capabilities;
+use raft_kv::node::Tuning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use systems::error::{Error, Result};
@@ -109,6 +110,10 @@ pub struct ClusterSpec {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
+    /// The settings that only raft-kv has.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub tuning: Tuning,
 }
 
 /// A complete run: the cluster, the client requests, the faults, and the limits that the checkers apply.
@@ -149,7 +154,8 @@ pub struct RunSpec {
     #[arg(long, alias = "beyond-quorum", help_heading = FAULT)]
     #[serde(alias = "beyond-quorum", skip_serializing_if = "is_false")]
     pub allow_quorum_loss: bool,
-    /// Vary the run with the seed: omit some of the faults, and change the settings of cluster and clients
+    /// Vary the run with the seed: omit some faults other than kill, pause and partition, and change the settings of
+    /// cluster and clients
     #[arg(long, conflicts_with = "scenario", help_heading = FAULT)]
     #[serde(skip_serializing_if = "is_false")]
     pub swarm: bool,
@@ -276,6 +282,7 @@ impl ClusterSpec {
             lease_margin_percent: self.lease_margin.unwrap_or(defaults.lease_margin_percent),
             unsafe_no_fsync: self.unsafe_no_fsync,
             wait_replicas: self.wait_replicas.unwrap_or(defaults.wait_replicas),
+            tuning: self.tuning,
             bug: self.bug.clone(),
         }
     }
@@ -295,6 +302,7 @@ impl ClusterSpec {
             lease_margin: Some(settings.lease_margin_percent),
             unsafe_no_fsync: settings.unsafe_no_fsync,
             wait_replicas: Some(settings.wait_replicas),
+            tuning: settings.tuning,
             bug: settings.bug.clone(),
         }
     }
@@ -425,6 +433,11 @@ impl RunSpec {
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
     pub fn resolve(&self, tun: &Path) -> Result<Resolved> {
+        self.resolve_on(|| Some(Capabilities::probe(tun)))
+    }
+
+    /// Like [`resolve`](Self::resolve). `probe` returns `None` for the simulation, which needs nothing from the machine.
+    pub(crate) fn resolve_on(&self, probe: impl FnOnce() -> Option<Capabilities>) -> Result<Resolved> {
         let (system, program) = self.cluster.system()?;
         let facts = system.facts();
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
@@ -452,7 +465,7 @@ impl RunSpec {
             Some(scenario) => scenario.faults(),
             None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
         };
-        let chosen = faults::choose(&faults, system, || Capabilities::probe(tun))?;
+        let chosen = faults::choose(&faults, system, probe)?;
         let variety = match (spec.swarm, chosen.is_all) {
             (true, _) => Variety::Swarm,
             (false, true) => Variety::Mix,

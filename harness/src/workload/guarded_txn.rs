@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use checkers::history::{Completion, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use systems::Guard;
 
 use super::keys::Keys;
 use super::{ClientSlot, Generator, Load, Part, Workload};
@@ -38,6 +39,10 @@ impl Workload for GuardedTxn {
     /// only read. The time limit allows several kills.
     fn load(&self) -> Option<Load> {
         Some(Load { concurrency: 48, rate: 600, time_limit_s: 60 })
+    }
+
+    fn guard(&self) -> Guard {
+        Guard::Range
     }
 
     fn generator(&self) -> Arc<dyn Generator> {

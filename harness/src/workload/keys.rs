@@ -48,6 +48,13 @@ impl<S: Default> Keys<S> {
         self.in_use.iter_mut().find(|key| key.name == name).map(|key| &mut key.state)
     }
 
+    /// Replaces a key before it has reached its number of operations.
+    pub(super) fn replace(&mut self, name: &str) {
+        if let Some(slot) = self.in_use.iter().position(|key| key.name == name) {
+            self.in_use[slot] = self.fresh();
+        }
+    }
+
     /// All keys that had at least one operation.
     pub(super) fn used(&self) -> Vec<String> {
         let is_unused =

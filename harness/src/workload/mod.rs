@@ -9,7 +9,7 @@ use checkers::history::{Completion, MicroOp, NodeId, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 use systems::names;
-use systems::{Lease, System};
+use systems::{Guard, Lease, System};
 
 mod append;
 mod counter;
@@ -23,6 +23,8 @@ mod queue;
 mod register;
 mod set;
 mod txn;
+mod unguarded_append;
+mod unguarded_counter;
 
 pub use append::Append;
 pub use counter::Counter;
@@ -34,6 +36,8 @@ pub use queue::Queue;
 pub use register::Register;
 pub use set::Set;
 pub use txn::Txn;
+pub use unguarded_append::UnguardedAppend;
+pub use unguarded_counter::UnguardedCounter;
 
 /// Every workload, in the order shown by `harness list`.
 pub const WORKLOADS: &[&dyn Workload] = &[
@@ -45,6 +49,8 @@ pub const WORKLOADS: &[&dyn Workload] = &[
     &Queue,
     &Lock,
     &Election,
+    &UnguardedAppend,
+    &UnguardedCounter,
     &GuardedTxn,
     &LeasedLock,
     &locked_append::BARE,
@@ -118,6 +124,10 @@ pub trait Workload: Sync {
     /// How updates of the workload use leases. `None` if the workload does not use leases.
     fn lease(&self) -> Option<Lease> {
         None
+    }
+    /// The condition under which updates of the workload take effect.
+    fn guard(&self) -> Guard {
+        Guard::Revision
     }
     /// A generator for one run.
     fn generator(&self) -> Arc<dyn Generator>;
@@ -215,8 +225,8 @@ pub fn operation_kinds(workload: &dyn Workload, system: &dyn System) -> Result<V
 pub fn known_to(system: &dyn System) -> impl Iterator<Item = &'static dyn Workload> {
     let is_supported = |workload: &&dyn Workload| {
         let mut kinds = workload.operation_kinds().iter();
-        // Exclude workloads with leases or with range comparisons, because they need additional features of the system.
-        let is_plain = workload.lease().is_none() && workload.name() != GuardedTxn.name();
+        // Exclude workloads with leases or with other guards, because they need additional features of the system.
+        let is_plain = workload.lease().is_none() && workload.guard() == Guard::Revision;
         is_plain && kinds.all(|&kind| kind == OpKind::Cas || system.supports(kind))
     };
     WORKLOADS.iter().copied().filter(move |workload| is_supported(workload))

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use checkers::history::Value;
+use checkers::history::{Event, Header, ProcessId, Value};
 use checkers::model::Object;
+use checkers::{Budget, Checker, Evidence, Expectations, History, Linearizable, Verdict};
 use proptest::prelude::*;
-use rand::SeedableRng;
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -116,7 +117,8 @@ proptest! {
             for (slot, op) in &generated {
                 prop_assert!(op.key().is_none() || object.supports(op, None), "{}: a {} does not support {}", name, object.name(), op);
                 for (key, value) in written(op) {
-                    prop_assert!(values.insert((key.clone(), value)), "{} writes {} to {} twice", name, value, key);
+                    let is_unique = values.insert((key.clone(), value));
+                    prop_assert!(is_unique || name == UnguardedCounter.name(), "{} writes {} to {} twice", name, value, key);
                 }
                 for key in keys(op) {
                     *operations.entry(key).or_default() += u32::from(!matches!(op, Op::Release { .. }));
@@ -261,5 +263,51 @@ fn a_probe_uses_only_operations_of_the_workload() {
         let acquired = ops.iter().filter(|op| matches!(op, Op::Acquire { .. } | Op::Campaign { .. })).count();
         let released = ops.iter().filter(|op| matches!(op, Op::Release { .. } | Op::Resign { .. })).count();
         assert_eq!(acquired, released, "{}: the probe releases what it acquires", workload.name());
+    }
+}
+
+/// Judges the history of a store in which half of the updates time out, with or without an effect. The store applies
+/// each acknowledged update `copies` times. The budget is a small fraction of the usual budget.
+fn judge_with_many_timeouts(workload: &dyn Workload, copies: usize) -> Verdict {
+    let (generator, mut rng) = (workload.generator(), Pcg64Mcg::seed_from_u64(1));
+    let (mut store, mut events) = (HashMap::<String, Vec<Value>>::new(), Vec::new());
+    let slot = ClientSlot::of(0, NODES);
+    for round in 0..60 {
+        let processes = (0..SLOTS).map(|number| ProcessId(round * SLOTS + number));
+        let open = processes.map(|process| (process, generator.next(slot, &mut rng))).collect::<Vec<_>>();
+        for (process, op) in open.clone() {
+            events.push(Event::Invoke { time: events.len() as u64, process, node: None, op });
+        }
+        for (process, op) in open.into_iter().rev() {
+            let applied = store.entry(keys(&op).remove(0)).or_default();
+            let completion = match written(&op).pop() {
+                Some((_, value)) if rng.random() => {
+                    applied.extend(rng.random_bool(0.5).then_some(value));
+                    Completion::Info { reason: "timeout".into() }
+                }
+                Some((_, value)) => {
+                    applied.extend(std::iter::repeat_n(value, copies));
+                    Completion::Ok(reply(&op))
+                }
+                None if Object::of_workload(workload.name()) == Object::Counter => {
+                    Completion::Ok(Reply::Read { value: Some(applied.iter().sum()) })
+                }
+                None => Completion::Ok(Reply::ReadList { values: applied.clone() }),
+            };
+            generator.completed(slot, &op, &completion);
+            events.push(Event::Complete { time: events.len() as u64, process, completion });
+        }
+    }
+    let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name().into(), seed: 1 };
+    let history = History::new(header, events).expect("each process has one operation");
+    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+    Linearizable.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict
+}
+
+#[test]
+fn unguarded_workloads_are_decided_despite_many_timeouts_and_show_repeated_updates() {
+    for workload in [&UnguardedAppend as &dyn Workload, &UnguardedCounter] {
+        assert_eq!(judge_with_many_timeouts(workload, 1), Verdict::Valid, "{}", workload.name());
+        assert_eq!(judge_with_many_timeouts(workload, 2), Verdict::Invalid, "{}", workload.name());
     }
 }

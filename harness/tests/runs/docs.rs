@@ -11,7 +11,7 @@ use checkers::{CHECKERS, SITUATIONS};
 use harness::scenario::{self, SCENARIOS, Scenario};
 use harness::workload::WORKLOADS;
 use nemesis::faults::FAULTS;
-use raft_kv::bugs::{BUGS, Bug, ShownBy};
+use raft_kv::bugs::BUGS;
 use systems::{SYSTEMS, Settings};
 
 use crate::common::shown;
@@ -114,18 +114,19 @@ fn reference() -> String {
         "`--system NAME@VERSION` selects one; a [description file](own-system.md) adds yours.",
         head(&["system", "what it is", "versions"]).chain(systems),
     );
-    let shown_by = |bug: &Bug| match bug.shown_by {
-        ShownBy::Story(story) => {
-            format!("[`{story}`](../cluster-under-test/raft-kv/tests/stories/{story}.txt)")
-        }
-        shown_by => code(format!("harness {}", shown_by.arguments(bug.name).expect("a command shows it"))),
-    };
-    let bugs =
-        BUGS.iter().map(|bug| vec![code(bug.name), bug.about.to_owned(), codes(bug.breaks), shown_by(bug)]);
+    let bugs = BUGS.iter().map(|bug| {
+        vec![
+            code(bug.name),
+            bug.about.to_owned(),
+            bug.source.to_owned(),
+            codes(bug.breaks),
+            code(bug.exposed_by),
+        ]
+    });
     text += &table(
         "Planted bugs",
-        "`--bug NAME` switches one on in raft-kv. The last column has a command or a scripted test that shows it.",
-        head(&["bug", "what goes wrong", "found by", "shown by"]).chain(bugs),
+        "`--bug NAME` switches one on in raft-kv. The last column has the options of `harness test` and `harness simulate` that expose it. `harness bugs NAME` searches for it.",
+        head(&["bug", "what goes wrong", "source", "found by", "exposed by"]).chain(bugs),
     );
     let models = MODELS
         .iter()

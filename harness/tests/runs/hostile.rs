@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use harness::judge::judge_run;
 use harness::plan::plan;
 use harness::run_dir::RunDir;
-use harness::simulation::{self, simulate};
+use harness::simulation::{Planner, simulate_with_files};
 use harness::spec::RunConfig;
 use serde_json::{Value as Json, json};
 use systems::Settings;
@@ -111,6 +111,9 @@ const CALLS: &[Call] = &[
     (&["simulate", "--seed", "18446744073709551614", "--runs", "1"], VALID, "1 run"),
     (&["simulate", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
     (&["simulate", "--runs", MAX], USAGE, "--runs"),
+    (&["simulate", "--system", "etcd"], USAGE, "only raft-kv"),
+    (&["bugs", "stale-red"], USAGE, "stale-read"),
+    (&["bugs", "--seeds", "0"], USAGE, "--seeds"),
     (&["simulate", "--runs", "0"], USAGE, "--runs"),
     (&["simulate", "--nodes", "65535"], USAGE, "--nodes"),
     (&["compare", NO_TUN, "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
@@ -356,19 +359,18 @@ expect = "valid""#,
 
 /// Creates the directory of a valid run from a simulation.
 fn write_run(at: &Path) {
-    let recording = simulate(&simulation::Config::new(1)).expect("no bug is named");
+    let simulated = Planner::from_words("--nodes 5 --workload register")
+        .and_then(|planner| planner.plan(1))
+        .expect("the options are valid");
     let config = RunConfig::idle("raft-kv", 5, Settings::default());
     let mut plan = plan(&config, 1).expect("the config is valid");
-    plan.expectations = recording.expectations;
-    fs::create_dir(at).expect("a scratch directory");
-    plan.write(&at.join("plan.json")).expect("a scratch file");
-    let history = recording.history.replacen("raft-kv (simulated)", "raft-kv", 1);
-    fs::write(at.join("history.jsonl"), history).expect("a scratch file");
-    for (node, trace) in &recording.traces {
-        let node = at.join("nodes").join(node.to_string());
-        fs::create_dir_all(&node).expect("a scratch directory");
-        fs::write(node.join("trace.jsonl"), trace).expect("a scratch file");
+    plan.expectations = simulated.expectations.clone();
+    for (name, text) in simulate_with_files(&simulated).expect("the plan is valid").files {
+        fs::create_dir_all(at.join(&name).parent().expect("a file has a directory"))
+            .expect("a scratch directory");
+        fs::write(at.join(name), text.replacen("raft-kv (simulated)", "raft-kv", 1)).expect("a scratch file");
     }
+    plan.write(&at.join("plan.json")).expect("a scratch file");
     judge_run(&RunDir::open(at).expect("it has a history")).expect("it can be judged");
 }
 

@@ -17,6 +17,8 @@ mod elections;
 mod etcd;
 mod hostile;
 mod index;
+#[cfg(debug_assertions)]
+mod mutants;
 mod nightly;
 mod own_system;
 mod processes;

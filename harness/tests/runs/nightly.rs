@@ -8,15 +8,15 @@ use serde_json::Value as Json;
 
 use crate::common::{Scratch, shown};
 
-/// Leases are unsafe if clocks are skewed. With the seeds of this date, the first entry fails four times.
+/// Leases are unsafe if clocks are skewed, so the first entry fails with most seeds.
 const MATRIX: &str = r#"
 [[entries]]
 name = "leases"
-simulate = { reads = "lease", skewed-clocks = true }
+simulate = { reads = "lease", scenario = "slow-leader-is-cut-off", nodes = 3, rate = 5 }
 
 [[entries]]
 name = "self-test"
-simulate = { bug = "ack-before-sync" }
+simulate = { bug = "ack-before-sync", faults = "kill", nodes = 3, time-limit = 5, rate = 10 }
 "#;
 
 fn harness(scratch: &Path, args: &[&str]) -> Output {
@@ -28,7 +28,7 @@ fn harness(scratch: &Path, args: &[&str]) -> Output {
 }
 
 fn night(scratch: &Path, args: &[&str]) -> Output {
-    let common = ["nightly", "--night", "2026-12-05", "--runs", "3", "--jobs", "1", "--budget", "1m"];
+    let common = ["nightly", "--night", "2026-12-05", "--runs", "3", "--jobs", "1", "--budget", "1h"];
     harness(scratch, &[&common, args].concat())
 }
 

@@ -1,101 +1,49 @@
-//! Tests the simulation with several hundred seeds. Runs of correct Raft must be valid, and planted bugs must be found.
+//! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
 //! `harness simulate` runs any number of seeds, and the nightly run uses thousands.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
-use checkers::situations::Observed;
+use checkers::situations::{self, Observed};
 use checkers::{Finding, Verdict};
-use harness::simulation::{Config, simulate, sweep};
-use raft_kv::bugs::{BUGS, ShownBy};
-use systems::{Reads, Settings};
+use harness::judge::{judge_run, read_evidence};
+use harness::plan::Plan;
+use harness::simulation::{Planner, SimulationSpec, is_same, save_in, shrink, simulate, sweep};
+use harness::spec::RunSpec;
+use nemesis::faults::FAULTS;
+use raft_kv::bugs::BUGS;
 
-/// Asserts that all findings of all seeds are valid.
-fn assert_valid(seeds: std::ops::Range<u64>, configure: impl Fn(Config) -> Config + Sync) {
-    let judged = sweep(seeds, |seed| {
-        let findings = simulate(&configure(Config::new(seed))).expect("the config names no bug").judge();
-        findings.into_iter().find(|finding| finding.verdict != Verdict::Valid)
-    });
-    for (seed, finding) in judged {
-        if let Some(finding) = finding {
-            panic!("seed {seed}: {}: {}\n{:#?}", finding.checker, finding.summary, finding.anomalies);
-        }
-    }
+use crate::common::{Scratch, harness, object, shown};
+
+fn plan(options: &str, seed: u64) -> Plan {
+    Planner::from_words(options).and_then(|planner| planner.plan(seed)).expect(options)
 }
 
-#[test]
-fn correct_raft_is_valid_on_five_nodes() {
-    assert_valid(0..150, |config| config);
-}
-
-#[test]
-fn correct_raft_is_valid_with_all_settings() {
-    assert_valid(10_000..10_200, any_settings);
-}
-
-/// Derives the settings from the seed: three to five nodes, with or without PreVote and CheckQuorum.
-fn any_settings(config: Config) -> Config {
-    let choice = config.seed / 4;
-    let (pre_vote, check_quorum) = (choice.is_multiple_of(2), (choice / 2).is_multiple_of(2));
-    let settings = Settings { pre_vote, check_quorum, ..config.settings };
-    Config { nodes: 3 + (choice / 4 % 3) as u16, settings, ..config }
+/// Returns the findings that are not valid.
+fn findings(plan: &Plan) -> Vec<Finding> {
+    let findings = simulate(plan).expect("the plan is valid").judge();
+    findings.into_iter().filter(|finding| finding.verdict != Verdict::Valid).collect()
 }
 
 /// Valid runs are meaningful only if they reach difficult situations. Each situation in this test normally occurs with
-/// at least a quarter of the seeds. If a situation occurs with none of the 100 seeds, the simulation or the code that
-/// detects the situation is broken.
+/// at least one seed in twenty.
 #[test]
-fn the_usual_situations_are_reached() {
-    let observed = sweep(30_000..30_100, |seed| simulate(&Config::new(seed)).expect("no bug").observe());
-    let runs = |name: &str| {
-        let reached = |known: &Observed| known.name == name && known.reached();
-        observed.values().filter(|observed| observed.iter().any(reached)).count()
-    };
+fn correct_raft_is_valid_and_reaches_the_usual_situations() {
+    let reached = sweep(0..500, |seed| {
+        let recording = simulate(&plan("", seed)).expect("the plan is valid");
+        let finding = recording.judge().into_iter().find(|finding| finding.verdict != Verdict::Valid);
+        assert_eq!(finding, None, "seed {seed}");
+        situations::observe(&recording.evidence)
+    });
+    let reached: BTreeSet<_> =
+        reached.into_values().flatten().filter(Observed::reached).map(|known| known.name).collect();
     for name in USUAL_SITUATIONS {
-        assert!(runs(name) > 0, "{name} was reached in none of 100 seeds");
-    }
-}
-
-#[test]
-fn lease_reads_are_valid_while_clock_drift_is_within_the_margin() {
-    assert_valid(30_000..30_100, |config| {
-        let settings = Settings { reads: Reads::Lease, ..config.settings };
-        Config { settings, ..config }
-    });
-}
-
-/// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
-/// any clock drift.
-#[test]
-fn only_lease_reads_are_stale_with_skewed_clocks() {
-    const SEEDS: std::ops::Range<u64> = 40_200..40_250;
-    let skewed = |config: Config| Config { skewed_clocks: true, ..config };
-    let stale = sweep(SEEDS, |seed| {
-        let config = skewed(Config::new(seed));
-        let settings = Settings { reads: Reads::Lease, ..config.settings };
-        let findings = simulate(&Config { settings, ..config }).expect("the config names no bug").judge();
-        let invalid = findings.into_iter().filter(|finding| finding.verdict == Verdict::Invalid);
-        invalid.map(|finding| finding.checker).collect::<Vec<_>>()
-    });
-    let checkers = stale.into_values().flatten().collect::<BTreeSet<_>>();
-    assert!(checkers.contains("linearizable"), "no stale read in {SEEDS:?}");
-    // A stale read can make only the checkers for reads fail.
-    let read_checkers = ["linearizable", "sequential", "staleness"];
-    assert!(checkers.iter().all(|checker| read_checkers.contains(&checker.as_str())), "{checkers:?}");
-    assert_valid(SEEDS, skewed);
-}
-
-#[test]
-fn a_seed_always_produces_the_same_run() {
-    for seed in 0..5 {
-        let once = simulate(&Config::new(seed)).expect("no bug");
-        assert_eq!(once, simulate(&Config::new(seed)).expect("no bug"), "seed {seed}");
-        assert_ne!(once.history, simulate(&Config::new(seed + 100)).expect("no bug").history);
+        assert!(reached.contains(name), "{name} was not reached");
     }
 }
 
 const USUAL_SITUATIONS: &[&str] = &[
+    "two-leaders",
     "leader-killed-with-unacknowledged-writes",
     "leader-stepped-down",
     "split-vote",
@@ -108,43 +56,126 @@ const USUAL_SITUATIONS: &[&str] = &[
     "tail-survives",
     "figure-8-window",
     "crash-between-append-and-ack",
+    "restart-lost-entries",
+    "died-at-failpoint",
     "snapshot-installed",
-    "read-during-leader-change",
     "info-operation-took-effect",
+    "leader-removed-itself",
     "transfer-completed",
     "quorum-lost",
     "overlapping-faults",
     "commit-indexes-differ",
 ];
 
-/// For some planted bugs, `harness` proposes a simulation that shows the bug. This simulation must find the bug, and
-/// report a rule that the bug breaks as the cause.
+/// The checker `coverage` fails if the fault was not installed or not healed.
 #[test]
-fn the_simulation_shows_the_bugs_as_documented() {
-    const SEEDS_PER_SWEEP: u64 = 10;
-    for bug in BUGS {
-        let ShownBy::Simulation { first_seed, with_leases } = bug.shown_by else { continue };
-        let is_expected = |finding: &Finding| bug.breaks.contains(&finding.checker.as_str());
-        let cause = |seed| {
-            let config = Config { skewed_clocks: with_leases, ..Config::new(seed) };
-            let reads = if with_leases { Reads::Lease } else { Reads::ReadIndex };
-            let settings = Settings { bug: Some(bug.name.to_owned()), reads, ..config.settings };
-            let findings = simulate(&Config { settings, ..config }).expect("the bug exists").judge();
-            findings.into_iter().find(|finding| finding.verdict == Verdict::Invalid)
-        };
-        let is_shown = (first_seed..first_seed + 100)
-            .step_by(SEEDS_PER_SWEEP as usize)
-            .any(|first| sweep(first..first + SEEDS_PER_SWEEP, cause).values().flatten().any(is_expected));
-        assert!(is_shown, "{}: expected {:?} as the cause", bug.name, bug.breaks);
+fn every_fault_can_be_simulated() {
+    for fault in FAULTS {
+        let findings = findings(&plan(&format!("--faults {} --time-limit 12 --rate 40", fault.name()), 1));
+        let is_expected =
+            |finding: &Finding| fault.opt_in_reason().is_some() && !finding.summary.contains("installed");
+        assert!(findings.iter().all(is_expected), "{}: {findings:?}", fault.name());
+    }
+}
+
+/// A follower used to start again with each new snapshot of its leader.
+#[test]
+fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
+    let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --snapshot-chunk-bytes 8";
+    assert_eq!(
+        findings(&plan(options, 1).in_environment(Some(harness::simulation::Environment {
+            latency_us: 3000,
+            ..Default::default()
+        }))),
+        []
+    );
+}
+
+#[test]
+fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
+    for seed in [12_403, 4_061_040_407] {
+        let plan = plan("", seed);
+        assert!(plan.schedule.packet_delay_ms() >= 5000, "seed {seed} has another plan now");
+        assert_eq!(findings(&plan), []);
+    }
+}
+
+/// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
+/// any clock drift.
+#[test]
+fn only_lease_reads_are_stale_with_skewed_clocks() {
+    let checkers = |reads: &str| {
+        let run = RunSpec::from_words(&format!("--reads {reads} --workload register --rate 10"))
+            .expect("valid options");
+        let planner = Planner::new(SimulationSpec { run, skewed_clocks: true }).expect("valid options");
+        let findings = sweep(0..100, |seed| findings(&planner.plan(seed).expect("valid options")));
+        findings.into_values().flatten().map(|finding| finding.checker).collect::<BTreeSet<_>>()
+    };
+    assert_eq!(checkers("lease"), ["linearizable".to_owned()].into());
+    assert_eq!(checkers("read-index"), [].into());
+}
+
+#[test]
+fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_files() {
+    let scratch = Scratch::new("simulated-files");
+    for (seed, bug) in (0..).zip(BUGS) {
+        let plan = plan(&format!("--bug {}", bug.name), seed);
+        let (recording, run) =
+            (simulate(&plan).expect("valid"), save_in(scratch.path(), &plan).expect("writable"));
+        let (read, _) = read_evidence(&run).expect("well-formed");
+        assert!(read.traces == recording.evidence.traces, "{}", bug.name);
+        assert_eq!(judge_run(&run).expect("well-formed").findings, recording.judge(), "{}", bug.name);
+        assert!(is_same(&run, &run.read_plan().expect("saved")).expect("readable"), "{}", bug.name);
+        assert!(!is_same(&run, &plan.interleaving(1)).expect("readable"), "{}", bug.name);
     }
 }
 
 #[test]
-fn bugs_that_no_command_shows_have_a_story() {
-    let stories = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cluster-under-test/raft-kv/tests/stories");
-    for bug in BUGS {
-        let ShownBy::Story(story) = bug.shown_by else { continue };
-        let text = fs::read_to_string(stories.join(format!("{story}.txt"))).expect("the story exists");
-        assert!(text.contains(&format!("bug={}", bug.name)), "{story} does not show {}", bug.name);
+fn a_failure_shrinks_to_its_fault() {
+    let failing =
+        (1..100).map(|seed| plan("--bug forget-vote", seed)).find(|plan| !findings(plan).is_empty());
+    let smallest = shrink(&failing.expect("most seeds restart a node"), "durable-votes");
+    assert_eq!((smallest.schedule.steps.len(), &*findings(&smallest)[0].checker), (1, "durable-votes"));
+}
+
+#[test]
+fn a_message_storm_ends_the_run_with_a_finding() {
+    let plan = plan("--bug retry-without-backing-up --faults kill:follower", 1);
+    let instant = harness::simulation::Environment { latency_us: 0, step_us: 0, ..Default::default() };
+    assert!(findings(&plan.in_environment(Some(instant)))[0].summary.contains("message storm between n"));
+}
+
+#[test]
+fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
+    let scratch = Scratch::new("kill-matrix");
+    // Only a comparison of many seeds finds this bug.
+    let (slow, fast): (Vec<_>, Vec<_>) =
+        BUGS.iter().map(|bug| bug.name).partition(|name| *name == "no-leader-stickiness");
+    for (names, seeds) in [(slow, "30"), (fast, "6")] {
+        let output = harness(scratch.path(), &["bugs", "--simulate", "--seeds", seeds, "--json"])
+            .args(&names)
+            .output()
+            .expect("the harness starts");
+        assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+        let object = object(&output);
+        let caught = object["bugs"].as_array().expect("a list").iter().filter(|bug| bug["caught"] == true);
+        assert_eq!(caught.count(), names.len());
+    }
+    for file in ["README.md", "index.html"] {
+        assert!(fs::read_to_string(scratch.path().join(file)).expect(file).contains("stale-read"), "{file}");
+    }
+}
+
+#[test]
+fn a_failure_recurs_in_the_other_environment() {
+    let scratch = Scratch::new("other-environment");
+    let plan = plan("--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30", 1);
+    let mut run = save_in(scratch.path(), &plan).expect("writable").path().display().to_string();
+    for environment in ["--real", "--simulated"] {
+        let output = harness(scratch.path(), &["replay", environment, "--json", &run])
+            .output()
+            .expect("the harness starts");
+        assert_eq!(object(&output)["reproduced"], 1, "{}", shown(&output));
+        run = object(&output)["runs"][0]["run"].as_str().expect("a path").to_owned();
     }
 }

@@ -37,6 +37,12 @@ fn the_append_workload_is_valid() {
 }
 
 #[test]
+fn the_unguarded_workloads_are_valid() {
+    assert_valid("unguarded-append", &["linearizable", "append"]);
+    assert_valid("unguarded-counter", &["linearizable"]);
+}
+
+#[test]
 fn the_txn_workload_is_valid() {
     assert_valid("txn", &["append"]);
 }

@@ -106,6 +106,7 @@ fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_start
     assert!(rejection(&["--pre-vote", "off"]).contains("--pre-vote off"));
     assert!(rejection(&["--election-ms", "1050"]).contains("a multiple of --heartbeat-ms"));
     assert!(rejection(&["--workload", "guarded-txn"]).contains("compare ranges"));
+    assert!(rejection(&["--workload", "unguarded-append"]).contains("guards every update"));
     // The logs of ZooKeeper do not mention candidates, so split votes cannot be detected.
     assert!(rejection(&["--require-situation", "split-vote"]).contains("does not record"));
     assert!(rejection(&["--binary", "Cargo.toml"]).contains("must be in the same directory"));

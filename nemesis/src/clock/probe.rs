@@ -249,7 +249,7 @@ fn self_test(level: Level) -> io::Result<()> {
     let seen = probe.read(Clock::Realtime)?.offset_ns();
     if !(seen.0..=seen.1).contains(&STEP_NS) {
         let text = format!(
-            "the clock of a process is {} s ahead after a step of {} s",
+            "the clock hook of the harness moved a clock by {} s in a step of {} s",
             seen.0 / 1_000_000_000,
             STEP_NS / 1_000_000_000
         );

@@ -37,9 +37,8 @@ pub use journal::Counts;
 pub use mount::{CAPACITY_BYTES, Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
 pub use probe::{FileState, Probe};
-pub use rules::{Action, Operation, Pattern, Rule, RuleId};
-pub use self_test::DEVICE;
-pub(crate) use self_test::self_test;
+pub use rules::{Action, Operation, Pattern, Rule, RuleId, Rules};
+pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;
 
 /// The operations with which faults change and check a disk. Paths are relative to the root of the mount. The directory

@@ -177,6 +177,11 @@ fn formatted(capacity_bytes: u64) -> Tree {
 
 impl FaultyDisk for Disk {
     fn arm(&self, rule: Rule) -> RuleId {
+        let rule = if crate::mutant::is("disk-does-nothing") {
+            Rule { operations: Vec::new(), ..rule }
+        } else {
+            rule
+        };
         self.shared.lock().rules.arm(rule)
     }
 

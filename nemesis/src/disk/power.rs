@@ -154,6 +154,11 @@ impl Tree {
 
     /// Simulates a power loss. After the power loss, programs must not write to files that they opened before.
     pub(super) fn lose_power(&mut self, mode: Mode, unsynced: Unsynced, rng: &mut Rng) -> Losses {
+        let unsynced = if crate::mutant::is("power-loss-keeps-tail") {
+            Unsynced::TornPages { survive_percent: 100 }
+        } else {
+            unsynced
+        };
         let mut losses = self.unsynced(mode);
         let account = self.account.clone();
         // Sort the inode numbers, so that the same seed and state always save the same sectors.

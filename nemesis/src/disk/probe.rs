@@ -127,12 +127,16 @@ pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Prob
     Ok(Probe { create, write: failed, sync: failed, read: failed, sync_time: Duration::ZERO })
 }
 
-/// Creates a file, writes data to it without a sync, and does not remove it.
-pub(super) fn leave_unsynced(root: &Path, path: &str) -> io::Result<()> {
+/// Writes `bytes` to the start of a file, and creates the file if necessary.
+pub(super) fn write(root: &Path, path: &str, bytes: &'static [u8], is_synced: bool) -> io::Result<()> {
     let name = c_path(&root.join(path))?;
     let words = in_child(RESPONSE_LIMIT, move |out| {
         let errno = match open(&name, libc::O_CREAT | libc::O_WRONLY) {
-            Ok(file) => errno_of(pwrite(file, &[0x55; 4096])),
+            Ok(file) => match errno_of(pwrite(file, bytes)) {
+                // SAFETY: the call takes only a file descriptor.
+                0 if is_synced => errno_of(unsafe { libc::fsync(file) } as isize),
+                errno => errno,
+            },
             Err(errno) => errno,
         };
         out.put([errno as u64, 0, 0]);

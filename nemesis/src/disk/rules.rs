@@ -71,7 +71,8 @@ impl Pattern {
         Self(text.to_owned())
     }
 
-    pub(crate) fn matches(&self, path: &str) -> bool {
+    /// Whether the path matches.
+    pub fn matches(&self, path: &str) -> bool {
         let path = if self.0.contains('/') { path } else { path.rsplit('/').next().unwrap_or(path) };
         glob(self.0.as_bytes(), path.as_bytes())
     }
@@ -154,8 +155,9 @@ pub struct Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleId(pub u64);
 
+/// The armed rules of one disk.
 #[derive(Debug, Default)]
-pub(super) struct Rules {
+pub struct Rules {
     armed: Vec<Armed>,
     next: u64,
 }
@@ -170,7 +172,8 @@ struct Armed {
 }
 
 impl Rules {
-    pub(super) fn arm(&mut self, rule: Rule) -> RuleId {
+    /// Arms a rule.
+    pub fn arm(&mut self, rule: Rule) -> RuleId {
         let id = RuleId(self.next);
         self.next += 1;
         let rng = Rng::new(rule.seed, 0);
@@ -179,7 +182,7 @@ impl Rules {
     }
 
     /// Disarms a rule. Returns the number of operations that the rule has affected, or 0 if the rule was not armed.
-    pub(super) fn disarm(&mut self, id: RuleId) -> u64 {
+    pub fn disarm(&mut self, id: RuleId) -> u64 {
         match self.armed.iter().position(|armed| armed.id == id) {
             Some(at) => self.armed.remove(at).affected,
             None => 0,
@@ -195,12 +198,13 @@ impl Rules {
         std::mem::take(&mut self.armed).len()
     }
 
-    pub(super) fn hits(&self, id: RuleId) -> u64 {
+    /// The number of operations that a rule has affected so far.
+    pub fn hits(&self, id: RuleId) -> u64 {
         self.armed.iter().find(|armed| armed.id == id).map_or(0, |armed| armed.affected)
     }
 
     /// Returns how a rule affects an operation of a node or of a probe, or `None` if no rule affects the operation.
-    pub(super) fn decide(&mut self, operation: Operation, path: &str, by_probe: bool) -> Option<Action> {
+    pub fn decide(&mut self, operation: Operation, path: &str, by_probe: bool) -> Option<Action> {
         self.armed.iter_mut().find_map(|armed| armed.decide(operation, path, by_probe))
     }
 }

@@ -24,7 +24,7 @@ use super::probe;
 use super::rules::Pattern;
 use super::state::DATA;
 use super::{FaultyDisk, Mode, Unsynced};
-use crate::capability::MissingCapability;
+use crate::capability::{DEFECT_HELP, MissingCapability};
 use crate::net::become_root_of;
 use crate::target::Rng;
 
@@ -39,7 +39,7 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 /// # Errors
 ///
 /// A step of the test failed. The error contains the step and a possible solution.
-pub(crate) fn self_test() -> Result<(), MissingCapability> {
+pub fn self_test() -> Result<(), MissingCapability> {
     let directory = mkdtemp(&std::env::temp_dir().join("faulty-disk-XXXXXX"))
         .map_err(|errno| missing(format!("failed to create a temporary directory: {errno}")))?;
     let outcome = in_child(|| try_in_own_namespace(&directory));
@@ -114,24 +114,31 @@ fn try_in_own_namespace(at: &Path) -> Result<(), MissingCapability> {
     test_power_loss(&disk, at)
 }
 
-/// Verifies that a file that was not synced exists before the power loss and not after it.
+/// Verifies that a power loss discards a new file and the unsynced tail of an older file, and keeps the synced data.
+/// The receipt of a power loss cannot show this, because only the disk knows which data of a node is synced.
 fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), MissingCapability> {
-    let path = format!("{DATA}/unsynced");
-    probe::leave_unsynced(at, &path)
+    let paths = ["log", "new"].map(|name| format!("{DATA}/{name}"));
+    let [log, new] = &paths;
+    probe::write(at, log, &[0x55; 4096], true)
+        .and_then(|()| probe::write(at, log, &[0x55; 8192], false))
+        .and_then(|()| probe::write(at, new, &[0x55; 4096], false))
         .map_err(|error| missing(format!("failed to write a file on a mounted disk: {error}")))?;
-    let exists = || {
-        let seen = disk.look(std::slice::from_ref(&path));
-        seen.map(|seen| seen[0].is_some())
+    let sizes = || {
+        let seen = disk.look(&paths);
+        seen.map(|seen| [seen[0], seen[1]].map(|file| file.map(|file| file.bytes)))
             .map_err(|error| missing(format!("failed to read a mounted disk: {error}")))
     };
-    if !exists()? {
-        return Err(missing("a file that was written to a mounted disk does not exist"));
+    if sizes()? != [Some(8192), Some(4096)] {
+        return Err(missing("data that was written to a mounted disk cannot be read"));
     }
     disk.lose_power(Mode::Ext4, Unsynced::Lost, &mut Rng::new(0, 0));
-    if exists()? {
-        return Err(missing("an unsynced file still exists after a power loss"));
-    }
-    Ok(())
+    let defect = match sizes()? {
+        [Some(4096), None] => return Ok(()),
+        [_, Some(_)] => "keeps an unsynced file",
+        [Some(4097..), None] => "keeps the unsynced tail of a file",
+        [_, None] => "discards synced data",
+    };
+    Err(MissingCapability::new(&format!("the power loss of the harness {defect}"), DEFECT_HELP))
 }
 
 /// Creates a mount namespace. If the user is not root, also creates a user namespace.

@@ -4,11 +4,11 @@
 //! clock sends no heartbeats and never steps down. A follower with a stopped clock never campaigns. Unlike a paused
 //! node, a node with a stopped clock looks healthy to the other nodes.
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
-use super::{Fault, FaultError, InjectionParams, Needs, clock};
-use crate::clock::Change;
+use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
+use crate::clock::{Change, Clock};
 use crate::cluster::Cluster;
 use crate::params::Param;
 use crate::target::{Rng, Target};
@@ -37,6 +37,10 @@ impl Fault for ClockFreeze {
         &[clock::CLOCK]
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Clocks(changes(injection)))
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -44,9 +48,7 @@ impl Fault for ClockFreeze {
         _rng: &mut Rng,
         active: &mut ActiveFault,
     ) -> Result<Receipt, FaultError> {
-        let change = Change::Rate { percent: 0 };
-        let changes = clock::chosen(injection.params).into_iter().map(|clock| (clock, change));
-        clock::skew(cluster, injection, &changes.collect::<Vec<_>>(), active)
+        clock::skew(cluster, injection, &changes(injection), active)
     }
 
     fn heal(
@@ -57,4 +59,10 @@ impl Fault for ClockFreeze {
     ) -> Result<Receipt, FaultError> {
         clock::restore(cluster, active, others)
     }
+}
+
+fn changes(injection: &InjectionParams<'_>) -> Vec<(Clock, Change)> {
+    let change = Change::Rate { percent: 0 };
+    let changes = clock::chosen(injection.params).into_iter().map(|clock| (clock, change));
+    changes.collect()
 }

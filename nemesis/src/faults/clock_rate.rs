@@ -4,11 +4,11 @@
 //! considers its lease valid when the lease has already expired for the other nodes. So a leader with a slow clock may
 //! serve stale reads.
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
-use super::{Fault, FaultError, InjectionParams, Needs, clock};
-use crate::clock::Change;
+use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
+use crate::clock::{Change, Clock};
 use crate::cluster::Cluster;
 use crate::params::{Param, Range};
 use crate::target::{Rng, Target};
@@ -45,6 +45,10 @@ impl Fault for ClockRate {
         &[clock::CLOCK, RATE]
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Clocks(changes(injection)))
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -52,9 +56,7 @@ impl Fault for ClockRate {
         _rng: &mut Rng,
         active: &mut ActiveFault,
     ) -> Result<Receipt, FaultError> {
-        let change = Change::Rate { percent: injection.params.number(RATE.name) };
-        let changes = clock::chosen(injection.params).into_iter().map(|clock| (clock, change));
-        clock::skew(cluster, injection, &changes.collect::<Vec<_>>(), active)
+        clock::skew(cluster, injection, &changes(injection), active)
     }
 
     fn heal(
@@ -65,4 +67,10 @@ impl Fault for ClockRate {
     ) -> Result<Receipt, FaultError> {
         clock::restore(cluster, active, others)
     }
+}
+
+fn changes(injection: &InjectionParams<'_>) -> Vec<(Clock, Change)> {
+    let change = Change::Rate { percent: injection.params.number(RATE.name) };
+    let changes = clock::chosen(injection.params).into_iter().map(|clock| (clock, change));
+    changes.collect()
 }

@@ -4,10 +4,10 @@
 //! forward, even if the offset is negative. When MONOTONIC steps forward, every timeout that has less time left than
 //! the offset ends immediately.
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
-use super::{Fault, FaultError, InjectionParams, Needs, clock};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
 use crate::clock::{Change, Clock};
 use crate::cluster::Cluster;
 use crate::params::{Param, Range};
@@ -47,6 +47,10 @@ impl Fault for ClockStep {
         &[clock::CLOCK, OFFSET]
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Clocks(changes(injection)))
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -54,12 +58,7 @@ impl Fault for ClockStep {
         _rng: &mut Rng,
         active: &mut ActiveFault,
     ) -> Result<Receipt, FaultError> {
-        let offset_ns = injection.params.number(OFFSET.name) * 1_000_000;
-        let changes = clock::chosen(injection.params).into_iter().map(|clock| match clock {
-            Clock::Realtime => (clock, Change::Step { offset_ns }),
-            Clock::Monotonic => (clock, Change::Step { offset_ns: offset_ns.abs() }),
-        });
-        clock::skew(cluster, injection, &changes.collect::<Vec<_>>(), active)
+        clock::skew(cluster, injection, &changes(injection), active)
     }
 
     fn heal(
@@ -70,4 +69,13 @@ impl Fault for ClockStep {
     ) -> Result<Receipt, FaultError> {
         clock::restore(cluster, active, others)
     }
+}
+
+fn changes(injection: &InjectionParams<'_>) -> Vec<(Clock, Change)> {
+    let offset_ns = injection.params.number(OFFSET.name) * 1_000_000;
+    let changes = clock::chosen(injection.params).into_iter().map(|clock| match clock {
+        Clock::Realtime => (clock, Change::Step { offset_ns }),
+        Clock::Monotonic => (clock, Change::Step { offset_ns: offset_ns.abs() }),
+    });
+    changes.collect()
 }

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
-use super::{Fault, FaultError, InjectionParams, Needs, clock};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
 use crate::clock::{Change, Clock};
 use crate::cluster::Cluster;
 use crate::params::{Param, Range};
@@ -50,6 +50,10 @@ impl Fault for ClockStrobe {
         &[OFFSET, PERIOD]
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Clocks(changes(injection)))
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -57,12 +61,7 @@ impl Fault for ClockStrobe {
         _rng: &mut Rng,
         active: &mut ActiveFault,
     ) -> Result<Receipt, FaultError> {
-        let period_ms = injection.params.number(PERIOD.name).unsigned_abs();
-        let change = Change::Strobe {
-            offset_ns: injection.params.number(OFFSET.name) * 1_000_000,
-            period: Duration::from_millis(period_ms),
-        };
-        clock::skew(cluster, injection, &[(Clock::Realtime, change)], active)
+        clock::skew(cluster, injection, &changes(injection), active)
     }
 
     fn heal(
@@ -73,4 +72,13 @@ impl Fault for ClockStrobe {
     ) -> Result<Receipt, FaultError> {
         clock::restore(cluster, active, others)
     }
+}
+
+fn changes(injection: &InjectionParams<'_>) -> Vec<(Clock, Change)> {
+    let period_ms = injection.params.number(PERIOD.name).unsigned_abs();
+    let change = Change::Strobe {
+        offset_ns: injection.params.number(OFFSET.name) * 1_000_000,
+        period: Duration::from_millis(period_ms),
+    };
+    vec![(Clock::Realtime, change)]
 }

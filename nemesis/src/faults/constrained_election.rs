@@ -21,7 +21,7 @@ use rand::seq::IndexedRandom;
 
 use super::active::{ActiveFault, Link};
 use super::shape::{Service, all_links, is_among, nodes_outside_core};
-use super::{Fault, FaultError, InjectionParams, Needs, links};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, links};
 use crate::cluster::Cluster;
 use crate::params::{Param, Range};
 use crate::target::{Rng, Target};
@@ -70,6 +70,12 @@ impl Fault for ConstrainedElection {
 
     fn params(&self) -> &'static [Param] {
         PARAMS
+    }
+
+    fn model(&self, nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
+        let Plan { first, then } = plan(nodes, injection.targets, rng);
+        let lag = Duration::from_millis(injection.params.number("lag_ms").unsigned_abs());
+        Some(Model::CutInTurn(first, lag, then))
     }
 
     fn inject(

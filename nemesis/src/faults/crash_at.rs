@@ -18,7 +18,7 @@ use super::kill::start;
 use super::process::{all_running, heal_each, require_ended, running};
 use super::proof::Proof;
 use super::wait::wait_for;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, Failpoints};
 use crate::params::{Param, Range};
 use crate::proc::Identity;
@@ -82,6 +82,14 @@ impl Fault for CrashAt {
 
     fn takes_down(&self) -> bool {
         true
+    }
+
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::CrashAt {
+            point: Some(injection.params.word("point")).filter(|point| *point != ANY).map(str::to_owned),
+            nth: injection.params.number("nth").unsigned_abs(),
+            wait: Duration::from_millis(injection.params.number("wait_ms").unsigned_abs()),
+        })
     }
 
     fn inject(

@@ -16,7 +16,7 @@ use super::measure;
 use super::proof::Proof;
 use super::shape::{all_links, is_among};
 use super::wait::Measured;
-use super::{Fault, FaultError, InjectionParams, Needs, links};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, links};
 use crate::cluster::{Cluster, Links};
 use crate::net::Rule;
 use crate::params::{Param, Params, Range};
@@ -83,6 +83,12 @@ impl Fault for PacketFault {
 
     fn params(&self) -> &'static [Param] {
         self.params
+    }
+
+    fn model(&self, nodes: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        let all = all_links(nodes).collect::<Vec<_>>();
+        let affected = affected_links(&all, injection.targets, injection.params.word(DIRECTION.name));
+        Some(Model::Links(affected, (self.rule)(injection.params)))
     }
 
     fn inject(

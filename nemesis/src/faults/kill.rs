@@ -9,7 +9,7 @@ use checkers::history::{NodeId, Receipt};
 use super::active::ActiveFault;
 use super::process::{all_running, heal_each, require_ended, running, stat_source};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, ClusterError};
 use crate::proc::Identity;
 use crate::target::{Rng, Target};
@@ -40,6 +40,10 @@ impl Fault for Kill {
         true
     }
 
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Kill)
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -48,6 +52,9 @@ impl Fault for Kill {
         active: &mut ActiveFault,
     ) -> Result<Receipt, FaultError> {
         let mut proof = Proof::default();
+        if crate::mutant::is("nemesis-only-reports-success") {
+            return Ok(proof.receipt());
+        }
         for &node in injection.targets {
             let Some((pid, stat)) = running(cluster, node)? else {
                 proof.note("processes", Some(node), "already down");

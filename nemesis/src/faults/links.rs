@@ -125,7 +125,9 @@ pub(super) fn require_open(
     for &link in opened {
         let mut arrived = false;
         let mut attempts = 0;
-        while !arrived && attempts < probes {
+        // If the rule still blocks the link, more probes cannot change the result.
+        let attempts_max = if is_blocked(links, link) { 1 } else { probes };
+        while !arrived && attempts < attempts_max {
             arrived = links.probe(link, ARRIVAL)?;
             attempts += 1;
         }

@@ -147,6 +147,18 @@ pub(super) fn remove(
     until(cluster, node, active, APPLIED_WITHIN, proof, applied, |membership, _| membership.remove(node))
 }
 
+/// Adds a removed node as a learner, and verifies that a majority of the members report this.
+pub(super) fn add_learner(
+    cluster: &mut dyn Cluster,
+    node: NodeId,
+    active: &ActiveFault,
+    proof: &mut Proof,
+) -> Result<(), FaultError> {
+    let is_learner = |members: &Members| members.get(&node) == Some(&Suffrage::Learner);
+    let applied = |survey: &Survey| survey.majority(is_learner).map(|(by, members)| (by, members.clone()));
+    until(cluster, node, active, APPLIED_WITHIN, proof, applied, |membership, _| membership.add(node))
+}
+
 /// Makes the node a voter again. Verifies that a majority of the members report the node as a voter, and that no member
 /// reports otherwise. A member that reports otherwise could be a former leader whose log still contains the removal of
 /// the node.

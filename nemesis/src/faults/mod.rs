@@ -40,6 +40,7 @@ mod links;
 mod loss;
 mod measure;
 mod members;
+mod model;
 mod partition;
 mod partition_bridge;
 mod partition_chain;
@@ -66,6 +67,7 @@ mod wait;
 mod wipe;
 
 use active::ActiveFault;
+pub use model::Model;
 
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&dyn Fault] = &[
@@ -185,6 +187,11 @@ pub trait Fault: Sync {
     /// The cluster refused the action.
     fn pulse(&self, _cluster: &mut dyn Cluster, _active: &mut ActiveFault) -> Result<(), FaultError> {
         Ok(())
+    }
+
+    /// What an injection into a cluster of these nodes does; `None` if the simulation does not support the fault.
+    fn model(&self, _nodes: &[NodeId], _injection: &InjectionParams<'_>, _rng: &mut Rng) -> Option<Model> {
+        None
     }
 
     /// Injects the fault into the targets and verifies that it took effect.

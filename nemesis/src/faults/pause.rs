@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use super::active::{ActiveFault, Paused};
 use super::process::{all_running, heal_each, running, stat_source};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::Cluster;
 use crate::proc::{self, Identity, Stat};
 use crate::target::{Rng, Target};
@@ -42,6 +42,10 @@ impl Fault for Pause {
 
     fn targets(&self) -> &'static [Target] {
         TARGETS
+    }
+
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Pause)
     }
 
     fn inject(

@@ -13,7 +13,7 @@ use checkers::history::{NodeId, Receipt};
 use super::active::{ActiveFault, Link};
 use super::proof::Proof;
 use super::wait::wait_for;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::Cluster;
 use crate::net::Endpoint;
 use crate::target::{Rng, Target};
@@ -56,6 +56,10 @@ impl Fault for PauseClients {
 
     fn opt_in_reason(&self) -> Option<&'static str> {
         Some("a client that is paused does not notice that its lease has expired")
+    }
+
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::PauseClients)
     }
 
     fn inject(

@@ -8,19 +8,26 @@
 //! Some systems stop a removed node, and later add it as a new member with an empty disk. The empty disk is safe in
 //! this case, because a new member has not voted before.
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
-use super::members::{APPLIED_WITHIN, is_voter, remove, restore};
+use super::members::{APPLIED_WITHIN, add_learner, is_voter, remove, restore};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::Cluster;
+use crate::params::{Param, Range};
 use crate::target::{Rng, Target};
 
 /// Removes the targets from the cluster. The heal makes the targets voters again.
 pub(super) struct RemoveMember;
 
 const TARGETS: &[Target] = &[Target::Leader, Target::One];
+
+const STAY: Param = Param {
+    name: "stay",
+    about: "removed: the nodes are no members until the heal; learner: they are added as learners at once",
+    range: Range::Choice { words: &["removed", "learner"], usual: &["removed"] },
+};
 
 impl Fault for RemoveMember {
     fn name(&self) -> &'static str {
@@ -39,8 +46,16 @@ impl Fault for RemoveMember {
         TARGETS
     }
 
+    fn params(&self) -> &'static [Param] {
+        &[STAY]
+    }
+
     fn nodes_min(&self) -> u16 {
         3
+    }
+
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(if injection.params.has_word(STAY.name, "learner") { Model::Demote } else { Model::Remove })
     }
 
     fn inject(
@@ -63,6 +78,9 @@ impl Fault for RemoveMember {
             active.acts_from(cluster.now());
             active.removed.insert(node);
             remove(cluster, node, active, &mut proof)?;
+            if injection.params.has_word(STAY.name, "learner") && !proof.is_missing() {
+                add_learner(cluster, node, active, &mut proof)?;
+            }
         }
         Ok(if active.removed.is_empty() { proof.skipped() } else { proof.receipt() })
     }

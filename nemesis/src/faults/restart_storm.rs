@@ -12,7 +12,7 @@ use super::active::{ActiveFault, Storm};
 use super::kill::{kill, start};
 use super::process::{heal_each, running};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, ClusterError};
 use crate::params::{Param, Params, Range};
 use crate::proc::Identity;
@@ -56,6 +56,10 @@ impl Fault for RestartStorm {
 
     fn takes_down(&self) -> bool {
         true
+    }
+
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Restart)
     }
 
     fn inject(

@@ -10,9 +10,9 @@ use checkers::history::{Evidence, NodeId, Receipt};
 
 use super::active::{ActiveFault, Link};
 use super::links;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::Cluster;
-use crate::net::Endpoint;
+use crate::net::{Endpoint, Rule};
 use crate::target::{Rng, Target};
 
 /// A fault that cuts links.
@@ -78,6 +78,10 @@ impl Fault for Shape {
         // Some shapes choose the links at random, but the number of cuts does not depend on the seed.
         let cuts = (self.cuts)(&nodes, &nodes[..targets.min(size)], &mut Rng::new(0, 0));
         nodes_outside_core(nodes, &cuts)
+    }
+
+    fn model(&self, nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
+        Some(Model::Links((self.cuts)(nodes, injection.targets, rng), Rule::BLOCK))
     }
 
     fn inject(

@@ -14,7 +14,7 @@ use super::active::{ActiveFault, Slowed};
 use super::pause::resume;
 use super::process::{all_running, heal_each, running, stat_source};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, ClusterError};
 use crate::params::{Param, Range};
 use crate::proc::Identity;
@@ -60,6 +60,10 @@ impl Fault for Slow {
 
     fn params(&self) -> &'static [Param] {
         PARAMS
+    }
+
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Slow(injection.params.number("percent").unsigned_abs()))
     }
 
     fn inject(

@@ -11,14 +11,14 @@
 
 use std::time::Duration;
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 use rand::seq::SliceRandom;
 
 use super::active::ActiveFault;
 use super::members::membership;
 use super::proof::Proof;
 use super::wait::wait_for;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::target::{Rng, Target};
 
@@ -51,6 +51,10 @@ impl Fault for TransferLeadership {
 
     fn nodes_min(&self) -> u16 {
         2
+    }
+
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Transfer)
     }
 
     fn inject(

@@ -8,14 +8,14 @@
 //! the system. The checkers do not report the loss of the deleted data itself, but they report a node that votes twice
 //! in a term.
 
-use checkers::history::Receipt;
+use checkers::history::{NodeId, Receipt};
 
 use super::active::ActiveFault;
 use super::kill::{kill, start};
 use super::members::{APPLIED_WITHIN, remove, restore};
 use super::process::{heal_each, running};
 use super::proof::Proof;
-use super::{Fault, FaultError, InjectionParams, Needs};
+use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, ClusterError};
 use crate::proc::Identity;
 use crate::target::{Rng, Target};
@@ -52,6 +52,10 @@ impl Fault for Wipe {
 
     fn takes_down(&self) -> bool {
         true
+    }
+
+    fn model(&self, _: &[NodeId], _: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::Wipe)
     }
 
     fn inject(

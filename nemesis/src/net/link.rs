@@ -16,8 +16,10 @@ pub(super) const QUEUE_BYTES_MAX: u64 = 128 * 1024;
 
 /// What happens to a packet.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Fate {
+pub enum Fate {
+    /// The link is down.
     Blocked,
+    /// The packet is lost at random.
     Lost,
     /// The packet is sent. If the packet is duplicated, the copy is sent as well.
     Sent(Passage, Option<Passage>),
@@ -25,7 +27,7 @@ pub(super) enum Fate {
 
 /// How one copy of a packet is sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Passage {
+pub enum Passage {
     /// The copy is dropped because the queue of the link is full.
     Overflowed,
     /// The copy is delivered.
@@ -44,7 +46,7 @@ pub(super) enum Passage {
 }
 
 /// The state that a link keeps from one packet to the next.
-pub(super) struct Link {
+pub struct Link {
     rng: Pcg64Mcg,
     /// For `bandwidth`: the time at which all queued packets will have been sent.
     idle_at: Duration,
@@ -59,19 +61,21 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(rng: Pcg64Mcg) -> Self {
+    /// Returns an idle link that draws its random choices from `rng`.
+    pub fn new(rng: Pcg64Mcg) -> Self {
         let (idle_at, last_due) = (Duration::ZERO, Duration::ZERO);
         Self { rng, idle_at, bandwidth: None, last_due, in_burst: false, flap: None }
     }
 
     /// Whether the link is down now. While a link is down, the switch delivers no packet of the link, not even a packet
     /// that was delayed earlier.
-    pub(super) fn is_down(&mut self, rule: &Rule, now: Duration) -> bool {
-        rule.block || rule.flap.is_some_and(|flap| self.flaps_down(flap, now))
+    pub fn is_down(&mut self, rule: &Rule, now: Duration) -> bool {
+        (rule.block && !crate::mutant::is("switch-does-nothing"))
+            || rule.flap.is_some_and(|flap| self.flaps_down(flap, now))
     }
 
     /// Decides what happens to a packet of `bytes` bytes that the switch receives at the time `now`.
-    pub(super) fn decide(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Fate {
+    pub fn decide(&mut self, rule: &Rule, now: Duration, bytes: usize) -> Fate {
         if self.is_down(rule, now) {
             return Fate::Blocked;
         }

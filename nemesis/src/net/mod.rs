@@ -15,7 +15,7 @@ mod capture;
 pub mod doctor;
 mod interface;
 mod kept;
-mod link;
+pub mod link;
 mod namespace;
 mod network;
 mod packet;

@@ -101,7 +101,7 @@ impl Rule {
     /// applies. A link can have only one delay distribution, one burst length and one flap period. For each of these
     /// settings, the more severe value of the two rules applies.
     #[must_use]
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub fn and(self, other: Self) -> Self {
         // The probability that at least one of two independent events occurs. If `b` is zero, this formula returns
         // exactly `a`, without a rounding error.
         let either = |a: f64, b: f64| a + b - a * b;

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{element, result};
+use crate::hash::BuildMix;
 use crate::history::{Op, Reply, Value};
 use crate::linearizable::call::Call;
-use crate::linearizable::hash::BuildMix;
 use crate::model::List;
 
 /// An occurrence of a repeated element in the results of reads.

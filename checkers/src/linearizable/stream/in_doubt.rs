@@ -10,7 +10,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use super::super::hash::BuildMix;
+use crate::hash::BuildMix;
 use crate::history::Time;
 
 /// The writes and compare-and-sets that timed out and whose values were not observed.

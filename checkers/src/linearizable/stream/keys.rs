@@ -12,10 +12,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::super::hash::BuildMix;
 use super::slab::Slab;
 use super::violation::Violation;
 use super::{State, Stream};
+use crate::hash::BuildMix;
 use crate::history::{Event, ProcessId, Time};
 use crate::model::Held;
 

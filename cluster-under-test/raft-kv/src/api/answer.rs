@@ -2,13 +2,12 @@
 //! omitted.
 
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Map, Value, json};
 
 use super::fields::Invalid;
-use super::{Identity, Status};
+use super::{Identity, Response, Status};
 use crate::kv::{KeyValue, OpResult, Outcome, Pair};
 use crate::raft::{NodeId, RejectReason, Role};
 
@@ -173,28 +172,28 @@ impl From<Invalid> for Failure {
     }
 }
 
-impl IntoResponse for Failure {
-    fn into_response(self) -> Response {
+impl From<Failure> for Response {
+    fn from(failure: Failure) -> Self {
         // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 12 unimplemented, 14 unavailable.
         let effect = |may_write| Some(if may_write { "unknown" } else { "none" });
         let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-        let (status, code, effect, message) = match self {
-            Self::Invalid(Invalid(message)) => (StatusCode::BAD_REQUEST, 3, Some("none"), message),
-            Self::Rejected(reason) => rejected(reason),
-            Self::NotLeader => etcd_rejection(9, "not leader"),
-            Self::TimedOut { may_write } => {
+        let (status, code, effect, message) = match failure {
+            Failure::Invalid(Invalid(message)) => (StatusCode::BAD_REQUEST, 3, Some("none"), message),
+            Failure::Rejected(reason) => rejected(reason),
+            Failure::NotLeader => etcd_rejection(9, "not leader"),
+            Failure::TimedOut { may_write } => {
                 (unavailable, 14, effect(may_write), "etcdserver: request timed out".into())
             }
-            Self::Stopping { may_write } => {
+            Failure::Stopping { may_write } => {
                 (unavailable, 14, effect(may_write), "etcdserver: server stopped".into())
             }
-            Self::UnknownPath => (StatusCode::NOT_FOUND, 5, Some("none"), "Not Found".into()),
-            Self::WrongMethod => {
+            Failure::UnknownPath => (StatusCode::NOT_FOUND, 5, Some("none"), "Not Found".into()),
+            Failure::WrongMethod => {
                 (StatusCode::METHOD_NOT_ALLOWED, 12, Some("none"), "Method Not Allowed".into())
             }
         };
         let body = json!({ "error": message, "message": message, "code": code, "effect": effect });
-        (status, axum::Json(body)).into_response()
+        Self { status, body }
     }
 }
 

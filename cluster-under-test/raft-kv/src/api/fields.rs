@@ -22,13 +22,9 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// Parses the body of a request. An empty body counts as an empty object.
-    pub(super) fn parse(body: &[u8]) -> Result<Self, Invalid> {
-        if body.iter().all(u8::is_ascii_whitespace) {
-            return Ok(Self { path: String::new(), map: Map::new() });
-        }
-        let value = serde_json::from_slice(body).map_err(|error| Invalid(format!("not JSON: {error}")))?;
-        Self::object_at(String::new(), value)
+    /// Returns the fields of the body of a request.
+    pub(super) fn of(body: Value) -> Result<Self, Invalid> {
+        Self::object_at(String::new(), body)
     }
 
     fn object_at(path: String, value: Value) -> Result<Self, Invalid> {
@@ -139,7 +135,11 @@ impl Fields {
     }
 
     fn take(&mut self, name: &str) -> Option<Value> {
-        let value = self.map.remove(name).or_else(|| self.map.remove(&camel_case(name)));
+        let value = self.map.remove(name).or_else(|| {
+            // Most requests contain no name in `camelCase`, so the conversion is rarely necessary.
+            let has_camel_case = self.map.keys().any(|key| key.bytes().any(|byte| byte.is_ascii_uppercase()));
+            has_camel_case.then(|| self.map.remove(&camel_case(name)))?
+        });
         value.filter(|value| !value.is_null())
     }
 

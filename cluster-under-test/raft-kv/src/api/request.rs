@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     fn fields(body: &str) -> Fields {
-        Fields::parse(body.as_bytes()).unwrap()
+        Fields::of(serde_json::from_str(body).unwrap()).unwrap()
     }
 
     fn error<T: std::fmt::Debug>(outcome: Result<T, Invalid>) -> String {
@@ -221,8 +221,7 @@ mod tests {
             error(txn(fields(r#"{"compare":[{"key":"YQ==","target":"AGE"}]}"#))),
             "compare[0].target: expected one of VERSION, CREATE, MOD, VALUE, LEASE, found \"AGE\""
         );
-        assert!(error(Fields::parse(b"{").map(|_| ())).starts_with("not JSON: "));
-        assert_eq!(error(Fields::parse(b"7").map(|_| ())), "the request: expected an object, found 7");
+        assert_eq!(error(Fields::of(7.into()).map(|_| ())), "the request: expected an object, found 7");
     }
 
     #[test]

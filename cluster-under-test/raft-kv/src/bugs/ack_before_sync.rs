@@ -3,14 +3,16 @@
 //! The leader can therefore commit a write that a majority of the nodes holds only in memory. If all nodes lose power
 //! at the same time, the write is lost.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "ack-before-sync",
+    id: Some("C2"),
     about: "a follower acknowledges entries before they are synced to disk (Raft Figure 2)",
-    breaks: &["durable-commit", "linearizable", "leader-completeness"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "etcd#14370",
+    breaks: &["durable-commit"],
+    exposed_by: "--faults slow-fsync:followers",
     rules: &AckBeforeSync,
 };
 
@@ -18,10 +20,6 @@ struct AckBeforeSync;
 
 impl Rules for AckBeforeSync {
     fn syncs_before_ack(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -4,14 +4,16 @@
 //! later term can still win an election and overwrite the old entry. Random schedules almost never show this bug, but
 //! the golden test `figure_8_with_the_bug` does.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "commit-old-term",
+    id: Some("C1"),
     about: "a leader commits entries of earlier terms by counting replicas (Raft §5.4.2 and Figure 8)",
-    breaks: &["state-machine-safety", "leader-completeness"],
-    shown_by: ShownBy::Story("figure_8_with_the_bug"),
+    source: "Raft Figure 8",
+    breaks: &["durable-commit"],
+    exposed_by: "--scenario elections-on-slow-links --append-entries-max 1",
     rules: &CommitOldTerm,
 };
 
@@ -19,10 +21,6 @@ struct CommitOldTerm;
 
 impl Rules for CommitOldTerm {
     fn commits_only_current_term(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

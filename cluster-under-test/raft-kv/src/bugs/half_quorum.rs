@@ -3,14 +3,16 @@
 //! With this bug, two of five nodes are a quorum. If a partition separates two nodes from the other three, each side
 //! elects a leader and commits entries.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "half-quorum",
+    id: Some("M6"),
     about: "half of the voters, rounded down, count as a majority, so both sides of a partition can elect a leader (Raft §5.2)",
-    breaks: &["durable-commit", "election-safety"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "Raft §5.2",
+    breaks: &["elections", "durable-commit"],
+    exposed_by: "--faults partition-halves --nodes 4",
     rules: &HalfQuorum,
 };
 
@@ -19,9 +21,5 @@ struct HalfQuorum;
 impl Rules for HalfQuorum {
     fn is_quorum(&self, votes: usize, voters: usize) -> bool {
         votes >= (voters / 2).max(1)
-    }
-
-    fn enforces_invariants(&self) -> bool {
-        false
     }
 }

@@ -3,14 +3,16 @@
 //! An InstallSnapshot message can be delayed or duplicated and arrive after the follower has committed later entries.
 //! Real case: openraft#543.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "install-old-snapshot",
+    id: Some("S3"),
     about: "a follower replaces its state and log with an older snapshot (Raft §7)",
-    breaks: &["monotone", "state-machine-safety", "linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "openraft#543",
+    breaks: &["monotone"],
+    exposed_by: "--scenario snapshot-arrives-twice",
     rules: &InstallOldSnapshot,
 };
 
@@ -18,10 +20,6 @@ struct InstallOldSnapshot;
 
 impl Rules for InstallOldSnapshot {
     fn keeps_newer_state(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -4,14 +4,16 @@
 //! transfer, followers vote although they receive heartbeats, so the lease must end when the transfer starts. Real
 //! cases: openraft#1747, etcd-io/raft#99.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "lease-after-transfer",
+    id: Some("R6"),
     about: "a leader continues to serve reads under its lease after it has started a leadership transfer (Raft thesis §6.4.1)",
-    breaks: &["linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: true },
+    source: "openraft#1747",
+    breaks: &["reads", "linearizable"],
+    exposed_by: "--reads lease --scenario transfers-on-slow-links",
     rules: &LeaseAfterTransfer,
 };
 
@@ -19,10 +21,6 @@ struct LeaseAfterTransfer;
 
 impl Rules for LeaseAfterTransfer {
     fn transfer_ends_lease(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

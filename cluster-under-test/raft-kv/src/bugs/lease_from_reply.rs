@@ -4,14 +4,16 @@
 //! follower's reply is delayed, a lease that starts with the reply lasts longer than the follower refuses to vote.
 //! Another leader can then be elected, and the old leader returns old values.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "lease-from-reply",
+    id: Some("R8"),
     about: "a read lease starts when the followers' replies arrive, not when the leader sent the heartbeat (Raft thesis §6.4.1)",
+    source: "yugabyte#16",
     breaks: &["linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: true },
+    exposed_by: "--reads lease --scenario replies-outlive-leader",
     rules: &LeaseFromReply,
 };
 
@@ -19,10 +21,6 @@ struct LeaseFromReply;
 
 impl Rules for LeaseFromReply {
     fn lease_begins_at_send(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -3,14 +3,16 @@
 //! A replaced leader can return old values for up to two election timeouts after a new leader has started to accept
 //! writes. Real case: tikv#964.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "long-lease",
+    id: Some("R5"),
     about: "a read lease lasts three election timeouts, but followers refuse to vote for only one (Raft thesis §6.4.1)",
-    breaks: &["linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: true },
+    source: "tikv#964",
+    breaks: &["linearizable", "read-quorum"],
+    exposed_by: "--reads lease --scenario paused-leader-is-cut-off",
     rules: &LongLease,
 };
 
@@ -19,9 +21,5 @@ struct LongLease;
 impl Rules for LongLease {
     fn lease_ms(&self, granted_ms: u64) -> u64 {
         3 * granted_ms
-    }
-
-    fn enforces_invariants(&self) -> bool {
-        false
     }
 }

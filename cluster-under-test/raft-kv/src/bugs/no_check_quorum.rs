@@ -3,14 +3,16 @@
 //! If the leader can send but not receive, its heartbeats prevent its followers from electing another leader. No write
 //! is then committed until the network recovers. Real case: nebula#5352.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "no-check-quorum",
+    id: Some("P12"),
     about: "a leader that receives no replies from a majority does not step down (Raft thesis §6.2)",
-    breaks: &["recovery"],
-    shown_by: ShownBy::Run("--scenario connected-quorum-behind-old-leader"),
+    source: "nebula#5352",
+    breaks: &["check-quorum", "availability"],
+    exposed_by: "--scenario connected-quorum-behind-old-leader",
     rules: &NoCheckQuorum,
 };
 
@@ -18,10 +20,6 @@ struct NoCheckQuorum;
 
 impl Rules for NoCheckQuorum {
     fn leader_checks_quorum(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

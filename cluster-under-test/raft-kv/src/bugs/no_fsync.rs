@@ -3,14 +3,16 @@
 //! When a node is killed, the kernel's page cache keeps the written data. Only a power loss exposes this bug: a
 //! majority of the nodes can then lose entries that they have acknowledged.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "no-fsync",
+    id: None,
     about: "a node writes its log but never syncs it, so a power loss can destroy acknowledged entries (Raft Figure 2)",
-    breaks: &["monotone", "durable-votes", "durable-commit", "linearizable"],
-    shown_by: ShownBy::Run("--faults power-loss --seed 1"),
+    source: "Raft Figure 2",
+    breaks: &["monotone", "durable-votes"],
+    exposed_by: "--faults power-loss",
     rules: &NoFsync,
 };
 
@@ -18,10 +20,6 @@ struct NoFsync;
 
 impl Rules for NoFsync {
     fn syncs_writes(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -4,14 +4,16 @@
 //! Without the empty entry, the new leader commits nothing until a client writes. Reads would have to wait for a
 //! client's write, so this bug also lets the leader serve reads without waiting. Real case: redisraft#22.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "no-noop",
+    id: Some("C12"),
     about: "a new leader appends no empty entry and serves reads although its commit index may be out of date (Raft §8)",
-    breaks: &["linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "redisraft#22",
+    breaks: &["reads"],
+    exposed_by: "--faults kill:leader",
     rules: &NoNoop,
 };
 
@@ -23,10 +25,6 @@ impl Rules for NoNoop {
     }
 
     fn reads_wait_for_commit_of_term(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -4,14 +4,16 @@
 //! The node without the leader's messages then campaigns and deposes the working leader, again and again until the link
 //! is restored.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "pre-vote-despite-leader",
+    id: Some("P3"),
     about: "a node grants a PreVote request although it receives heartbeats from a leader (Raft thesis §9.6)",
-    breaks: &["recovery"],
-    shown_by: ShownBy::Story("pre_vote_despite_leader_bug"),
+    source: "Raft thesis §9.6",
+    breaks: &["pre-vote"],
+    exposed_by: "--scenario impatient-follower",
     rules: &PreVoteDespiteLeader,
 };
 
@@ -19,10 +21,6 @@ struct PreVoteDespiteLeader;
 
 impl Rules for PreVoteDespiteLeader {
     fn refuses_pre_vote_despite_leader(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -4,14 +4,16 @@
 //! deposes the leader. All reads and writes stay linearizable, but the cluster is without a leader more often. Real
 //! case: scoutfs#328.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "raise-term-on-pre-vote",
+    id: Some("P2"),
     about: "a node that receives a PreVote request adopts the higher term in it (Raft thesis §9.6)",
-    breaks: &["recovery"],
-    shown_by: ShownBy::Run("--scenario deaf-follower-returns"),
+    source: "scoutfs#328",
+    breaks: &["elections"],
+    exposed_by: "--faults kill:leader",
     rules: &RaiseTermOnPreVote,
 };
 
@@ -19,10 +21,6 @@ struct RaiseTermOnPreVote;
 
 impl Rules for RaiseTermOnPreVote {
     fn pre_vote_keeps_term(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

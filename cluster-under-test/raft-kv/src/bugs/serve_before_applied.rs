@@ -3,14 +3,16 @@
 //! The follower receives the correct read index from the leader, but serves the read before it has applied all entries
 //! up to this index.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "serve-before-applied",
+    id: Some("R7"),
     about: "a follower serves a read before it has applied all entries up to the read index (Raft thesis §6.4)",
+    source: "Raft thesis §6.4",
     breaks: &["linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    exposed_by: "--faults kill:follower --append-entries-max 1 --pipeline-max 1",
     rules: &ServeBeforeApplied,
 };
 
@@ -18,10 +20,6 @@ struct ServeBeforeApplied;
 
 impl Rules for ServeBeforeApplied {
     fn reads_wait_for_apply(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

@@ -3,14 +3,16 @@
 //! A candidate can therefore win although it lacks committed entries. As the new leader, this candidate then overwrites
 //! the committed entries on the other nodes.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::{LogEnd, Rules};
 
 pub(super) const BUG: Bug = Bug {
     name: "short-log-vote",
+    id: Some("M8"),
     about: "a voter does not compare logs, so a candidate that lacks committed entries can win the election (Raft §5.4.1)",
-    breaks: &["leader-completeness", "linearizable"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "Raft §5.4.1",
+    breaks: &["elections", "leader-completeness"],
+    exposed_by: "--faults constrained-election:leader",
     rules: &ShortLogVote,
 };
 
@@ -19,9 +21,5 @@ struct ShortLogVote;
 impl Rules for ShortLogVote {
     fn is_up_to_date(&self, _candidate: LogEnd, _voter: LogEnd) -> bool {
         true
-    }
-
-    fn enforces_invariants(&self) -> bool {
-        false
     }
 }

@@ -2,14 +2,16 @@
 //!
 //! The follower has already acknowledged the removed entries, so the leader counts replicas that no longer exist.
 
-use super::{Bug, ShownBy};
+use super::Bug;
 use crate::rules::Rules;
 
 pub(super) const BUG: Bug = Bug {
     name: "truncate-always",
+    id: Some("C8"),
     about: "a follower removes all entries after those of an AppendEntries request, even if they do not conflict (Raft Figure 2)",
-    breaks: &["durable-commit", "linearizable", "leader-completeness"],
-    shown_by: ShownBy::Simulation { first_seed: 1, with_leases: false },
+    source: "Raft Figure 2",
+    breaks: &["log-matching", "monotone"],
+    exposed_by: "--scenario snapshot-arrives-twice",
     rules: &TruncateAlways,
 };
 
@@ -17,10 +19,6 @@ struct TruncateAlways;
 
 impl Rules for TruncateAlways {
     fn truncates_only_at_conflict(&self) -> bool {
-        false
-    }
-
-    fn enforces_invariants(&self) -> bool {
         false
     }
 }

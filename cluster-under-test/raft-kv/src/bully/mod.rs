@@ -48,6 +48,7 @@ use tokio::sync::mpsc;
 use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Cluster, Done, Identity, Status};
 use crate::kv::Txn;
 use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
+use crate::rules::Paper;
 use crate::trace::TraceWriter;
 use election::run_elections;
 use group::{Node, RequestResult};
@@ -79,8 +80,8 @@ pub async fn run(settings: Settings, clients: TcpListener, listener: TcpListener
     };
     let identity = Identity { cluster: 1, member: settings.id };
     let (api_sender, mut api_requests) = mpsc::channel(API_REQUESTS_MAX);
-    let server =
-        api::serve(clients, identity, api_sender, settings.reply_timeout * 5, settings.peers.clone());
+    let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &Paper };
+    let server = api::serve(clients, gateway, api_sender, settings.reply_timeout * 5);
     let node = Arc::new(Node::start(settings, trace));
     tokio::select! {
         served = server => served,

@@ -11,6 +11,7 @@
 
 mod command;
 mod pieces;
+mod sessions;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -19,8 +20,10 @@ use std::ops::Bound;
 use serde::{Deserialize, Serialize};
 
 use crate::hash::Hasher;
+use crate::raft::RequestId;
 use crate::trace::Digest;
 use pieces::Pieces;
+use sessions::Sessions;
 
 pub use command::{Compare, KeyRange, Op, OpResult, Outcome, Pair, Relation, Target, Txn};
 
@@ -54,11 +57,12 @@ pub struct Kv {
     /// The wrapping sum of the hashes of all keys. A change of a key subtracts the key's old hash and adds its new
     /// hash.
     sum: u64,
+    sessions: Sessions,
 }
 
 impl Default for Kv {
     fn default() -> Self {
-        Self { revision: 1, keys: Pieces::default(), size_bytes: 0, sum: 0 }
+        Self { revision: 1, keys: Pieces::default(), size_bytes: 0, sum: 0, sessions: Sessions::default() }
     }
 }
 
@@ -84,6 +88,16 @@ impl Kv {
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
+    }
+
+    /// Records a request in the session table. Returns false if the request may have been executed before.
+    pub fn admit(&mut self, request: RequestId) -> bool {
+        self.sessions.admit(request)
+    }
+
+    /// Empties the session table. Only a planted bug uses this function.
+    pub fn forget_sessions(&mut self) {
+        self.sessions = Sessions::default();
     }
 
     /// Executes a transaction. Each key that is put stores `salt`, which is never sent to clients.
@@ -128,13 +142,24 @@ impl Kv {
     /// Returns the digest of the whole state.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        Digest(Hasher::default().number(self.revision.cast_unsigned()).number(self.sum).finish())
+        Digest(
+            Hasher::default()
+                .number(self.revision.cast_unsigned())
+                .number(self.sum ^ self.sessions.sum())
+                .finish(),
+        )
     }
 
     /// Encodes the state for a snapshot. Equal states give equal bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(&(FORMAT, self.revision, &self.keys)).expect("a state encodes into memory")
+        let state = (FORMAT, self.revision, &self.keys);
+        // Only nodes that retry writes have a session table.
+        let encoded = match self.sessions.is_empty() {
+            true => postcard::to_stdvec(&state),
+            false => postcard::to_stdvec(&(state, &self.sessions)),
+        };
+        encoded.expect("a state encodes into memory")
     }
 
     /// Decodes the bytes that [`Kv::encode`] returned.
@@ -143,10 +168,11 @@ impl Kv {
         if format != FORMAT {
             return Err(DecodeError::Version(format));
         }
-        let (revision, keys) = postcard::from_bytes::<(i64, BTreeMap<Vec<u8>, KeyValue>)>(rest)?;
+        let ((revision, keys), rest) = postcard::take_from_bytes::<(i64, BTreeMap<Vec<u8>, KeyValue>)>(rest)?;
+        let sessions = if rest.is_empty() { Sessions::default() } else { postcard::from_bytes(rest)? };
         let sum = keys.iter().fold(0, |sum, (key, entry)| hash(key, entry).wrapping_add(sum));
         let size_bytes = keys.iter().map(|(key, entry)| key.len() + entry.value.len()).sum();
-        Ok(Self { revision, keys: keys.into_iter().collect(), size_bytes, sum })
+        Ok(Self { revision, keys: keys.into_iter().collect(), size_bytes, sum, sessions })
     }
 
     fn put(&mut self, key: &[u8], value: &[u8], revision: i64, salt: u64) -> Option<KeyValue> {

@@ -12,6 +12,9 @@ impl Raft {
     /// Commits the entries that a quorum has. Does nothing unless this node is the leader.
     pub(super) fn advance_commit(&mut self) {
         let State::Leader(leader) = &self.state else { return };
+        if self.commit >= self.log.last_index() {
+            return;
+        }
         let members = self.members();
         let counts = |node: &NodeId| {
             members.is_voter(*node) || (members.0.contains_key(node) && self.rules.counts_learners())

@@ -114,7 +114,7 @@ impl Disk {
     }
 
     fn is_building(&self) -> bool {
-        self.building != Write::default()
+        self.changes_log() || self.building.hard_state.is_some()
     }
 
     /// Returns the write of this step, if there is anything to write.

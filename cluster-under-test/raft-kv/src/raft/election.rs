@@ -33,6 +33,11 @@ impl Timer {
     pub(super) fn new(election_ticks: u32, rng: &mut Pcg32) -> Self {
         Self { elapsed: 0, timeout: random_timeout(election_ticks, rng), since_leader: 0 }
     }
+
+    pub(super) fn advance(&mut self, ticks: u32) {
+        self.elapsed += ticks;
+        self.since_leader = self.since_leader.saturating_add(ticks);
+    }
 }
 
 /// Returns a random timeout between one and two times `election_ticks`, so that one node usually campaigns well before
@@ -73,9 +78,18 @@ impl Votes {
 }
 
 impl Raft {
+    /// Returns the number of ticks until this node campaigns or repeats its requests.
+    pub(super) fn ticks_until_election_due(&self) -> u32 {
+        let (timeout, period) =
+            (self.timer.timeout.saturating_sub(self.timer.elapsed), self.config.heartbeat_ticks);
+        if matches!(self.state, State::Follower) {
+            timeout
+        } else {
+            timeout.min(period - self.timer.elapsed % period)
+        }
+    }
+
     pub(super) fn tick_election(&mut self) {
-        self.timer.elapsed += 1;
-        self.timer.since_leader = self.timer.since_leader.saturating_add(1);
         if self.timer.elapsed >= self.timer.timeout {
             if !self.may_campaign() {
                 // A node that may not campaign, for example because it was removed, becomes a follower and waits for a
@@ -88,7 +102,7 @@ impl Raft {
             }
             // A candidate that did not win sends `PreVote` requests before it campaigns again, so its term does not
             // rise while it is cut off.
-            if self.config.pre_vote {
+            if self.config.pre_vote && self.rules.asks_for_pre_votes(self.role()) {
                 self.pre_campaign();
             } else {
                 self.campaign();
@@ -113,13 +127,14 @@ impl Raft {
                 (self.leader.is_some() || self.config.lease_ms.is_some())
                     && self.timer.since_leader < self.config.election_ticks
             }
-            State::PreCandidate(_) | State::Candidate(_) => false,
+            // A pre-candidate knows a leader only with a planted bug.
+            State::PreCandidate(_) | State::Candidate(_) => self.leader.is_some(),
         }
     }
 
     /// Whether this node ignores a `Vote` request of a newer term (thesis §4.2.3).
     pub(super) fn ignores_votes(&self) -> bool {
-        self.config.check_quorum && self.has_active_leader()
+        self.config.check_quorum && self.has_active_leader() && self.rules.sticks_to_leader()
     }
 
     /// Enters the next term and votes for itself.
@@ -219,7 +234,10 @@ impl Raft {
         // A leader, or a candidate that has stepped down, ignores late votes.
         let State::Candidate(votes) = &mut self.state else { return };
         votes.add(voter, once);
-        let count = votes.count(self.configurations.latest());
+        let count = match self.rules.only_voters_elect() {
+            true => votes.count(self.configurations.latest()),
+            false => votes.given.len(),
+        };
         if self.is_quorum(count) {
             self.become_leader();
         }
@@ -292,7 +310,11 @@ impl Raft {
         let active = leader.take_active();
         if self.config.check_quorum && self.rules.leader_checks_quorum() && !self.is_quorum_with_self(&active)
         {
-            self.become_follower(self.term);
+            if self.rules.keeps_unreachable_members() {
+                self.become_follower(self.term);
+            } else {
+                self.keep_only_members(&active);
+            }
         }
     }
 

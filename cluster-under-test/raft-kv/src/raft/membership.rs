@@ -86,6 +86,12 @@ impl Members {
         self.with(Suffrage::Voter)
     }
 
+    /// Returns the number of members with a vote.
+    #[must_use]
+    pub fn voter_count(&self) -> usize {
+        self.0.values().filter(|member| member.suffrage == Suffrage::Voter).count()
+    }
+
     /// Returns the members without a vote.
     #[must_use]
     pub fn learners(&self) -> Vec<NodeId> {
@@ -191,6 +197,12 @@ impl Raft {
         self.configurations.latest()
     }
 
+    /// Whether no later leader can revert the current members, or complete an earlier leader's change of them.
+    #[must_use]
+    pub fn has_settled_members(&self) -> bool {
+        self.has_committed_in_term() && self.configurations.latest_index() <= self.commit
+    }
+
     pub(super) fn is_voter(&self) -> bool {
         self.members().is_voter(self.id())
     }
@@ -198,6 +210,9 @@ impl Raft {
     /// Returns all voters except this node.
     pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let mut voters = self.members().voters();
+        if !self.rules.only_voters_elect() {
+            voters.extend(self.members().learners());
+        }
         voters.retain(|&voter| voter != self.id());
         voters
     }
@@ -246,6 +261,14 @@ impl Raft {
             }
             Err(reason) => self.reject(request, reason),
         }
+    }
+
+    /// Removes all members except this leader and `kept`. Only a planted bug uses this function.
+    pub(super) fn keep_only_members(&mut self, kept: &[NodeId]) {
+        let mut members = self.members().clone();
+        members.0.retain(|node, _| *node == self.id() || kept.contains(node));
+        let request = RequestId { node: self.id(), incarnation: 0, sequence: 0 };
+        self.append_as_leader(Payload::Members { request, members });
     }
 
     /// Returns the configuration after the change, or the reason why the change is not allowed now.

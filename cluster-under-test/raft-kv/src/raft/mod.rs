@@ -81,7 +81,7 @@ use self::replication::Leader;
 use self::snapshot::Incoming;
 use self::transfer::Transfer;
 use crate::hash::Hasher;
-use crate::rules::{LogEnd, Rules};
+use crate::rules::{LogEnd, Rules, Selected};
 use crate::trace::{Digest, TraceEvent};
 
 pub use self::membership::{Change, Member, Members, Suffrage};
@@ -90,7 +90,7 @@ pub use self::types::*;
 /// The Raft state of one node.
 pub struct Raft {
     config: Config,
-    rules: &'static dyn Rules,
+    rules: Selected,
     rng: Pcg32,
     /// The number of ticks since the node started.
     now: u64,
@@ -151,7 +151,7 @@ impl Raft {
         let founders = || Members::founders(&config.voters);
         let members = snapshot.as_ref().map_or_else(founders, |snapshot| snapshot.members.clone());
         let mut configurations = Configurations::new(base.index, members);
-        for entry in &entries {
+        for entry in entries.iter().filter(|_| rules.recovers_members_from_log()) {
             if let Payload::Members { members, .. } = &entry.payload {
                 configurations.push(entry.index, members.clone());
             }
@@ -180,7 +180,7 @@ impl Raft {
             has_unsent: false,
             outputs: Vec::new(),
             config,
-            rules,
+            rules: Selected::new(rules),
         };
         if let Some(snapshot) = raft.snapshot.clone() {
             raft.outputs.push(Output::Restore(snapshot));
@@ -211,6 +211,35 @@ impl Raft {
             }
         }
         self.finish_step()
+    }
+
+    /// Takes back the emptied outputs of the last step, so that the next step need not allocate memory for its outputs.
+    pub fn reuse(&mut self, outputs: Vec<Output>) {
+        assert!(outputs.is_empty(), "all outputs are carried out");
+        self.outputs = outputs;
+    }
+
+    /// Returns how many of the next ticks cause no output, unless another input arrives first.
+    #[must_use]
+    pub fn idle_ticks(&self) -> u32 {
+        let timer = match &self.state {
+            State::Leader(leader) => leader.ticks_until_due(&self.config),
+            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.ticks_until_election_due(),
+        };
+        let deadlines =
+            self.reads.deadline().into_iter().chain(self.transfer.as_ref().map(|transfer| transfer.deadline));
+        let due =
+            deadlines.fold(u64::from(timer), |due, deadline| due.min(deadline.saturating_sub(self.now)));
+        u32::try_from(due.saturating_sub(1)).expect("at most `timer`")
+    }
+
+    /// Has the effect of this number of ticks, which must be at most [`Raft::idle_ticks`].
+    pub fn skip_ticks(&mut self, ticks: u32) {
+        self.now += u64::from(ticks);
+        match &mut self.state {
+            State::Leader(leader) => leader.advance(ticks),
+            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.timer.advance(ticks),
+        }
     }
 
     /// Returns the id of this node.
@@ -279,7 +308,7 @@ impl Raft {
     }
 
     fn on_tick(&mut self) {
-        self.now += 1;
+        self.skip_ticks(1);
         self.expire_forwarded_reads();
         self.expire_transfer();
         match self.state {
@@ -304,6 +333,21 @@ impl Raft {
             }
             Message::PreVoteReply { granted: true } => self.on_pre_vote_granted(from, term),
             Message::Vote { transfer: false, .. } if term > self.term && self.ignores_votes() => {}
+            Message::PreVoteReply { granted: false } if !self.rules.adopts_term_of_pre_vote_refusal() => {}
+            Message::AppendReply { outcome, round }
+                if term > self.term && !self.rules.adopts_term_of_append_reply() =>
+            {
+                self.on_append_reply(from, outcome, round);
+            }
+            Message::Append { .. }
+                if term < self.term
+                    && self.role() == Role::Follower
+                    && !self.rules.term_never_decreases() =>
+            {
+                self.term = term;
+                self.trace(TraceEvent::Term { term });
+                self.on_message_of_term(from, message);
+            }
             message => {
                 if term > self.term {
                     self.become_follower(term);
@@ -447,7 +491,7 @@ impl Raft {
     }
 
     fn is_quorum(&self, nodes: usize) -> bool {
-        self.rules.is_quorum(nodes, self.members().voters().len())
+        self.rules.is_quorum(nodes, self.members().voter_count())
     }
 
     fn send(&mut self, to: NodeId, message: Message) {

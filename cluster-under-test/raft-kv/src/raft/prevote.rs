@@ -21,9 +21,13 @@ impl Raft {
     pub(super) fn pre_campaign(&mut self) {
         // Forget the leader, which has probably failed. Otherwise, this node would still forward client requests to the
         // failed leader.
-        self.set_leader(None);
+        if self.rules.pre_candidate_forgets_leader() {
+            self.set_leader(None);
+        }
         // Discard the PreVotes that this node received for its last attempt.
-        self.set_state(State::PreCandidate(Votes::default()));
+        if self.rules.discards_old_pre_votes() || !matches!(self.state, State::PreCandidate(_)) {
+            self.set_state(State::PreCandidate(Votes::default()));
+        }
         self.restart_timer();
         self.trace(TraceEvent::PreVote { term: self.term + 1 });
         for peer in self.other_voters() {
@@ -52,12 +56,16 @@ impl Raft {
         if !self.rules.pre_vote_keeps_term() {
             self.become_follower(term);
         }
-        let led = self.has_active_leader() && self.rules.refuses_pre_vote_despite_leader();
+        let led = (self.has_active_leader() && self.rules.refuses_pre_vote_despite_leader())
+            || (self.leader == Some(from) && !self.rules.grants_pre_vote_to_former_leader());
         if led || !self.rules.is_up_to_date(end, self.log.end()) {
             let answer = if led { PreVoteAnswer::LeaderAlive } else { PreVoteAnswer::LogBehind };
             self.trace_answer(from, term, answer);
             self.send(from, Message::PreVoteReply { granted: false });
             return;
+        }
+        if !self.rules.pre_vote_keeps_timer() {
+            self.restart_timer();
         }
         self.trace_answer(from, term, PreVoteAnswer::Granted);
         let message = Message::PreVoteReply { granted: true };
@@ -72,6 +80,9 @@ impl Raft {
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term == self.term + 1 {
             self.count_pre_vote(from);
+        } else if term == self.term && self.leader == Some(self.id()) && !self.rules.ignores_late_pre_votes()
+        {
+            self.campaign();
         }
     }
 

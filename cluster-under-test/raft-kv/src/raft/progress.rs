@@ -33,6 +33,8 @@ pub(super) struct Progress {
     pub(super) active: bool,
     /// The tick at which the follower's last reply arrived.
     pub(super) last_reply_at: Option<u64>,
+    /// The index of the last snapshot that was sent to the follower.
+    pub(super) snapshot_sent: Option<Index>,
 }
 
 /// How the leader sends entries to the follower.
@@ -69,6 +71,7 @@ impl Progress {
             commit_sent: 0,
             active: false,
             last_reply_at: None,
+            snapshot_sent: None,
         }
     }
 
@@ -147,6 +150,7 @@ impl Progress {
 
     /// Starts to send the snapshot that ends at `index`, because the entries that the follower needs are compacted.
     pub(super) fn begin_snapshot(&mut self, index: Index) {
+        self.snapshot_sent = Some(index);
         self.unanswered.clear();
         self.mode = Mode::Snapshot(Transfer { index, offset: 0, heartbeats: 0 });
     }

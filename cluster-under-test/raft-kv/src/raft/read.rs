@@ -72,6 +72,13 @@ impl Rounds {
 #[derive(Debug, Default)]
 pub(super) struct ForwardedReads(BTreeMap<RequestId, ForwardedRead>);
 
+impl ForwardedReads {
+    /// Returns the tick at which the oldest read times out.
+    pub(super) fn deadline(&self) -> Option<u64> {
+        self.0.first_key_value().map(|(_, read)| read.deadline)
+    }
+}
+
 #[derive(Debug)]
 struct ForwardedRead {
     /// The read index, or `None` until the leader has sent it.
@@ -199,8 +206,9 @@ impl Raft {
     }
 
     pub(super) fn on_read_index_reply(&mut self, request: RequestId, index: Index) {
-        // This node does not know the read if the read has timed out or arrived before a restart.
-        let Some(read) = self.reads.0.get_mut(&request) else { return };
+        // This node does not know the read if the read has timed out or arrived before a restart. Only the first
+        // reply counts.
+        let Some(read) = self.reads.0.get_mut(&request).filter(|read| read.index.is_none()) else { return };
         read.index = Some(index);
         if index <= self.applied || !self.rules.reads_wait_for_apply() {
             self.reads.0.remove(&request);

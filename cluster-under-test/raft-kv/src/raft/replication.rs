@@ -16,7 +16,7 @@ use super::durability::Promise;
 use super::lease::Lease;
 use super::progress::{Mode, Progress};
 use super::read::Rounds;
-use super::{AppendOutcome, Entry, Index, Message, NodeId, Raft, RequestId, State};
+use super::{AppendOutcome, Config, Entry, Index, Message, NodeId, Raft, RequestId, State};
 use crate::rules::LogEnd;
 use crate::trace::TraceEvent;
 
@@ -41,6 +41,17 @@ impl Leader {
         }
     }
 
+    pub(super) fn advance(&mut self, ticks: u32) {
+        self.since_heartbeat += ticks;
+        self.since_quorum_check += ticks;
+    }
+
+    /// Returns the number of ticks until the next heartbeat or quorum check.
+    pub(super) fn ticks_until_due(&self, config: &Config) -> u32 {
+        let heartbeat = config.heartbeat_ticks.saturating_sub(self.since_heartbeat);
+        heartbeat.min(config.election_ticks.saturating_sub(self.since_quorum_check))
+    }
+
     /// Returns the followers that have replied since the last call of this function.
     pub(super) fn take_active(&mut self) -> Vec<NodeId> {
         let active = |(&node, progress): (&NodeId, &mut Progress)| {
@@ -59,8 +70,6 @@ impl Leader {
 impl Raft {
     pub(super) fn tick_leader(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
-        leader.since_heartbeat += 1;
-        leader.since_quorum_check += 1;
         let heartbeat_due = leader.since_heartbeat >= self.config.heartbeat_ticks;
         let check_due = leader.since_quorum_check >= self.config.election_ticks;
         if heartbeat_due {
@@ -190,6 +199,12 @@ impl Raft {
                 self.invariant(index <= last_index, "a follower acknowledges only entries that it received");
                 self.advance_commit();
             }
+            AppendOutcome::Conflict { rejected_index, .. } if !self.rules.rejection_keeps_match_index() => {
+                progress.match_to(rejected_index.min(last_index));
+            }
+            AppendOutcome::Conflict { .. } if !self.rules.backs_up_after_rejection() => {
+                self.send_append(from, Vec::new());
+            }
             AppendOutcome::Conflict { term, first_index, rejected_index } => {
                 // `term` is the term of the follower's entry that did not match. If the leader's log also has entries
                 // of this term, the logs may match up to the last of these entries. If the leader's log has no entries
@@ -249,16 +264,17 @@ impl Raft {
     fn append_new_entries(&mut self, entries: &[Entry], checked: Index) {
         let first_new = entries.iter().position(|entry| self.log.term(entry.index) != Some(entry.term));
         if let Some(first_new) = first_new {
-            let new_entries = &entries[first_new..];
-            self.truncate(new_entries[0].index);
-            self.append(new_entries);
+            let from = entries[first_new].index;
+            let kept = from <= self.log.last_index() && !self.rules.truncates_conflicting_entry();
+            self.truncate(from + u64::from(kept));
+            self.append(&entries[first_new + usize::from(kept)..]);
         } else if !self.rules.truncates_only_at_conflict() && !entries.is_empty() {
             self.truncate(checked + 1);
         }
     }
 
     /// Removes the entry at `from` and all entries after it, if there are any.
-    fn truncate(&mut self, from: Index) {
+    pub(super) fn truncate(&mut self, from: Index) {
         if from > self.log.last_index() {
             return;
         }

@@ -11,10 +11,13 @@
 
 use super::durability::Promise;
 use super::membership::Configurations;
-use super::progress::Mode;
+use super::progress::{Mode, Progress};
 use super::{EncodedState, Index, Members, Message, NodeId, Output, Raft, Snapshot, State};
 use crate::rules::LogEnd;
-use crate::trace::{SnapshotOrigin, TraceEvent};
+use crate::trace::{MemberIds, SnapshotOrigin, TraceEvent};
+
+/// The maximum number of entries by which a follower can delay the next snapshot of its leader.
+const DELAYED_ENTRIES_MAX: u64 = 100_000;
 
 /// A received chunk of a snapshot.
 #[derive(Debug)]
@@ -53,12 +56,29 @@ impl Raft {
         self.snapshot = Some(snapshot);
     }
 
+    /// Whether the next snapshot should wait, because a follower still receives the last one or the entries after it. Each
+    /// new snapshot restarts the transfer, so on a slow link the follower would otherwise never catch up.
+    #[must_use]
+    pub fn delays_snapshot(&self) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        let catches_up = |progress: &Progress| {
+            progress.snapshot_sent == Some(self.snapshot_index())
+                && progress.matched() + self.config.entries_kept < self.applied
+                && progress
+                    .last_reply_at
+                    .is_some_and(|at| self.now - at <= u64::from(self.config.election_ticks))
+        };
+        self.applied < self.snapshot_index() + DELAYED_ENTRIES_MAX && leader.progress.values().any(catches_up)
+    }
+
     /// Creates a snapshot from `data`, the encoded state after the entry at `index` was applied. Returns `None` if the
     /// log no longer contains the term of the entry at `index`.
     #[must_use]
     pub fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
         let term = self.log.term(index)?;
-        Some(Snapshot { index, term, members: self.configurations.at(index).clone(), data })
+        let members =
+            self.configurations.at(self.rules.snapshot_members_index(index, self.log.last_index())).clone();
+        Some(Snapshot { index, term, members, data })
     }
 
     /// Adds a snapshot to the write of this step. Records the snapshot in the trace when it is durable.
@@ -72,6 +92,10 @@ impl Raft {
             entry_term: snapshot.term,
             origin,
             data: snapshot.data.digest(),
+            members: Box::new(MemberIds {
+                voters: snapshot.members.voters(),
+                learners: snapshot.members.learners(),
+            }),
         };
         self.promise(self.disk.latest_seq(), Promise::Trace(event));
     }
@@ -81,6 +105,9 @@ impl Raft {
 impl Raft {
     /// Starts to send a snapshot to a follower that needs compacted entries.
     pub(super) fn begin_snapshot(&mut self, to: NodeId) {
+        if !self.rules.sends_snapshots() {
+            return;
+        }
         let index = self.snapshot_index();
         self.invariant(index >= self.log.base().index, "what is compacted is in a snapshot");
         let State::Leader(leader) = &mut self.state else { return };
@@ -147,6 +174,9 @@ impl Raft {
     /// Handles a chunk of the leader's snapshot. `end` is the last entry that the snapshot includes.
     pub(super) fn on_install_snapshot(&mut self, from: NodeId, end: LogEnd, chunk: Chunk, round: u64) {
         let index = end.index;
+        if !self.rules.snapshot_keeps_later_entries() && self.log.term(index) == Some(end.term) {
+            self.truncate(index + 1);
+        }
         if index <= self.commit && self.rules.keeps_newer_state() {
             self.incoming = None;
             self.reply_installed(from, index, round);

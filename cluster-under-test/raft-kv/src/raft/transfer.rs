@@ -20,7 +20,7 @@ pub(super) struct Transfer {
     to: NodeId,
     term: Term,
     /// The tick at which the transfer times out.
-    deadline: u64,
+    pub(super) deadline: u64,
     sent: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The errors of a data directory. Each error message contains the path of the file or directory.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// An error while reading or writing the data directory. Do not retry the failed operation. After a failed sync, a
 /// second sync may report success although the kernel has already discarded the unwritten data.
@@ -72,16 +72,5 @@ pub fn describe(error: &io::Error) -> String {
     match error.raw_os_error().map(nix::errno::Errno::from_raw) {
         Some(errno) => format!("{} ({errno:?})", errno.desc().to_lowercase()),
         None => error.to_string(),
-    }
-}
-
-/// Adds the action and the file to an I/O error.
-pub(super) trait IoContext<T> {
-    fn io_context(self, action: &'static str, path: &Path) -> Result<T, StorageError>;
-}
-
-impl<T> IoContext<T> for io::Result<T> {
-    fn io_context(self, action: &'static str, path: &Path) -> Result<T, StorageError> {
-        self.map_err(|source| StorageError::Io { action, path: path.to_owned(), source })
     }
 }

@@ -51,7 +51,9 @@
 //!
 //! Damage in the very last batch cannot be distinguished from an incomplete write.
 
+mod directory;
 mod error;
+mod files;
 mod record;
 mod recovery;
 mod segment;
@@ -59,26 +61,22 @@ mod snapshot;
 mod writer;
 
 use std::collections::VecDeque;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Seek, SeekFrom, Write as _};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
 
-use nix::fcntl::{Flock, FlockArg};
-
-use self::error::IoContext;
+use self::files::File;
 use self::record::Change;
 use self::recovery::Segment;
 use crate::failpoint::{self, Failpoints};
 use crate::raft::{HardState, Index, Recovered, Term, Write};
 
+pub use self::directory::{Directory, OpenFile, OsDirectory};
 pub use self::error::{StorageError, describe};
+pub use self::files::Files;
 pub use self::snapshot::write_taken;
 pub use self::writer::Writer;
 
 /// The version of the segment format.
 const FORMAT: u32 = 1;
-/// The size in bytes at which a new segment is started. With this size, new files are rare, and the node can read a
+/// The default size in bytes at which a new segment is started. With this size, new files are rare, and the node can read a
 /// whole segment into memory when it starts.
 pub const SEGMENT_BYTES: u64 = 8 << 20;
 /// The number of zero bytes that are written in advance when records have replaced all previous zeros.
@@ -90,7 +88,7 @@ const BLOCK: [u8; 4096] = [0; 4096];
 /// An open data directory.
 #[derive(Debug)]
 pub struct Storage {
-    dir: PathBuf,
+    files: Files,
     segment_bytes: u64,
     /// The segments in order. `file` is the last segment.
     segments: VecDeque<Segment>,
@@ -102,10 +100,6 @@ pub struct Storage {
     hard_state: HardState,
     snapshot: Option<(Index, Term)>,
     last_index: Index,
-    syncs: bool,
-    failpoints: Failpoints,
-    /// The lock on the data directory, which the kernel releases when the process ends.
-    _lock: Flock<File>,
 }
 
 /// The result of [`Storage::open`].
@@ -120,41 +114,45 @@ pub struct Opened {
 }
 
 impl Storage {
-    /// Opens a data directory and creates it if necessary. The returned state is durable.
-    pub fn open(dir: &Path, segment_bytes: u64) -> Result<Opened, StorageError> {
-        let made_before = dir.is_dir();
-        std::fs::create_dir_all(dir).io_context("create", dir)?;
-        let lock = lock(dir)?;
-        let plan = recovery::read(dir)?;
+    /// Recovers the state in a data directory, which may be empty. The returned state is durable.
+    pub fn open(files: Files, segment_bytes: u64) -> Result<Opened, StorageError> {
+        let plan = match recovery::read(&files) {
+            Err(StorageError::Damaged { .. }) if !files.rules.keeps_damaged_directory() => {
+                files.list()?.iter().try_for_each(|name| files.remove(name))?;
+                recovery::read(&files)?
+            }
+            plan => plan?,
+        };
         let hard_state = plan.recovered.hard_state;
         let snapshot = plan.recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
         if !plan.superfluous.is_empty() {
             // Sync the directory first. The previous process may have crashed after it renamed a snapshot, which made
             // these files superfluous, and before it synced the directory. Remove the superfluous files before anything
             // is written, because the disk may be full.
-            sync_dir(dir)?;
-            for path in &plan.superfluous {
-                std::fs::remove_file(path).io_context("remove", path)?;
+            files.sync_dir()?;
+            for name in &plan.superfluous {
+                files.remove(name)?;
             }
         }
         let mut segments = VecDeque::from(plan.segments);
         let (file, synced_bytes) = match plan.good_bytes {
             Some(good_bytes) => {
                 let last = segments.back().expect("a valid segment has a sequence number").sequence;
-                (resume(dir, last, plan.last_batch, good_bytes, plan.torn_bytes)?, good_bytes)
+                (resume(&files, last, plan.last_batch, good_bytes, plan.torn_bytes)?, good_bytes)
             }
             None => {
-                sync_name(dir, made_before)?;
+                // The process that created the directory may have crashed before it synced the name.
+                files.sync_parent()?;
                 let sequence = segments.pop_back().map_or(1, |torn| torn.sequence);
                 segments.push_back(Segment { sequence, max_index: 0 });
                 let carry = Change::Carry { hard_state, snapshot, last_index: plan.logged_index };
-                segment::create(dir, sequence, carry)?
+                segment::create(&files, sequence, carry)?
             }
         };
         // Sync the removal of files, and also a rename that a crashed process may not have synced.
-        sync_dir(dir)?;
+        files.sync_dir()?;
         let mut storage = Self {
-            dir: dir.to_owned(),
+            files,
             segment_bytes,
             segments,
             file_bytes: synced_bytes,
@@ -163,9 +161,6 @@ impl Storage {
             hard_state,
             snapshot,
             last_index: plan.logged_index,
-            syncs: true,
-            failpoints: Failpoints::default(),
-            _lock: lock,
         };
         if plan.recovered.entries.is_empty() {
             storage.note_empty_log()?;
@@ -173,29 +168,38 @@ impl Storage {
         Ok(Opened { storage, recovered: plan.recovered, torn_bytes: plan.torn_bytes })
     }
 
-    /// Disables syncs for all further writes. Only a planted bug uses this function.
-    pub fn without_syncs(self) -> Self {
-        Self { syncs: false, ..self }
+    /// Returns the files of the data directory, for [`write_taken`].
+    #[must_use]
+    pub fn files(&self) -> &Files {
+        &self.files
     }
 
     /// Enables failpoints for further writes.
     #[must_use]
     pub fn with_failpoints(self, failpoints: Failpoints) -> Self {
-        Self { failpoints, ..self }
+        Self { files: Files { failpoints, ..self.files }, ..self }
     }
 
     /// Makes writes durable, in order. After an error, the storage must not be used again.
     pub fn write(&mut self, writes: Vec<Write>) -> Result<(), StorageError> {
-        let mut batch = Vec::new();
+        let mut batch = Vec::with_capacity(256);
         for mut write in writes {
             if let Some(snapshot) = &mut write.snapshot {
                 // Write the earlier records first, then the snapshot, then the record that refers to the snapshot.
                 self.append(&mut batch)?;
-                snapshot::write(&self.dir, snapshot, &self.failpoints)?;
+                snapshot::write(&self.files, snapshot)?;
                 // The snapshot file contains the data, and the record only refers to this file.
                 snapshot.data = Vec::new().into();
             }
             let snapshot = write.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
+            write.reset_log &= self.files.rules.snapshot_resets_stored_log();
+            if let Some(HardState { term, vote: Some(_) }) = write.hard_state
+                && !self.files.rules.writes_term_and_vote_together()
+            {
+                let only_term = Change::HardState(HardState { term, ..self.hard_state });
+                record::encode(self.synced_bytes, &[only_term], &mut batch);
+                self.append(&mut batch)?;
+            }
             let changes = record::changes(write);
             if self.synced_bytes + batch.len() as u64 >= self.segment_bytes {
                 self.append(&mut batch)?;
@@ -218,14 +222,16 @@ impl Storage {
         if batch.is_empty() {
             return Ok(());
         }
-        let path = self.path();
         self.fill_with_zeros(self.synced_bytes + batch.len() as u64);
-        self.file.write_all(batch).io_context("write", &path)?;
-        self.failpoints.hit(failpoint::BEFORE_APPEND_SYNC);
-        if self.syncs {
-            self.file.sync_data().io_context("sync", &path)?;
+        self.file.write(batch, self.synced_bytes)?;
+        self.files.failpoints.hit(failpoint::BEFORE_APPEND_SYNC);
+        if self.files.rules.syncs_writes()
+            && let Err(error) = self.file.sync()
+            && self.files.rules.stops_after_failed_sync()
+        {
+            return Err(error);
         }
-        self.failpoints.hit(failpoint::AFTER_APPEND_SYNC);
+        self.files.failpoints.hit(failpoint::AFTER_APPEND_SYNC);
         self.synced_bytes += batch.len() as u64;
         batch.clear();
         Ok(())
@@ -244,7 +250,7 @@ impl Storage {
         for offset in (first..first + length).step_by(BLOCK.len()) {
             // Ignore the error: on a full disk, there may still be space for the records. Otherwise, writing the
             // records also fails and reports the error.
-            if self.file.write_all_at(&BLOCK, offset).is_err() {
+            if self.file.write(&BLOCK, offset).is_err() {
                 return;
             }
             self.file_bytes = offset + block;
@@ -252,12 +258,11 @@ impl Storage {
     }
 
     fn rotate(&mut self) -> Result<(), StorageError> {
-        let path = self.path();
-        self.file.set_len(self.synced_bytes).io_context("cut", &path)?;
-        self.file.sync_all().io_context("sync", &path)?;
+        self.file.truncate(self.synced_bytes)?;
+        self.file.sync()?;
         let sequence = self.segments.back().expect("there is always a last segment").sequence + 1;
         let carry = self.carry();
-        (self.file, self.synced_bytes) = segment::create(&self.dir, sequence, carry)?;
+        (self.file, self.synced_bytes) = segment::create(&self.files, sequence, carry)?;
         self.file_bytes = self.synced_bytes;
         self.segments.push_back(Segment { sequence, max_index: 0 });
         Ok(())
@@ -294,20 +299,17 @@ impl Storage {
     /// Removes the snapshots and segments that the latest durable snapshot replaces.
     fn remove_superseded(&mut self) -> Result<(), StorageError> {
         let latest = self.snapshot.expect("this is called after a snapshot was recorded");
-        for file in std::fs::read_dir(&self.dir).io_context("list", &self.dir)? {
-            let file = file.io_context("list", &self.dir)?;
-            let snapshot = file.file_name().to_str().and_then(snapshot::index_and_term);
-            if snapshot.is_some_and(|snapshot| snapshot != latest) {
-                std::fs::remove_file(file.path()).io_context("remove", &file.path())?;
+        for name in self.files.list()? {
+            if snapshot::index_and_term(&name).is_some_and(|snapshot| snapshot != latest) {
+                self.files.remove(&name)?;
             }
         }
         // Remove the oldest segments first and never the last one, so that the sequence numbers have no gaps.
         while self.segments.len() > 1 && self.segments[0].max_index <= latest.0 {
             let segment = self.segments.pop_front().expect("more than one is left");
-            let path = segment::path(&self.dir, segment.sequence);
-            std::fs::remove_file(&path).io_context("remove", &path)?;
+            self.files.remove(&segment::name(segment.sequence))?;
         }
-        sync_dir(&self.dir)
+        self.files.sync_dir()
     }
 
     /// Writes a record that resets the log, if there is a snapshot. The snapshot may have replaced a log that did not
@@ -324,65 +326,26 @@ impl Storage {
         }
         self.append(&mut batch)
     }
-
-    fn path(&self) -> PathBuf {
-        segment::path(&self.dir, self.segments.back().expect("there is always a last segment").sequence)
-    }
-}
-
-/// Syncs the parent directory, so that the name of the data directory is durable. The data directory was created by
-/// this process, or by an earlier process that may have crashed before this sync.
-fn sync_name(dir: &Path, made_before: bool) -> Result<(), StorageError> {
-    let parent = match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        Some(_) | None => Path::new("."),
-    };
-    match sync_dir(parent) {
-        // Ignore this error: the parent directory belongs to another user, who has created the data directory for this
-        // node.
-        Err(StorageError::Io { source, .. })
-            if made_before && source.kind() == io::ErrorKind::PermissionDenied =>
-        {
-            Ok(())
-        }
-        outcome => outcome,
-    }
-}
-
-fn lock(dir: &Path) -> Result<Flock<File>, StorageError> {
-    let path = dir.join("LOCK");
-    let file = File::create(&path).io_context("create", &path)?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
-        nix::errno::Errno::EWOULDBLOCK => StorageError::Locked { path },
-        errno => StorageError::Io { action: "lock", path, source: errno.into() },
-    })
 }
 
 /// Opens the last segment to append records after its valid part.
 fn resume(
-    dir: &Path,
+    files: &Files,
     sequence: u64,
     last_batch: u64,
     good_bytes: u64,
     torn_bytes: u64,
 ) -> Result<File, StorageError> {
-    let path = segment::path(dir, sequence);
-    let mut file = OpenOptions::new().read(true).write(true).open(&path).io_context("open", &path)?;
+    let name = segment::name(sequence);
+    let bytes = files.read(&name)?;
+    let file = files.open(name)?;
     if torn_bytes > 0 {
-        file.set_len(good_bytes).io_context("cut", &path)?;
+        file.truncate(good_bytes)?;
     }
     // The last batch may exist only in the page cache, because the previous process was killed before its sync or ended
     // after a sync error. The node now treats the last batch as durable, so write the batch again. Another sync is not
     // enough: after a failed sync, the kernel may consider these pages clean and would not write them.
-    let length = usize::try_from(good_bytes.saturating_sub(last_batch)).expect("a segment fits into memory");
-    let mut batch = vec![0; length];
-    file.read_exact_at(&mut batch, last_batch).io_context("read", &path)?;
-    file.write_all_at(&batch, last_batch).io_context("write", &path)?;
-    file.sync_all().io_context("sync", &path)?;
-    file.seek(SeekFrom::Start(good_bytes)).io_context("seek", &path)?;
+    file.write(&bytes[last_batch.min(good_bytes) as usize..good_bytes as usize], last_batch)?;
+    file.sync()?;
     Ok(file)
-}
-
-fn sync_dir(dir: &Path) -> Result<(), StorageError> {
-    File::open(dir).and_then(|dir| dir.sync_all()).io_context("sync", dir)
 }

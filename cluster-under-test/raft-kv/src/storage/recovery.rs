@@ -4,9 +4,8 @@
 //! segments before a gap) and an incomplete record at the end of the log. The caller must remove everything that the
 //! plan lists.
 
-use std::path::{Path, PathBuf};
-
-use super::error::{IoContext, StorageError};
+use super::error::StorageError;
+use super::files::Files;
 use super::record::Change;
 use super::segment::{self, Position};
 use super::snapshot;
@@ -35,40 +34,37 @@ pub(super) struct Plan {
     pub(super) last_batch: u64,
     pub(super) torn_bytes: u64,
     /// The files that are no longer needed.
-    pub(super) superfluous: Vec<PathBuf>,
+    pub(super) superfluous: Vec<String>,
 }
 
 /// Reads a data directory.
-pub(super) fn read(dir: &Path) -> Result<Plan, StorageError> {
+pub(super) fn read(files: &Files) -> Result<Plan, StorageError> {
     let mut sequences = Vec::new();
     let mut snapshots = Vec::new();
     let mut superfluous = Vec::new();
-    for file in std::fs::read_dir(dir).io_context("list", dir)? {
-        let file = file.io_context("list", dir)?;
-        let name = file.file_name();
-        let Some(name) = name.to_str() else { continue };
-        if let Some(sequence) = segment::sequence(name) {
+    for name in files.list()? {
+        if let Some(sequence) = segment::sequence(&name) {
             sequences.push(sequence);
-        } else if let Some(snapshot) = snapshot::index_and_term(name) {
+        } else if let Some(snapshot) = snapshot::index_and_term(&name) {
             snapshots.push(snapshot);
         } else if name.starts_with("snap-") && name.ends_with(".tmp") {
-            superfluous.push(file.path());
+            superfluous.push(name);
         }
     }
     sequences.sort_unstable();
     snapshots.sort_unstable();
 
     let latest = snapshots.pop();
-    superfluous.extend(snapshots.iter().map(|&(index, term)| snapshot::path(dir, index, term)));
-    let latest = latest.map(|(index, term)| snapshot::read(dir, index, term)).transpose()?;
+    superfluous.extend(snapshots.iter().map(|&(index, term)| snapshot::name(index, term)));
+    let latest = latest.map(|(index, term)| snapshot::read(files, index, term)).transpose()?;
 
     // A node deletes the oldest segments first. But after a power loss, a later deletion may be durable although an
     // earlier deletion is not, which leaves a gap between the segments. The segments before the gap were therefore
     // about to be deleted. The code below checks that the segments before the gap are really not needed.
     let begin = (1..sequences.len()).rev().find(|&i| sequences[i - 1] + 1 != sequences[i]).unwrap_or(0);
-    superfluous.extend(sequences.drain(..begin).map(|sequence| segment::path(dir, sequence)));
+    superfluous.extend(sequences.drain(..begin).map(segment::name));
 
-    let missing = |what: String| StorageError::Missing { dir: dir.to_owned(), what };
+    let missing = |what: String| StorageError::Missing { dir: files.dir.path().to_owned(), what };
     if let (Some(snapshot), true) = (&latest, sequences.is_empty()) {
         let index = snapshot.index;
         return Err(missing(format!("there is a snapshot of index {index} and no segment with the vote")));
@@ -81,7 +77,7 @@ pub(super) fn read(dir: &Path) -> Result<Plan, StorageError> {
     let mut last_batch = 0;
     for (i, &sequence) in sequences.iter().enumerate() {
         let position = if i + 1 == sequences.len() { Position::Last } else { Position::Earlier };
-        let scan = segment::scan(dir, sequence, position)?;
+        let scan = segment::scan(files, sequence, position)?;
         last_batch = scan.records.last().map_or(0, |record| record.batch_start);
         let mut max_index = 0;
         let mut offset = segment::HEADER_BYTES;
@@ -91,7 +87,7 @@ pub(super) fn read(dir: &Path) -> Result<Plan, StorageError> {
                     max_index = max_index.max(entries.last().map_or(0, |entry| entry.index));
                 }
                 replay.apply(change).map_err(|what| StorageError::Damaged {
-                    path: segment::path(dir, sequence),
+                    path: files.path(&segment::name(sequence)),
                     offset: offset as u64,
                     what,
                 })?;
@@ -99,7 +95,8 @@ pub(super) fn read(dir: &Path) -> Result<Plan, StorageError> {
             offset = record.end;
         }
         segments.push(Segment { sequence, max_index });
-        if position == Position::Last {
+        // Only a planted bug lets the log end in an earlier segment.
+        if position == Position::Last || scan.torn_bytes > 0 {
             torn_bytes = scan.torn_bytes as u64;
             // Create the last segment again if its first record is incomplete. The first record must contain the state
             // at the start of the segment, because the older segments with this state will be deleted later.
@@ -110,6 +107,8 @@ pub(super) fn read(dir: &Path) -> Result<Plan, StorageError> {
                     "segment {sequence:016x} has no beginning, and none is before it"
                 )));
             }
+            superfluous.extend(sequences[i + 1..].iter().copied().map(segment::name));
+            break;
         }
     }
     let logged_index = replay.last_index();

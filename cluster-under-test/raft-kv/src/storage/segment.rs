@@ -1,21 +1,18 @@
 //! A segment is one file of the write-ahead log. This module defines the names and headers of segments, creates
 //! segments, and reads them when the node starts.
 
-use std::fs::{File, OpenOptions};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-
-use super::error::{IoContext, StorageError};
+use super::FORMAT;
+use super::error::StorageError;
+use super::files::{File, Files};
 use super::record::{self, Change, Found, u32_at, u64_at};
-use super::{FORMAT, sync_dir};
 
 /// The first bytes of a segment.
 const MAGIC: &[u8; 8] = b"RAFTKVWL";
 /// The size of the header: magic, version, sequence number, checksum.
 pub(super) const HEADER_BYTES: usize = 24;
 
-pub(super) fn path(dir: &Path, sequence: u64) -> PathBuf {
-    dir.join(format!("wal-{sequence:016x}.log"))
+pub(super) fn name(sequence: u64) -> String {
+    format!("wal-{sequence:016x}.log")
 }
 
 /// Returns the sequence number in the file name of a segment. Returns `None` for other file names.
@@ -25,15 +22,13 @@ pub(super) fn sequence(file_name: &str) -> Option<u64> {
 }
 
 /// Creates a segment with its first record and syncs it. Returns the file and its length.
-pub(super) fn create(dir: &Path, sequence: u64, carry: Change) -> Result<(File, u64), StorageError> {
-    let path = path(dir, sequence);
+pub(super) fn create(files: &Files, sequence: u64, carry: Change) -> Result<(File, u64), StorageError> {
     let mut bytes = header(sequence);
     record::encode(0, &[carry], &mut bytes);
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).open(&path).io_context("create", &path)?;
-    file.write_all(&bytes).io_context("write", &path)?;
-    file.sync_all().io_context("sync", &path)?;
-    sync_dir(dir)?;
+    let file = files.create(name(sequence))?;
+    file.write(&bytes, 0)?;
+    file.sync()?;
+    files.sync_dir()?;
     Ok((file, bytes.len() as u64))
 }
 
@@ -68,13 +63,12 @@ pub(super) struct Scan {
 }
 
 /// Reads a segment. Returns an error if the segment is damaged, but not if only its last write is incomplete.
-pub(super) fn scan(dir: &Path, sequence: u64, position: Position) -> Result<Scan, StorageError> {
-    let path = path(dir, sequence);
-    let bytes = std::fs::read(&path).io_context("read", &path)?;
+pub(super) fn scan(files: &Files, sequence: u64, position: Position) -> Result<Scan, StorageError> {
+    let bytes = files.read(&name(sequence))?;
     let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     let mut records = Vec::new();
     let mut good = 0;
-    let damage = match check_header(&path, &bytes, sequence)? {
+    let damage = match check_header(files, &bytes, sequence)? {
         Err(what) => Some(what),
         Ok(()) => {
             good = HEADER_BYTES;
@@ -93,15 +87,16 @@ pub(super) fn scan(dir: &Path, sequence: u64, position: Position) -> Result<Scan
         }
     };
     let Some(what) = damage else { return Ok(Scan { records, good_bytes: good, torn_bytes: 0 }) };
-    if position == Position::Earlier || record::damage_is_proven(&bytes, good) {
-        return Err(StorageError::Damaged { path, offset: good as u64, what });
+    let was_synced = position == Position::Earlier || record::damage_is_proven(&bytes, good);
+    if was_synced && files.rules.refuses_damaged_log() {
+        return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: good as u64, what });
     }
     // If the header is incomplete, no zeros were written after it, so all bytes belong to the incomplete write.
     let end = if good == 0 { bytes.len() } else { written };
     Ok(Scan { records, good_bytes: good, torn_bytes: end - good })
 }
 
-fn check_header(path: &Path, bytes: &[u8], sequence: u64) -> Result<Result<(), String>, StorageError> {
+fn check_header(files: &Files, bytes: &[u8], sequence: u64) -> Result<Result<(), String>, StorageError> {
     if bytes.len() < HEADER_BYTES {
         return Ok(Err(format!("{} bytes instead of a segment header", bytes.len())));
     }
@@ -111,12 +106,16 @@ fn check_header(path: &Path, bytes: &[u8], sequence: u64) -> Result<Result<(), S
     }
     let version = u32_at(fields, 8);
     if version != FORMAT {
-        return Err(StorageError::Version { path: path.to_owned(), found: version, known: FORMAT });
+        return Err(StorageError::Version {
+            path: files.path(&name(sequence)),
+            found: version,
+            known: FORMAT,
+        });
     }
     let found = u64_at(fields, 12);
     if found != sequence {
         let what = format!("the header is of segment {found:016x}: the file was renamed");
-        return Err(StorageError::Damaged { path: path.to_owned(), offset: 12, what });
+        return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: 12, what });
     }
     Ok(Ok(()))
 }

@@ -5,14 +5,10 @@
 //!
 //! A node writes a snapshot of its own state while it continues to write to the log; see [`write_taken`].
 
-use std::fs::File;
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-
-use super::error::{IoContext, StorageError};
+use super::error::StorageError;
+use super::files::Files;
 use super::record::{u32_at, u64_at};
-use super::sync_dir;
-use crate::failpoint::{self, Failpoints};
+use crate::failpoint;
 use crate::raft::{Index, Snapshot, Term};
 
 /// The version of the format of snapshot files. Version 2 added the members.
@@ -23,8 +19,8 @@ const HEADER_BYTES: usize = 48;
 /// The checksum covers the file from this offset on.
 const CHECKED_FROM: usize = 16;
 
-pub(super) fn path(dir: &Path, index: Index, term: Term) -> PathBuf {
-    dir.join(format!("snap-{index:016x}-{term:016x}.snap"))
+pub(super) fn name(index: Index, term: Term) -> String {
+    format!("snap-{index:016x}-{term:016x}.snap")
 }
 
 /// Returns the index and term in the file name of a snapshot. Returns `None` for other file names.
@@ -37,29 +33,23 @@ pub(super) fn index_and_term(file_name: &str) -> Option<(Index, Term)> {
 /// Writes a snapshot of the node's own state to disk and syncs it, while another thread writes to the log. The snapshot
 /// is not used until a [`Write`](crate::raft::Write) refers to it. If the node crashes before the log refers to the
 /// snapshot, recovery still uses the snapshot.
-pub fn write_taken(dir: &Path, snapshot: &Snapshot, failpoints: &Failpoints) -> Result<(), StorageError> {
+pub fn write_taken(files: &Files, snapshot: &Snapshot) -> Result<(), StorageError> {
     // Use a separate temporary name, because another thread may write the leader's snapshot of the same index at the
     // same time.
-    write_beside(dir, snapshot, "taken.tmp", failpoints)
+    write_beside(files, snapshot, "taken.tmp")
 }
 
 /// Makes a snapshot durable, unless it is already durable.
-pub(super) fn write(dir: &Path, snapshot: &Snapshot, failpoints: &Failpoints) -> Result<(), StorageError> {
-    if path(dir, snapshot.index, snapshot.term).exists() {
+pub(super) fn write(files: &Files, snapshot: &Snapshot) -> Result<(), StorageError> {
+    if files.list()?.contains(&name(snapshot.index, snapshot.term)) {
         // The snapshot file exists, but its rename may not be durable yet.
-        return sync_dir(dir);
+        return files.sync_dir();
     }
-    write_beside(dir, snapshot, "tmp", failpoints)
+    write_beside(files, snapshot, "tmp")
 }
 
-fn write_beside(
-    dir: &Path,
-    snapshot: &Snapshot,
-    extension: &str,
-    failpoints: &Failpoints,
-) -> Result<(), StorageError> {
-    let path = path(dir, snapshot.index, snapshot.term);
-    let beside = path.with_extension(extension);
+fn write_beside(files: &Files, snapshot: &Snapshot, extension: &str) -> Result<(), StorageError> {
+    let name = name(snapshot.index, snapshot.term);
     let members = postcard::to_stdvec(&snapshot.members).expect("members encode into memory");
     let mut checked = Vec::with_capacity(HEADER_BYTES - CHECKED_FROM + members.len() + snapshot.data.len());
     checked.extend_from_slice(&snapshot.index.to_le_bytes());
@@ -68,24 +58,24 @@ fn write_beside(
     checked.extend_from_slice(&(snapshot.data.len() as u64).to_le_bytes());
     checked.extend_from_slice(&members);
     checked.extend_from_slice(&snapshot.data);
-    let mut file = File::create(&beside).io_context("create", &beside)?;
-    file.write_all(MAGIC).io_context("write", &beside)?;
-    file.write_all(&FORMAT.to_le_bytes()).io_context("write", &beside)?;
-    file.write_all(&crc32fast::hash(&checked).to_le_bytes()).io_context("write", &beside)?;
-    file.write_all(&checked).io_context("write", &beside)?;
+    let file = files.create([name.trim_end_matches("snap"), extension].concat())?;
+    file.write(&[&MAGIC[..], &FORMAT.to_le_bytes(), &crc32fast::hash(&checked).to_le_bytes()].concat(), 0)?;
+    file.write(&checked, CHECKED_FROM as u64)?;
     // The content of the snapshot must be durable before the file is renamed.
-    file.sync_all().io_context("sync", &beside)?;
-    failpoints.hit(failpoint::BEFORE_SNAPSHOT_RENAME);
-    std::fs::rename(&beside, &path).io_context("rename", &beside)?;
-    sync_dir(dir)?;
-    failpoints.hit(failpoint::AFTER_SNAPSHOT_RENAME);
+    if files.rules.syncs_snapshots() {
+        file.sync()?;
+    }
+    files.failpoints.hit(failpoint::BEFORE_SNAPSHOT_RENAME);
+    files.rename(&file, &name)?;
+    files.sync_dir()?;
+    files.failpoints.hit(failpoint::AFTER_SNAPSHOT_RENAME);
     Ok(())
 }
 
 /// Reads the snapshot with this index and term.
-pub(super) fn read(dir: &Path, index: Index, term: Term) -> Result<Snapshot, StorageError> {
-    let path = path(dir, index, term);
-    let bytes = std::fs::read(&path).io_context("read", &path)?;
+pub(super) fn read(files: &Files, index: Index, term: Term) -> Result<Snapshot, StorageError> {
+    let name = name(index, term);
+    let (bytes, path) = (files.read(&name)?, files.path(&name));
     let damaged = |what: String| StorageError::Damaged { path: path.clone(), offset: 0, what };
     if bytes.len() < HEADER_BYTES || &bytes[..8] != MAGIC {
         return Err(damaged("not a snapshot".into()));

@@ -25,7 +25,7 @@ fn check_traces(cluster: &Cluster) {
         for line in trace {
             assert_eq!(line.node, node.id);
             match line.event {
-                TraceEvent::Apply { index, entry_term, digest, state } => {
+                TraceEvent::Apply { index, entry_term, digest, state, .. } => {
                     let seen = *applied.entry(index).or_insert((entry_term, digest, state));
                     assert_eq!(seen, (entry_term, digest, state), "n{} at index {index}", node.id);
                 }

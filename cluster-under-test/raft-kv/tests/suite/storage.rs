@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use raft_kv::failpoint::Failpoints;
 use raft_kv::raft::{Entry, HardState, Index, Members, Payload, RequestId, Snapshot, Term, Write};
-use raft_kv::storage::{Opened, SEGMENT_BYTES, Storage, StorageError, Writer, write_taken};
+use raft_kv::rules::Paper;
+use raft_kv::storage::{
+    Files, Opened, OsDirectory, SEGMENT_BYTES, Storage, StorageError, Writer, write_taken,
+};
 
 /// The data directory of one test, which is removed if the test passes.
 struct Dir(PathBuf);
@@ -18,7 +20,7 @@ impl Dir {
     }
 
     fn open(&self) -> Result<Opened, StorageError> {
-        Storage::open(&self.0, SEGMENT_BYTES)
+        open(&self.0, SEGMENT_BYTES)
     }
 
     fn files(&self, suffix: &str) -> Vec<PathBuf> {
@@ -77,6 +79,10 @@ fn installed(index: Index, term: Term) -> Write {
 /// Returns the index and term of each entry.
 fn log(opened: &Opened) -> Vec<(Index, Term)> {
     opened.recovered.entries.iter().map(|entry| (entry.index, entry.term)).collect()
+}
+
+fn open(dir: &std::path::Path, segment_bytes: u64) -> Result<Opened, StorageError> {
+    Storage::open(Files::new(std::sync::Arc::new(OsDirectory::lock(dir)?), &Paper), segment_bytes)
 }
 
 #[test]
@@ -164,7 +170,7 @@ fn a_flipped_bit_in_what_was_synced_is_refused() {
 #[test]
 fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
     let dir = Dir::new("flip-earlier");
-    let mut storage = Storage::open(&dir.0, 1).unwrap().storage;
+    let mut storage = open(&dir.0, 1).unwrap().storage;
     storage.write(vec![entries(1..=1, 1)]).unwrap();
     storage.write(vec![entries(2..=2, 1)]).unwrap();
     drop(storage);
@@ -194,7 +200,7 @@ fn truncated_entries_do_not_return_after_a_restart() {
 #[test]
 fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     let dir = Dir::new("rotate");
-    let mut storage = Storage::open(&dir.0, 400).unwrap().storage;
+    let mut storage = open(&dir.0, 400).unwrap().storage;
     storage.write(vec![vote(7, 2)]).unwrap();
     for index in 1..=60 {
         storage.write(vec![entries(index..=index, 7)]).unwrap();
@@ -205,7 +211,7 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     let after = dir.files(".log").len();
     assert!(after < before && after > 1, "{after} of {before} segments are left");
     drop(storage);
-    let mut opened = Storage::open(&dir.0, 400).unwrap();
+    let mut opened = open(&dir.0, 400).unwrap();
     assert_eq!(opened.recovered.hard_state, HardState { term: 7, vote: Some(2) });
     assert_eq!(opened.recovered.snapshot.as_ref().map(|snapshot| snapshot.index), Some(50));
     assert_eq!(log(&opened), (51..=60).map(|index| (index, 7)).collect::<Vec<_>>());
@@ -213,7 +219,7 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
     assert_eq!(dir.files(".snap").len(), 1, "older snapshots are removed");
     assert_eq!(dir.files(".log").len(), 1);
     drop(opened);
-    let opened = Storage::open(&dir.0, 400).unwrap();
+    let opened = open(&dir.0, 400).unwrap();
     assert_eq!(opened.recovered.hard_state, HardState { term: 7, vote: Some(2) });
     assert_eq!(log(&opened), []);
 }
@@ -221,7 +227,7 @@ fn segments_are_deleted_after_a_snapshot_and_the_vote_is_kept() {
 #[test]
 fn only_the_last_segment_has_zeros_after_its_records() {
     let dir = Dir::new("room");
-    let mut storage = Storage::open(&dir.0, 10_000).unwrap().storage;
+    let mut storage = open(&dir.0, 10_000).unwrap().storage;
     let length = || std::fs::metadata(dir.log()).unwrap().len() as usize;
     storage.write(vec![entries(1..=1, 1)]).unwrap();
     let first = length();
@@ -233,7 +239,7 @@ fn only_the_last_segment_has_zeros_after_its_records() {
     }
     drop(storage);
     assert!(dir.files(".log").len() > 2);
-    let mut opened = Storage::open(&dir.0, 10_000).unwrap();
+    let mut opened = open(&dir.0, 10_000).unwrap();
     assert_eq!((log(&opened).len(), opened.torn_bytes), (600, 0));
     opened.storage.write(vec![entries(601..=601, 1)]).unwrap();
     drop(opened);
@@ -246,7 +252,7 @@ fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
     let mut storage = dir.open().unwrap().storage;
     storage.write(vec![entries(1..=9, 1)]).unwrap();
     let taken = snapshot(5, 1).snapshot.unwrap();
-    write_taken(&dir.0, &taken, &Failpoints::default()).unwrap();
+    write_taken(storage.files(), &taken).unwrap();
     let noted =
         Write { snapshot: Some(Snapshot { data: Vec::new().into(), ..taken.clone() }), ..Write::default() };
     storage.write(vec![noted]).unwrap();
@@ -259,7 +265,7 @@ fn a_snapshot_that_was_written_before_is_used_when_it_is_recorded() {
 #[test]
 fn a_missing_segment_is_refused() {
     let dir = Dir::new("missing");
-    let mut storage = Storage::open(&dir.0, 1).unwrap().storage;
+    let mut storage = open(&dir.0, 1).unwrap().storage;
     for index in 1..=4 {
         storage.write(vec![entries(index..=index, 1)]).unwrap();
     }
@@ -279,7 +285,7 @@ fn a_missing_segment_is_refused() {
 #[test]
 fn a_deleted_segment_may_reappear_after_a_crash() {
     let dir = Dir::new("undeleted");
-    let mut storage = Storage::open(&dir.0, 1).unwrap().storage;
+    let mut storage = open(&dir.0, 1).unwrap().storage;
     for index in 1..=4 {
         storage.write(vec![entries(index..=index, 1)]).unwrap();
     }
@@ -365,7 +371,7 @@ fn a_damaged_or_lost_snapshot_is_refused() {
 #[test]
 fn an_incomplete_new_segment_is_created_again_with_the_vote() {
     let dir = Dir::new("torn-segment");
-    let mut storage = Storage::open(&dir.0, 1).unwrap().storage;
+    let mut storage = open(&dir.0, 1).unwrap().storage;
     storage.write(vec![vote(5, 3), entries(1..=1, 5)]).unwrap();
     storage.write(vec![snapshot(1, 5)]).unwrap();
     storage.write(vec![entries(2..=2, 5)]).unwrap();

@@ -30,7 +30,13 @@ async fn cluster(nodes: NodeId) -> (Vec<TcpListener>, Vec<Membership>) {
 }
 
 fn start(membership: &Membership, listener: TcpListener) -> (Transport, Receiver<Envelope>) {
-    Transport::start(membership, listener, Duration::from_secs(1), Pcg64::seed_from_u64(membership.id))
+    Transport::start(
+        membership,
+        listener,
+        Duration::from_secs(1),
+        Pcg64::seed_from_u64(membership.id),
+        &raft_kv::rules::Paper,
+    )
 }
 
 fn message(from: NodeId, to: NodeId, term: u64) -> Envelope {

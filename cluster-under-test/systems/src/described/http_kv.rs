@@ -298,7 +298,7 @@ mod tests {
             timeout,
             reads: Reads::ReadIndex,
             object: Object::Register,
-            guarded: false,
+            guard: crate::Guard::Revision,
             lease: None,
             wait_replicas: 0,
         };

@@ -230,7 +230,7 @@ mod tests {
                 timeout,
                 reads: Reads::ReadIndex,
                 object: Object::Register,
-                guarded: false,
+                guard: crate::Guard::Revision,
                 lease: None,
                 wait_replicas: 0,
             },

@@ -174,6 +174,7 @@ impl System for Described {
             // request, and the boot fails with its error.
             has_leases: uses_etcd_api,
             compares_ranges: uses_etcd_api,
+            has_unguarded_updates: !matches!(self.client, ClientProtocol::ZooKeeper { .. }),
             client_endpoint: self.client_endpoint(),
             excluded_faults: &self.description().excluded_faults,
             ..Facts::default()

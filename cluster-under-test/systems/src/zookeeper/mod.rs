@@ -95,6 +95,7 @@ impl System for ZooKeeper {
             // followers must also synchronize with the leader.
             elects_within: Some(20),
             trace_coverage: TraceCoverage::Leaders,
+            has_unguarded_updates: false,
             client_endpoint: Some(ClientEndpoint::Tcp(CLIENT_PORT)),
             opt_in_reason: |fault| {
                 let reason = "ZooKeeper does not sync the directory after it renames its epoch file";

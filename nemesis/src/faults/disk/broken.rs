@@ -19,7 +19,7 @@ use crate::faults::active::{ActiveFault, Flip};
 use crate::faults::process::running;
 use crate::faults::proof::Proof;
 use crate::faults::wait::wait_for;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::params::{Param, Range};
 use crate::target::{Rng, Target};
 
@@ -69,6 +69,12 @@ impl Fault for LostWrite {
         true
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        let params = injection.params;
+        let after = Some((lie(Pattern::new(params.word("path"))), params.number("syncs").unsigned_abs()));
+        Some(Model::PowerLoss { after, mode: mode(params), unsynced: Some(Unsynced::Lost) })
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -82,18 +88,7 @@ impl Fault for LostWrite {
             u64::try_from(injection.params.number("syncs")).expect("the range of the parameter is positive");
         let mut armed = Vec::new();
         for &node in injection.targets {
-            let rule = Rule {
-                operations: vec![Operation::Fsync],
-                path: path.clone(),
-                skip: 0,
-                // Every sync until the power loss must write nothing, because a later sync would save the pages that
-                // the node has written again in the meantime.
-                times: None,
-                percent: 100,
-                action: Action::Lie,
-                seed: 0,
-            };
-            let id = disk(cluster, node)?.arm(rule);
+            let id = disk(cluster, node)?.arm(lie(path.clone()));
             active.disk_rules.insert((node, id), path.clone());
             armed.push((node, id));
         }
@@ -139,6 +134,21 @@ impl Fault for LostWrite {
     }
 }
 
+/// The rule that makes the syncs of these files write nothing.
+fn lie(path: Pattern) -> Rule {
+    Rule {
+        operations: vec![Operation::Fsync],
+        path,
+        skip: 0,
+        // Every sync until the power loss must write nothing, because a later sync would save the pages that
+        // the node has written again in the meantime.
+        times: None,
+        percent: 100,
+        action: Action::Lie,
+        seed: 0,
+    }
+}
+
 /// Flips one bit in one file of each target.
 pub(in crate::faults) struct BitFlip;
 
@@ -165,6 +175,10 @@ impl Fault for BitFlip {
 
     fn opt_in_reason(&self) -> Option<&'static str> {
         Some("a flipped bit in the last record of a log makes a node lose synced data")
+    }
+
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        Some(Model::BitFlip(Pattern::new(injection.params.word("path"))))
     }
 
     fn inject(

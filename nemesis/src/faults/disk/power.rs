@@ -20,7 +20,7 @@ use crate::disk::{Action, Losses, Mode, Operation, Pattern, Rule, Unsynced};
 use crate::faults::active::ActiveFault;
 use crate::faults::proof::Proof;
 use crate::faults::wait::wait_for;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::params::{Param, Params, Range};
 use crate::target::{Rng, Target};
 
@@ -44,6 +44,21 @@ struct Moment {
     operation: Operation,
     path: Pattern,
     skip: u64,
+}
+
+impl Moment {
+    /// The rule that freezes the disk at this moment.
+    fn freeze(&self) -> Rule {
+        Rule {
+            operations: vec![self.operation],
+            path: self.path.clone(),
+            skip: self.skip,
+            times: Some(1),
+            percent: 100,
+            action: Action::Freeze,
+            seed: 0,
+        }
+    }
 }
 
 /// The data that is lost.
@@ -157,6 +172,12 @@ impl Fault for PowerFault {
         true
     }
 
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
+        let Loss { mode, unsynced } = (self.unsynced)(injection.params);
+        let after = self.moment.map(|moment| (moment(injection.params).freeze(), 1));
+        Some(Model::PowerLoss { after, mode, unsynced })
+    }
+
     fn inject(
         &self,
         cluster: &mut dyn Cluster,
@@ -210,16 +231,7 @@ fn stop_before(
 ) -> Result<BTreeMap<NodeId, String>, FaultError> {
     let mut armed = Vec::new();
     for &node in targets {
-        let rule = Rule {
-            operations: vec![moment.operation],
-            path: moment.path.clone(),
-            skip: moment.skip,
-            times: Some(1),
-            percent: 100,
-            action: Action::Freeze,
-            seed: 0,
-        };
-        let id = disk(cluster, node)?.arm(rule);
+        let id = disk(cluster, node)?.arm(moment.freeze());
         active.disk_rules.insert((node, id), moment.path.clone());
         armed.push((node, id));
     }

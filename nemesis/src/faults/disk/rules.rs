@@ -18,7 +18,7 @@ use crate::disk::{Action, FaultyDisk, Operation, Pattern, Probe, Rule};
 use crate::faults::active::ActiveFault;
 use crate::faults::proof::Proof;
 use crate::faults::wait::on_own_thread;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::params::{Param, Params, Range};
 use crate::target::{Rng, Target};
 
@@ -145,6 +145,10 @@ impl Fault for RuleFault {
     fn takes_down(&self) -> bool {
         // A slow disk does not make a node stop.
         self.name != SLOW_FSYNC.name
+    }
+
+    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
+        Some(Model::Disk(Rule { seed: rng.random(), ..(self.rule)(injection.params) }))
     }
 
     fn inject(

@@ -151,6 +151,8 @@ fn trace(event: &TraceEvent, slow_disk: bool) -> Option<String> {
         | TraceEvent::Read { .. }
         | TraceEvent::Members { .. }
         | TraceEvent::SnapshotSent { .. }
+        | TraceEvent::Messages { .. }
+        | TraceEvent::VoteStored { .. }
         | TraceEvent::Failpoint { .. } => return None,
     })
 }

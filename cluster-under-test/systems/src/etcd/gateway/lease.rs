@@ -15,7 +15,7 @@ use checkers::history::{Completion, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{EtcdGateway, OpResult, RANGE, TXN, fail, fresh_token, post, wire};
+use super::{EtcdGateway, OpResult, RANGE, TXN, fail, post, wire};
 
 const GRANT: &str = "/v3/lease/grant";
 const KEEP_ALIVE: &str = "/v3/lease/keepalive";
@@ -75,7 +75,7 @@ impl EtcdGateway {
             Some((answer["ID"].as_str()?.to_owned(), answer["TTL"].as_str()?.parse::<u64>().ok()?))
         };
         let (lease, ttl_s) = self.ask(GRANT, json!({ "TTL": TTL_S.to_string() }), granted).await?;
-        let mut put = wire::put(key, &fresh_token().to_string());
+        let mut put = wire::put(key, &self.connection.fresh_token().to_string());
         put["lease"] = json!(lease);
         let body = json!({
             "compare": [wire::created_at(key, 0)],
@@ -98,7 +98,7 @@ impl EtcdGateway {
     async fn unlock(&mut self, held_lock: &HeldLock) -> OpResult<()> {
         // The error `lease not found` counts as success: the lease has expired, and etcd has deleted the lock with the
         // lease.
-        match post(&mut self.connection, REVOKE, &json!({ "ID": held_lock.lease }), self.deadline).await {
+        match post(&mut self.connection, REVOKE, json!({ "ID": held_lock.lease }), self.deadline).await {
             Err(error) if !error.reason.contains("lease not found") => {
                 Err(Completion::Info { reason: error.reason })
             }
@@ -126,7 +126,7 @@ impl EtcdGateway {
             let body = json!({ "ID": held_lock.lease });
             sleep_until(due_at).await;
             let requested_at = Instant::now();
-            let answer = post(&mut self.connection, KEEP_ALIVE, &body, lost_at).await;
+            let answer = post(&mut self.connection, KEEP_ALIVE, body, lost_at).await;
             // A response without a TTL means that the lease has already expired.
             let is_kept = answer.as_ref().is_ok_and(|answer| answer["result"]["TTL"].is_string());
             let held_lock = self.held_lock.as_mut().expect("only this method changes the lock while it runs");

@@ -23,9 +23,9 @@
 //! | set | one key per element, under the key of the set | put |
 //! | lock | the token of its owner, while it is held | a transaction: acquiring requires that the key does not exist, and releasing that it contains the token |
 //!
-//! For locks with leases, see [`lease`].
+//! For locks with leases, see [`lease`]. For lists and counters whose updates have no condition, see [`unguarded`].
 //!
-//! With the option `guarded`, the client writes a register in a transaction whose condition is that all *guard keys*
+//! With [`Guard::Range`], the client writes a register in a transaction whose condition is that all *guard keys*
 //! exist. The client creates the guard keys before the first operation.
 //!
 //! A transaction over lists reads all of its lists in one request. If the transaction appends to a list, a second
@@ -37,22 +37,24 @@ use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use checkers::history::{Completion, MicroOp, Op, OpKind, Reply, Value};
 use checkers::model::Object;
 use serde_json::{Value as Json, json};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::client::{Client, ClientOptions, Lease};
-use crate::http::Connection;
+use crate::client::{Client, ClientOptions, Guard, Lease};
+use crate::http;
 use crate::settings::Reads;
-use connection::post;
+pub use connection::Posted;
+use connection::{Connection, post};
 use lease::HeldLock;
 use wire::StoredValue;
 
 mod connection;
 mod lease;
+mod unguarded;
 mod wire;
 
 const RANGE: &str = "/v3/kv/range";
@@ -97,24 +99,39 @@ fn invalid_response(body: &Json) -> String {
     format!("invalid response: {body}")
 }
 
-/// Returns a unique token for the owner of a lock. A counter is sufficient, because all clients of a cluster are in the
-/// same OS process.
-fn fresh_token() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+/// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs no async
+/// runtime. `number` must be unique in the run.
+pub fn simulated_client(
+    number: u32,
+    requests: mpsc::UnboundedSender<Posted>,
+    options: ClientOptions,
+) -> Box<dyn Client> {
+    Box::new(EtcdGateway::over(
+        Connection::Simulated { requests, last_token: u64::from(number) << 32 },
+        options,
+    ))
 }
 
 impl EtcdGateway {
     pub(crate) fn new(address: SocketAddr, options: ClientOptions) -> Self {
-        let connection = Connection::new(address);
+        Self::over(Connection::Http(http::Connection::new(address)), options)
+    }
+
+    fn over(connection: Connection, options: ClientOptions) -> Self {
         Self { connection, options, deadline: Instant::now(), tokens: HashMap::new(), held_lock: None }
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
         self.deadline = Instant::now() + self.options.timeout;
+        let is_unguarded = self.options.guard == Guard::Unguarded;
         match op {
+            Op::Read { key } if is_unguarded => self.read_unguarded(key).await,
+            Op::Append { key, value } if is_unguarded => self.append_unguarded(key, *value).await,
+            Op::Add { key, value } if is_unguarded => self.add_unguarded(key, *value).await,
             Op::Read { key } => self.read_object(key).await,
-            Op::Write { key, value } if self.options.guarded => self.write_guarded(key, *value).await,
+            Op::Write { key, value } if self.options.guard == Guard::Range => {
+                self.write_guarded(key, *value).await
+            }
             Op::Write { key, value } => {
                 self.update(PUT, wire::put(key, &value.to_string()), |_| Some(Reply::Write)).await
             }
@@ -146,8 +163,13 @@ impl EtcdGateway {
     }
 
     /// Sends a request that does not change any key, so every error is a `fail`.
-    async fn ask<T>(&mut self, path: &str, body: Json, read: impl FnOnce(&Json) -> Option<T>) -> OpResult<T> {
-        match post(&mut self.connection, path, &body, self.deadline).await {
+    async fn ask<T>(
+        &mut self,
+        path: &'static str,
+        body: Json,
+        read: impl FnOnce(&Json) -> Option<T>,
+    ) -> OpResult<T> {
+        match post(&mut self.connection, path, body, self.deadline).await {
             Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
                 Some(seen) => Ok(seen),
                 None => fail(invalid_response(&answer)),
@@ -159,11 +181,11 @@ impl EtcdGateway {
     /// Sends a request that may change a key, so an error may be an `info`.
     async fn update<T>(
         &mut self,
-        path: &str,
+        path: &'static str,
         body: Json,
         read: impl FnOnce(&Json) -> Option<T>,
     ) -> OpResult<T> {
-        let reason = match post(&mut self.connection, path, &body, self.deadline).await {
+        let reason = match post(&mut self.connection, path, body, self.deadline).await {
             Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
                 Some(seen) => return Ok(seen),
                 None => invalid_response(&answer),
@@ -281,7 +303,7 @@ impl EtcdGateway {
     }
 
     async fn acquire(&mut self, key: &str) -> OpResult<Reply> {
-        let token = fresh_token();
+        let token = self.connection.fresh_token();
         let write = wire::step("request_put", wire::put(key, &token.to_string()));
         if !self.guarded(vec![wire::created_at(key, 0)], vec![write]).await? {
             return fail("another client holds the lock");
@@ -355,7 +377,7 @@ pub(crate) fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> Micr
 impl Client for EtcdGateway {
     fn prepare(&mut self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
         Box::pin(async move {
-            let is_guarded = self.options.guarded;
+            let is_guarded = self.options.guard == Guard::Range;
             for guards in wire::guards().filter(|_| is_guarded) {
                 self.deadline = Instant::now() + self.options.timeout;
                 let made = self.guarded(Vec::new(), guards).await;

@@ -26,7 +26,14 @@ impl Script {
 
 pub(super) fn client(address: SocketAddr, object: Object, reads: Reads) -> EtcdGateway {
     let timeout = Duration::from_secs(5);
-    let options = ClientOptions { timeout, reads, object, guarded: false, lease: None, wait_replicas: 0 };
+    let options = ClientOptions {
+        timeout,
+        reads,
+        object,
+        guard: crate::Guard::Revision,
+        lease: None,
+        wait_replicas: 0,
+    };
     EtcdGateway::new(address, options)
 }
 
@@ -194,7 +201,7 @@ async fn a_timeout_after_sending_is_info_for_a_write_and_fail_for_a_read() {
         timeout,
         reads: Reads::ReadIndex,
         object: Object::Register,
-        guarded: false,
+        guard: crate::Guard::Revision,
         lease: None,
         wait_replicas: 0,
     };

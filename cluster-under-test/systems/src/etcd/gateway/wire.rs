@@ -12,7 +12,7 @@ fn encode(text: &str) -> String {
     BASE64.encode(text)
 }
 
-fn decode(bytes: Option<&Json>) -> Option<String> {
+pub(super) fn decode(bytes: Option<&Json>) -> Option<String> {
     let Some(bytes) = bytes else { return Some(String::new()) };
     String::from_utf8(BASE64.decode(bytes.as_str()?).ok()?).ok()
 }

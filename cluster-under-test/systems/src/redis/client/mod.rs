@@ -403,7 +403,7 @@ mod tests {
             timeout,
             reads: Reads::ReadIndex,
             object,
-            guarded: false,
+            guard: crate::Guard::Revision,
             lease: None,
             wait_replicas: 0,
         };

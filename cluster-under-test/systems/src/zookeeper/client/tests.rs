@@ -113,7 +113,7 @@ fn client_with_timeout(address: SocketAddr, reads: Reads, timeout: Duration) -> 
             timeout,
             reads,
             object: Object::Register,
-            guarded: false,
+            guard: crate::Guard::Revision,
             lease: None,
             wait_replicas: 0,
         },
@@ -205,7 +205,7 @@ fn candidate(address: SocketAddr) -> ZooKeeperClient {
         timeout,
         reads: Reads::ReadIndex,
         object,
-        guarded: false,
+        guard: crate::Guard::Revision,
         lease: None,
         wait_replicas: 0,
     };

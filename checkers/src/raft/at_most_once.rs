@@ -1,0 +1,70 @@
+//! At most once: a request of a client is applied at no more than one index (Raft thesis, §6.3).
+//!
+//! A retry or a duplicated message can put a request into the log twice. All nodes then apply it twice and still agree
+//! with each other, and clients notice only if the second execution changes a value that they read. Applying the same
+//! index again after a restart is correct.
+
+use super::{Anomalies, entry_map, events, when, without_traces};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count};
+use crate::trace::{Digest, LogIndex, Place, TraceEvent};
+
+pub(crate) struct AtMostOnce;
+
+impl Checker for AtMostOnce {
+    fn name(&self) -> &'static str {
+        "at-most-once"
+    }
+
+    fn about(&self) -> &'static str {
+        "a request of a client is applied at no more than one index (Raft thesis, 6.3)"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        evidence.expectations.trace_coverage.is_everything()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if let Some(finding) = without_traces(self, evidence) {
+            return finding;
+        }
+        let mut anomalies = Anomalies::new();
+        let mut requests = 0;
+        for same in executions(evidence).chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+            requests += 1;
+            let ((request, first_index), first) = same[0];
+            for &((_, index), place) in &same[1..] {
+                anomalies.add("request applied twice", &[first, place], || {
+                    vec![
+                        format!(
+                            "{} applied request {request} at index {index}, although it was already applied at index {first_index}",
+                            when(evidence, place)
+                        ),
+                        format!("{} applied it at index {first_index}", when(evidence, first)),
+                    ]
+                });
+            }
+        }
+        let valid = match requests {
+            0 => "no applied entry names a request".to_owned(),
+            requests => format!("{}, each applied at one index", count(requests, "request")),
+        };
+        anomalies.finding(self, evidence, valid).with_checked("requests", requests)
+    }
+}
+
+/// Returns the earliest event for each pair of a request and an index, in the order of the pairs.
+fn executions(evidence: &Evidence) -> Vec<((Digest, LogIndex), Place<'_>)> {
+    let mut earliest = entry_map();
+    for (place, event) in events(evidence) {
+        if let TraceEvent::Apply { index, request: Some(request), .. } = *event {
+            let first = earliest.entry((request, index)).or_insert(place);
+            if place.at_ns() < first.at_ns() {
+                *first = place;
+            }
+        }
+    }
+    let mut executions: Vec<_> = earliest.into_iter().collect();
+    executions.sort_unstable_by_key(|(pair, _)| *pair);
+    executions
+}

@@ -1,0 +1,85 @@
+//! CheckQuorum: a leader that receives no replies from a majority steps down (Raft thesis, §6.2).
+//!
+//! A leader counts the replies once per election timeout. The first count after the loss of the majority may still
+//! include replies, so the leader must step down at the second count.
+
+use super::conditions::{Conditions, Period, settings};
+use super::steps::{Kind, Node, Tenure};
+use super::{Anomalies, names, when, without_settings};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::history::NodeId;
+use crate::trace::TraceEvent;
+
+pub(crate) struct CheckQuorum;
+
+impl Checker for CheckQuorum {
+    fn name(&self) -> &'static str {
+        "check-quorum"
+    }
+
+    fn about(&self) -> &'static str {
+        "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        settings(evidence).is_some_and(|settings| settings.check_quorum)
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let mut anomalies = Anomalies::new();
+        for tenure in &run.steps().tenures {
+            let Some((period, silent)) = overstay(run, tenure) else { continue };
+            let (leader, term, elected) = (tenure.leader(), tenure.elected.term, tenure.elected.place);
+            let mut text = vec![
+                format!(
+                    "{leader} still led term {term} at {}, although it could not receive from {} since {}",
+                    seconds(period.until),
+                    names(&silent),
+                    seconds(period.from)
+                ),
+                format!("{} became leader", when(evidence, elected)),
+            ];
+            let ended = tenure.ended.map(|step| step.place);
+            text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
+            let places: Vec<_> = [elected].into_iter().chain(ended).collect();
+            anomalies.add_at(period.until, "leader without a quorum", &places, || text);
+        }
+        let leaders = run.steps().tenures.len();
+        let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
+        anomalies.finding(self, evidence, valid).with_checked("leaders", leaders)
+    }
+}
+
+/// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
+/// commits has a majority, so only the gaps between its commits are searched.
+fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Period, Vec<NodeId>)> {
+    let leader = run.steps().node(tenure.leader())?;
+    let limit = 2 * run.election + run.slack;
+    let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
+    let lines = run.lines(leader.trace, Period { from, until }).iter();
+    let commits = lines.filter(|line| matches!(line.event, TraceEvent::Commit { .. }));
+    for next in commits.map(|line| run.time(line)).chain([until]) {
+        while from + limit < next {
+            let period = Period { from, until: from + limit };
+            if let Some(silent) = lacking_voters(run, leader, period) {
+                return Some((period, silent));
+            }
+            from += run.slack / 4;
+        }
+        from = next;
+    }
+    None
+}
+
+/// Returns the voters from which a steady leader received nothing, unless the other voters are a majority.
+pub(super) fn lacking_voters(run: &Conditions<'_>, leader: &Node<'_>, period: Period) -> Option<Vec<NodeId>> {
+    let state = leader.before(period.from)?;
+    let is_silent = |voter: NodeId| voter != leader.id && run.is_silenced(voter, leader.id, period);
+    let lacks = !state.voters.is_empty()
+        && run.is_steady(leader.id, period)
+        && !state.has_majority(|voter| !is_silent(voter))
+        && leader.between(period.from, period.until).iter().all(|step| step.kind != Kind::Members);
+    lacks.then(|| state.voters.iter().copied().filter(|&voter| is_silent(voter)).collect())
+}

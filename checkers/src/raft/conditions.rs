@@ -1,0 +1,238 @@
+//! What the faults of a run allow a checker to assume about the timers of nodes and about their messages.
+//!
+//! Every answer errs on the side of the system under test. A fault *may* act from the start of its injection until some
+//! time after its heal. It *certainly* acts only from the end of its injection to the start of its heal.
+
+use std::cell::OnceCell;
+
+use super::steps::{Kind, Step, Steps};
+use crate::disturbance::{Disturbance, disturbances};
+use crate::evidence::{Evidence, RaftSettings};
+use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
+use crate::trace::{DiagnosticEvent, Trace, TraceEvent, TraceLine};
+
+pub(super) const MILLISECOND: Time = 1_000_000;
+pub(super) const SECOND: Time = 1000 * MILLISECOND;
+
+/// In a punctual run, nodes have reconnected and held messages have arrived this long after a heal or a boot.
+const RECONNECT: Time = SECOND;
+
+/// The longest time by which a fault delays a message or a sync. The history does not record the actual delay.
+const DELAY_MAX: Time = 10 * SECOND;
+
+/// The minimum slack of a run on real processes.
+const REAL_SLACK_MIN: Time = 10 * SECOND;
+
+/// Returns the Raft settings of a run, if they are known, the traces contain all events, and the history contains all
+/// faults. A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
+pub(super) fn settings(evidence: &Evidence) -> Option<RaftSettings> {
+    let has = |phase| evidence.history.phase_start(phase).is_some();
+    let has_all_faults = has(Phase::Recovery) || !has(Phase::Drive);
+    evidence
+        .expectations
+        .raft
+        .filter(|_| has_all_faults && evidence.expectations.trace_coverage.is_everything())
+}
+
+/// A period on the clock of the history, including both ends.
+#[derive(Clone, Copy)]
+pub(super) struct Period {
+    pub(super) from: Time,
+    pub(super) until: Time,
+}
+
+impl Period {
+    pub(super) fn ending(until: Time, length: Time) -> Self {
+        Self { from: until.saturating_sub(length), until }
+    }
+}
+
+/// The timing and the faults of a run. Faults and steps are computed when they are first needed.
+pub(super) struct Conditions<'a> {
+    pub(super) evidence: &'a Evidence,
+    pub(super) settings: RaftSettings,
+    pub(super) heartbeat: Time,
+    /// The minimum election timeout. The maximum is twice as long.
+    pub(super) election: Time,
+    /// The time by which a timer and a few messages and syncs together can be late without a fault.
+    pub(super) slack: Time,
+    steps: OnceCell<Steps<'a>>,
+    faults: OnceCell<Vec<Disturbance>>,
+}
+
+impl<'a> Conditions<'a> {
+    pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
+        let settings = settings(evidence)?;
+        let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
+        let (heartbeat, election) = (duration(settings.heartbeat_ms), duration(settings.election_ms));
+        let slack = if settings.punctual { election / 2 } else { REAL_SLACK_MIN.max(10 * election) };
+        Some(Self {
+            evidence,
+            settings,
+            heartbeat,
+            election,
+            slack,
+            steps: OnceCell::new(),
+            faults: OnceCell::new(),
+        })
+    }
+
+    pub(super) fn steps(&self) -> &Steps<'a> {
+        self.steps.get_or_init(|| Steps::new(self.evidence))
+    }
+
+    /// Returns the time of a trace line on the clock of the history.
+    pub(super) fn time(&self, line: &TraceLine) -> Time {
+        line.at_ns.saturating_sub(self.evidence.history.header().origin_ns)
+    }
+
+    pub(super) fn lines(&self, trace: &'a Trace, period: Period) -> &'a [TraceLine] {
+        let lines = trace.lines();
+        let lines = &lines[..lines.partition_point(|line| self.time(line) <= period.until)];
+        &lines[lines.partition_point(|line| self.time(line) < period.from)..]
+    }
+
+    /// Returns the operations that clients invoked in the period.
+    pub(super) fn operations(&self, period: Period) -> &'a [Operation] {
+        let all = self.evidence.history.operations();
+        let all = &all[..all.partition_point(|operation| operation.invoked_at <= period.until)];
+        &all[all.partition_point(|operation| operation.invoked_at < period.from)..]
+    }
+
+    /// Returns the faults that may act at some time in the period.
+    pub(super) fn faults(&self, period: Period) -> impl Iterator<Item = &Disturbance> {
+        let all = self.faults.get_or_init(|| disturbances(self.evidence));
+        all.iter().filter(move |fault| {
+            fault.touches(period.from.saturating_sub(self.aftermath(fault)), period.until)
+        })
+    }
+
+    /// Returns for how long a fault may still act after its heal.
+    fn aftermath(&self, fault: &Disturbance) -> Time {
+        // In a punctual run, a heal also ends the syncs that the fault delays.
+        let delays = !fault.effect.impaired.is_empty()
+            || !(self.settings.punctual || fault.effect.faulty_disk.is_empty());
+        let aftermath = if delays { DELAY_MAX } else { RECONNECT };
+        // TCP doubles its retransmission timeout, so a real connection can stay silent for as long again.
+        let lasted = fault.ended.map_or(0, |ended| ended.saturating_sub(fault.began));
+        if self.settings.punctual { aftermath } else { aftermath.saturating_add(lasted) }
+    }
+
+    /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
+    pub(super) fn is_steady(&self, node: NodeId, period: Period) -> bool {
+        let Some(steps) = self.steps().node(node) else { return false };
+        let from = period.from.saturating_sub(RECONNECT);
+        let restarts = |step: &Step<'_>| matches!(step.kind, Kind::Boot { .. } | Kind::Exit);
+        steps.before(from).is_some_and(|step| step.kind != Kind::Exit)
+            && !steps.between(from, period.until).iter().any(restarts)
+            && !self.faults(period).any(|fault| affects_node(fault, node))
+            && !self.may_have_stalled(period)
+    }
+
+    /// Returns whether the whole machine may have stood still, because no client invoked an operation for a long time.
+    fn may_have_stalled(&self, period: Period) -> bool {
+        let mut last = period.from;
+        let mut times =
+            self.operations(period).iter().map(|operation| operation.invoked_at).chain([period.until]);
+        !self.settings.punctual
+            && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
+    }
+
+    /// Returns whether two steady nodes could exchange messages during the whole period. Each must have the other among
+    /// its voters, because a node may lack the address of a node that is not a member.
+    pub(super) fn are_connected(&self, one: NodeId, other: NodeId, period: Period) -> bool {
+        let knows = |node: NodeId, peer: NodeId| {
+            self.steps().node(node).is_some_and(|node| {
+                let mut steps =
+                    node.before(period.from).into_iter().chain(node.between(period.from, period.until));
+                steps.all(|step| step.voters.contains(&peer))
+            })
+        };
+        !self.faults(period).any(|fault| affects_link(fault, one, other))
+            && [(one, other), (other, one)]
+                .into_iter()
+                .all(|(node, peer)| knows(node, peer) && self.is_steady(node, period))
+    }
+
+    /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.
+    pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Period) -> bool {
+        self.faults(period).any(|fault| {
+            let resumes =
+                fault.effect.stopped.contains(&from) && fault.ended.is_some_and(|end| end <= period.until);
+            resumes || fault.effect.impaired.contains(&from) || cuts(fault, from, to)
+        })
+    }
+
+    /// Returns whether the steady node `to` certainly received nothing from `from` in the period, except for messages
+    /// that were about to arrive at its start.
+    pub(super) fn is_silenced(&self, from: NodeId, to: NodeId, period: Period) -> bool {
+        let is_cut = |fault: &Disturbance| {
+            fault.effect.cut.contains(&(from, to)) && self.certain_since(fault, period).is_some()
+        };
+        if self.faults(period).any(is_cut) {
+            return !self.faults(period).any(|fault| fault.effect.impaired.contains(&from));
+        }
+        self.is_halted(from, period) && !self.may_arrive_late(from, to, period)
+    }
+
+    /// Returns whether the node was certainly down or paused during the whole period.
+    fn is_halted(&self, node: NodeId, period: Period) -> bool {
+        let Some(steps) = self.steps().node(node) else { return false };
+        // Another fault may have restarted the node, so its trace must agree.
+        let is_idle_after = |since: Time| {
+            let lines = self.lines(steps.trace, Period { from: since + 1, ..period });
+            lines.iter().all(|line| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)))
+        };
+        let halts = |fault: &&Disturbance| {
+            (fault.effect.down.contains(&node) || fault.effect.stopped.contains(&node))
+                && !steps
+                    .between(fault.began, period.until)
+                    .iter()
+                    .any(|step| matches!(step.kind, Kind::Boot { .. }))
+        };
+        let exit = steps.before(period.from).filter(|step| step.kind == Kind::Exit).map(|step| step.at);
+        let faults = self.faults(period).filter(halts).filter_map(|fault| self.certain_since(fault, period));
+        faults.chain(exit).any(is_idle_after)
+    }
+
+    /// Returns the end of the injection if the fault certainly acted during the whole period.
+    fn certain_since(&self, fault: &Disturbance, period: Period) -> Option<Time> {
+        let incidents = self.evidence.history.incidents();
+        let mut later = incidents.iter().skip_while(|(index, _)| *index != fault.event);
+        let since = later.next()?.1.time();
+        // If the fault has no heal of its own, any heal may have ended it.
+        let healed = later.find_map(|(index, event)| match event {
+            Event::Fault { phase: FaultPhase::Heal, began, .. }
+                if fault.heal.is_none_or(|heal| heal == *index) =>
+            {
+                Some(*began)
+            }
+            _ => None,
+        });
+        let lasts = healed.into_iter().chain(fault.ended).all(|end| period.until < end);
+        (fault.shown && since <= period.from && lasts).then_some(since)
+    }
+}
+
+/// Returns whether a fault can lose or delay the messages between two nodes.
+pub(super) fn affects_link(fault: &Disturbance, one: NodeId, other: NodeId) -> bool {
+    cuts(fault, one, other) || affects_node(fault, one) || affects_node(fault, other)
+}
+
+/// A cut in one direction also stops the other direction of a TCP connection.
+fn cuts(fault: &Disturbance, one: NodeId, other: NodeId) -> bool {
+    fault.effect.cut.contains(&(one, other)) || fault.effect.cut.contains(&(other, one))
+}
+
+fn affects_node(fault: &Disturbance, node: NodeId) -> bool {
+    let effect = &fault.effect;
+    let affected = [
+        &effect.down,
+        &effect.stopped,
+        &effect.skewed,
+        &effect.faulty_disk,
+        &effect.removed,
+        &effect.impaired,
+    ];
+    affected.iter().any(|nodes| nodes.contains(&node)) || (fault.nodes.contains(&node) && effect.is_empty())
+}

@@ -1,0 +1,89 @@
+//! A node removes entries only if they conflict with the log of its leader (Raft paper, §5.3).
+//!
+//! A node must keep the entries that it has recorded as committed since its last boot. The commits of other nodes do
+//! not count: a replaced leader may still overwrite a copy that was not part of the majority.
+
+use std::cell::OnceCell;
+
+use crate::evidence::Evidence;
+use crate::raft::lineage::Lineage;
+use crate::raft::log_view::LogView;
+use crate::raft::{Anomalies, ends_process, when};
+use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, TraceEvent};
+
+/// The state of one node.
+pub(super) struct Removals<'a, 'l> {
+    evidence: &'a Evidence,
+    /// Built at the first truncation, because many runs have none.
+    lineage: &'l OnceCell<Lineage<'a>>,
+    term: Term,
+    commit: Option<(LogIndex, Place<'a>)>,
+}
+
+impl<'a, 'l> Removals<'a, 'l> {
+    pub(super) fn new(evidence: &'a Evidence, lineage: &'l OnceCell<Lineage<'a>>) -> Self {
+        Self { evidence, lineage, term: 0, commit: None }
+    }
+
+    /// Checks an event. `log` is the log before the event.
+    pub(super) fn event(
+        &mut self,
+        log: &LogView,
+        place: Place<'a>,
+        event: &TraceEvent,
+        anomalies: &mut Anomalies,
+    ) {
+        match *event {
+            TraceEvent::Boot { term, .. } => (self.term, self.commit) = (term, None),
+            TraceEvent::Term { term } | TraceEvent::Role { term, .. } => self.term = term,
+            TraceEvent::Commit { index, .. } => self.commit = Some((index, place)),
+            TraceEvent::Truncate { from_index } => self.truncated(log, place, from_index, anomalies),
+            _ => {}
+        }
+    }
+
+    fn truncated(&self, log: &LogView, place: Place<'a>, from: LogIndex, anomalies: &mut Anomalies) {
+        let Self { evidence, term, .. } = *self;
+        let Some(index) = first_lost(place, from) else { return };
+        if let Some((commit, shown)) = self.commit.filter(|(commit, _)| index <= *commit) {
+            anomalies.add("committed entry removed", &[shown, place], || {
+                vec![
+                    format!("{} removed the committed entry {index} from its log", when(evidence, place)),
+                    format!("{} had set its commit index to {commit}", when(evidence, shown)),
+                ]
+            });
+            return;
+        }
+        let lineage = self.lineage.get_or_init(|| Lineage::of(evidence));
+        if let (Some(held), Some((elected, end))) = (log.term(index), lineage.leader(term))
+            && lineage.term(end, index) == Some(held)
+        {
+            anomalies.add_at(place.at_ns(), "entry removed without a conflict", &[elected, place], || {
+                vec![
+                    format!(
+                        "{} removed entry {index} of term {held}, although its leader {} has the same entry",
+                        when(evidence, place),
+                        elected.node()
+                    ),
+                    format!("{} became leader of term {term}", when(evidence, elected)),
+                ]
+            });
+        }
+    }
+}
+
+/// Returns the first index that a truncation removes and no snapshot replaces. Returns `None` if the process ended
+/// before the trace shows whether the truncation belongs to the installation of a snapshot.
+fn first_lost(truncation: Place<'_>, from: LogIndex) -> Option<LogIndex> {
+    for event in truncation.following().take_while(|event| !ends_process(event)) {
+        match event {
+            TraceEvent::Restore { index, .. } => return Some(from.max(index + 1)),
+            TraceEvent::Members { .. }
+            | TraceEvent::Commit { .. }
+            | TraceEvent::Snapshot { .. }
+            | TraceEvent::Diagnostic(DiagnosticEvent::MembersCommitted { .. }) => {}
+            _ => return Some(from),
+        }
+    }
+    None
+}

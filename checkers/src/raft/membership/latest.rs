@@ -1,0 +1,85 @@
+//! A node uses the latest configuration in its log or snapshot, committed or not (Raft thesis, §4.1).
+//!
+//! A boot, an append, a truncation and the installation of a snapshot each consist of several events, between which the
+//! log and the configuration may disagree. So they are compared at the next event that begins another action.
+
+use crate::evidence::Evidence;
+use crate::raft::lineage::{Configuration, EntryId, Lineage};
+use crate::raft::{Anomalies, when};
+use crate::trace::{LogIndex, Place, Trace, TraceEvent};
+
+pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomalies) {
+    let mut in_use: Option<Configuration<'_>> = None;
+    // The last entry of the log or of the snapshot, if it is known.
+    let mut end: Option<EntryId> = None;
+    let mut committed = (0, 0);
+    // The latest change of the log that has not been checked yet.
+    let mut change: Option<(&str, Place<'_>)> = None;
+    for (place, event) in trace.events() {
+        if begins_action(event)
+            && let (Some((did, changed)), Some(used), Some(end)) = (change.take(), in_use, end)
+            && let Some(latest) = lineage.contradiction(end, &used)
+        {
+            let places = [latest.place, used.place, changed];
+            anomalies.add_at(changed.at_ns(), "latest configuration not in use", &places, || {
+                vec![
+                    format!("{} {did} and then used {used} instead of {latest}", when(evidence, changed)),
+                    format!(
+                        "its log ended at entry {} of term {}, where {} applies",
+                        end.0,
+                        end.1,
+                        latest.source()
+                    ),
+                ]
+            });
+            // Report each wrong configuration only once.
+            in_use = None;
+        }
+        match *event {
+            TraceEvent::Boot { last_index, last_term, .. } => {
+                (in_use, end) = (None, Some((last_index, last_term)));
+                change = Some(("restarted", place));
+            }
+            TraceEvent::Append { first_index, ref entries, .. } => {
+                end = entries.last().map(|&(term, _)| (first_index + entries.len() as LogIndex - 1, term));
+                change = Some(("appended entries", place));
+            }
+            TraceEvent::Truncate { from_index } => {
+                let last = from_index.saturating_sub(1);
+                end = end.and_then(|end| Some((last, lineage.term(end, last)?)));
+                // The use of a truncated configuration is a separate anomaly.
+                in_use = in_use.filter(|used| used.index < from_index);
+                change = Some(("truncated its log", place));
+            }
+            TraceEvent::Commit { index, entry_term, .. } => committed = (index, entry_term),
+            // The restore of a boot comes before the first configuration, and does not change the log.
+            TraceEvent::Restore { index, .. } if in_use.is_some() => {
+                end = end.filter(|_| committed.0 == index).and_then(|end| installed(lineage, end, committed));
+                change = Some(("installed a snapshot", place));
+            }
+            TraceEvent::Members { index, ref voters, ref learners } => {
+                in_use = Some(Configuration { index, voters, learners, place });
+            }
+            _ => {}
+        }
+    }
+}
+
+fn begins_action(event: &TraceEvent) -> bool {
+    matches!(
+        event,
+        TraceEvent::Term { .. }
+            | TraceEvent::Role { .. }
+            | TraceEvent::Vote { .. }
+            | TraceEvent::Append { .. }
+            | TraceEvent::Durable { .. }
+            | TraceEvent::Apply { .. }
+    )
+}
+
+/// Returns the end of a log after the installation of a snapshot. A log that contains the last entry of the snapshot
+/// keeps its later entries (Raft paper, §7).
+fn installed(lineage: &Lineage<'_>, end: EntryId, snapshot: EntryId) -> Option<EntryId> {
+    let keeps = end.0 > snapshot.0 && lineage.term(end, snapshot.0)? == snapshot.1;
+    Some(if keeps { end } else { snapshot })
+}

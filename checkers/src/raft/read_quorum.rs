@@ -1,0 +1,86 @@
+//! Read quorum: a read rests on recent replies of a majority of the voters (Raft thesis, §6.4).
+//!
+//! A read without this support is stale only if another leader has committed a write to the same key in time, which is
+//! rare. This checker reports the missing support itself.
+
+use super::check_quorum::lacking_voters;
+use super::conditions::{Conditions, Period, settings};
+use super::steps::{Kind, Node};
+use super::{Anomalies, names, without_settings};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
+
+pub(crate) struct ReadQuorum;
+
+impl Checker for ReadQuorum {
+    fn name(&self) -> &'static str {
+        "read-quorum"
+    }
+
+    fn about(&self) -> &'static str {
+        "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        settings(evidence).is_some()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(), 0, false);
+        for node in &run.steps().nodes {
+            // A commit shows that the leader has a majority, so most reads need no closer look.
+            let mut committed_at = 0;
+            for ((place, event), line) in node.trace.events().zip(node.trace.lines()) {
+                if let TraceEvent::Commit { .. } = event {
+                    committed_at = run.time(line);
+                }
+                let TraceEvent::Diagnostic(DiagnosticEvent::Read { lease_age_ms, .. }) = event else {
+                    continue;
+                };
+                reads += 1;
+                has_leases |= lease_age_ms.is_some();
+                let period =
+                    Period::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
+                if committed_at < period.from
+                    && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
+                    && let Some(silent) = lacking_voters(run, node, period)
+                    // The late reply of a disturbed voter can complete a round that the silent voters answered earlier.
+                    && state.voters.iter().all(|&voter| silent.contains(&voter) || run.are_connected(node.id, voter, period))
+                {
+                    let what = format!(
+                        "served a read, although it could not receive from {} since {}",
+                        names(&silent),
+                        seconds(period.from)
+                    );
+                    anomalies.add_step(evidence, "read without a quorum", (place, what), []);
+                }
+            }
+        }
+        run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
+        let valid = format!("{}, none without a quorum", count(reads, "read"));
+        anomalies.finding(self, evidence, valid).with_checked("reads", reads)
+    }
+}
+
+/// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.
+fn restarts(run: &Conditions<'_>, node: &Node<'_>, anomalies: &mut Anomalies) {
+    for boot in node.steps.iter().filter(|step| matches!(step.kind, Kind::Boot { .. }) && step.term > 0) {
+        let period = Period { from: boot.at, until: boot.at + run.election / 2 };
+        let mut steps =
+            node.between(period.from, period.until).iter().filter(|step| step.role == Role::Follower);
+        if let Some(grant) =
+            steps.find(|step| matches!(step.kind, Kind::Answer { answer: PreVoteAnswer::Granted, .. }))
+            && !run.faults(period).any(|fault| fault.effect.skewed.contains(&node.id))
+        {
+            let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";
+            anomalies.add_step(
+                run.evidence,
+                "lease forgotten at a restart",
+                (grant.place, what.to_owned()),
+                [(boot.place, "restarted".to_owned())],
+            );
+        }
+    }
+}

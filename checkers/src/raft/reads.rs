@@ -1,0 +1,198 @@
+//! Reads: the rules for reads that do not go through the log (Raft paper, §8; Raft thesis, §6.4).
+//!
+//! - A new leader does not know which entries are committed. So it first appends a no-op, and serves reads only after
+//!   it has committed an entry of its term.
+//! - The target of a leadership transfer campaigns without a timeout. So TimeoutNow ends the lease for the whole term.
+//! - After a restart, a node serves no read from a state that is older than the state that it had before.
+//!
+//! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
+
+use super::{Anomalies, events, when, without_traces};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count};
+use crate::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+
+pub(crate) struct Reads;
+
+impl Checker for Reads {
+    fn name(&self) -> &'static str {
+        "reads"
+    }
+
+    fn about(&self) -> &'static str {
+        "reads wait for the no-op of a new leader and for the state before a restart; a transfer ends the lease (Raft thesis, 6.4)"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        evidence.expectations.trace_coverage.is_everything()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if let Some(finding) = without_traces(self, evidence) {
+            return finding;
+        }
+        let mut anomalies = Anomalies::new();
+        // A system that sends its reads through the log needs no no-op.
+        if !events(evidence)
+            .any(|(_, event)| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Read { .. })))
+        {
+            return anomalies
+                .finding(self, evidence, "no node recorded a read".to_owned())
+                .with_checked("reads", 0);
+        }
+        let mut reads = 0;
+        for trace in &evidence.traces {
+            let mut node = Reader::default();
+            for (place, event) in trace.events() {
+                node.check_no_op(evidence, &mut anomalies, place, event);
+                node.follow(place, event);
+                if let TraceEvent::Diagnostic(DiagnosticEvent::Read { term, index, lease_age_ms }) = *event {
+                    reads += 1;
+                    node.check_read(evidence, &mut anomalies, place, index);
+                    if lease_age_ms.is_some() {
+                        node.check_lease(evidence, &mut anomalies, place, term);
+                    }
+                }
+            }
+        }
+        let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
+        anomalies.finding(self, evidence, valid).with_checked("reads", reads)
+    }
+}
+
+/// The state of one node.
+#[derive(Default)]
+struct Reader<'a> {
+    term: Term,
+    /// The election of the node, while it leads and has not committed an entry of its term.
+    unready: Option<Place<'a>>,
+    no_op: Option<NoOp<'a>>,
+    /// The last TimeoutNow that the node sent.
+    timeout_now: Option<(Term, Place<'a>)>,
+    /// The highest index that the node has applied.
+    applied: Option<Applied<'a>>,
+    /// The value of `applied` at the last boot, and this boot.
+    before_boot: Option<(Applied<'a>, Place<'a>)>,
+}
+
+/// The first entry of a new leader.
+#[derive(Clone, Copy)]
+struct NoOp<'a> {
+    term: Term,
+    elected: Place<'a>,
+    /// `None` until the entry is appended.
+    index: Option<LogIndex>,
+}
+
+#[derive(Clone, Copy)]
+struct Applied<'a> {
+    index: LogIndex,
+    /// The term of the node when it applied the entry.
+    term: Term,
+    place: Place<'a>,
+}
+
+impl<'a> Reader<'a> {
+    fn follow(&mut self, place: Place<'a>, event: &TraceEvent) {
+        match *event {
+            TraceEvent::Boot { term, .. } => {
+                // Every leader of the same or a later term reads at a high enough index, whatever its clock shows. But
+                // a node that has lost its term, by a crash or a wipe, may follow an older leader whose clock has
+                // extended its lease.
+                let applied = self.applied.filter(|applied| applied.term <= term);
+                *self = Reader { term, applied, before_boot: applied.zip(Some(place)), ..Reader::default() };
+            }
+            TraceEvent::Term { term } => (self.term, self.unready) = (term, None),
+            TraceEvent::Role { role, term } => {
+                self.term = term;
+                self.unready = (role == Role::Leader).then_some(place);
+                self.no_op = self.unready.map(|elected| NoOp { term, elected, index: None });
+            }
+            TraceEvent::Commit { entry_term, .. } if entry_term == self.term => self.unready = None,
+            TraceEvent::Apply { index, .. } | TraceEvent::Restore { index, .. }
+                if self.applied.is_none_or(|applied| applied.index < index) =>
+            {
+                self.applied = Some(Applied { index, term: self.term, place });
+            }
+            TraceEvent::Diagnostic(DiagnosticEvent::Transfer {
+                term, phase: TransferPhase::Sent, ..
+            }) => {
+                self.timeout_now = Some((term, place));
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks that the first action of a leader is to append an entry that no client requested. The time until the
+    /// append proves nothing, because a busy machine can delay any step.
+    fn check_no_op(
+        &mut self,
+        evidence: &Evidence,
+        anomalies: &mut Anomalies,
+        place: Place<'a>,
+        event: &TraceEvent,
+    ) {
+        let Some(NoOp { term, elected, index: appended }) = self.no_op else { return };
+        let instead = match (appended, event) {
+            (Some(first), &TraceEvent::Apply { index, entry_term, request: Some(_), .. })
+                if (index, entry_term) == (first, term) =>
+            {
+                "applied the first entry of this term, which is a request of a client"
+            }
+            (Some(_), _) | (None, TraceEvent::Boot { .. } | TraceEvent::Diagnostic(_)) => return,
+            (None, TraceEvent::Append { first_index, entries, .. })
+                if entries.first().is_some_and(|(entry_term, _)| *entry_term == term) =>
+            {
+                self.no_op = Some(NoOp { term, elected, index: Some(*first_index) });
+                return;
+            }
+            (None, _) => "continued without an entry of this term",
+        };
+        self.no_op = None;
+        anomalies.add_at(elected.at_ns(), "new leader appended no no-op", &[elected, place], || {
+            vec![
+                format!(
+                    "{} became leader of term {term}, but did not append a no-op",
+                    when(evidence, elected)
+                ),
+                format!("{} {instead}", when(evidence, place)),
+            ]
+        });
+    }
+
+    fn check_read(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, index: LogIndex) {
+        let served = || format!("{} served a read at index {index}", when(evidence, place));
+        if let Some(elected) = self.unready {
+            anomalies.add("read before an entry of the term was committed", &[elected, place], || {
+                vec![
+                    format!("{}, but had not committed an entry of its term {} yet", served(), self.term),
+                    format!("{} became leader of term {}", when(evidence, elected), self.term),
+                ]
+            });
+        } else if let Some((applied, boot)) = self.before_boot.filter(|(applied, _)| index < applied.index) {
+            anomalies.add("read of an older state after a restart", &[applied.place, boot, place], || {
+                vec![
+                    format!("{}, but had applied index {} before its restart", served(), applied.index),
+                    format!("{} applied index {}", when(evidence, applied.place), applied.index),
+                    format!("{} restarted", when(evidence, boot)),
+                ]
+            });
+        }
+    }
+
+    fn check_lease(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, term: Term) {
+        let Some((_, sent)) = self.timeout_now.filter(|(sent_in, _)| *sent_in == term) else { return };
+        anomalies.add("lease read after a leadership transfer", &[sent, place], || {
+            vec![
+                format!(
+                    "{} served a read under its lease of term {term} after it had sent TimeoutNow",
+                    when(evidence, place)
+                ),
+                format!(
+                    "{} sent TimeoutNow, so another node can be elected at any time",
+                    when(evidence, sent)
+                ),
+            ]
+        });
+    }
+}

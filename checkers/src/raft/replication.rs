@@ -1,0 +1,88 @@
+//! Replication: a follower that is connected to its leader does not stay behind without progress (Raft paper, §5.3).
+//!
+//! The other nodes still serve clients, and the next election or snapshot often repairs such a follower. So the checkers
+//! `availability` and `recovery` rarely notice it. On real processes, load can explain any delay, so only punctual runs
+//! are judged.
+
+use super::conditions::{Conditions, Period, settings};
+use super::steps::{Node, Tenure};
+use super::{Anomalies, without_settings};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::history::Time;
+use crate::trace::{DiagnosticEvent, LogIndex, TraceEvent, TraceLine};
+
+/// The number of election timeouts within which a follower must make progress.
+const STALL_TIMEOUTS: u64 = 2;
+
+pub(crate) struct Replication;
+
+impl Checker for Replication {
+    fn name(&self) -> &'static str {
+        "replication"
+    }
+
+    fn about(&self) -> &'static str {
+        "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        settings(evidence).is_some_and(|settings| settings.punctual)
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let (mut anomalies, steps) = (Anomalies::new(), run.steps());
+        for tenure in &steps.tenures {
+            for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
+                let Some((period, index)) = stall(run, tenure, follower) else { continue };
+                anomalies.add_at(period.until, "follower does not catch up", &[tenure.elected.place], || {
+                    let (from, until) = (seconds(period.from), seconds(period.until));
+                    vec![
+                        format!("{} made no progress from {from} to {until}, although no fault separated it from {}", follower.id, tenure.leader()),
+                        format!("{} led term {} and had committed index {index}", tenure.leader(), tenure.elected.term),
+                    ]
+                });
+            }
+        }
+        let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
+        anomalies.finding(self, evidence, valid).with_checked("leaders", steps.tenures.len())
+    }
+}
+
+/// Returns the first period in which the follower should have made progress, and the leader's commit index before it.
+fn stall<'a>(run: &Conditions<'a>, tenure: &Tenure<'_>, follower: &Node<'a>) -> Option<(Period, LogIndex)> {
+    let leader = run.steps().node(tenure.leader())?;
+    let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
+    let is_progress =
+        |line: &&TraceLine| matches!(line.event, TraceEvent::Append { .. } | TraceEvent::Commit { .. });
+    let progress = run.lines(follower.trace, Period { from, until }).iter().filter(is_progress);
+    for next in progress.map(|line| run.time(line)).chain([until]) {
+        while from + STALL_TIMEOUTS * run.election < next {
+            let period = Period { from, until: from + STALL_TIMEOUTS * run.election };
+            let (wanted, reached) = (commit_index(run, leader, from), commit_index(run, follower, from));
+            // The traces do not show the chunks of a snapshot, whose transfer can take any time.
+            let sends_snapshot = |line: &TraceLine| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent { to, index }) if to == follower.id && index > reached);
+            if reached < wanted
+                && run.are_connected(leader.id, follower.id, period)
+                && !run
+                    .lines(leader.trace, Period { from: tenure.elected.at, ..period })
+                    .iter()
+                    .any(sends_snapshot)
+            {
+                return Some((period, wanted));
+            }
+            from += run.slack;
+        }
+        from = next;
+    }
+    None
+}
+
+fn commit_index<'a>(run: &Conditions<'a>, node: &Node<'a>, until: Time) -> LogIndex {
+    let index = |line: &TraceLine| match line.event {
+        TraceEvent::Commit { index, .. } | TraceEvent::Boot { snapshot_index: index, .. } => Some(index),
+        _ => None,
+    };
+    run.lines(node.trace, Period { from: 0, until }).iter().rev().find_map(index).unwrap_or(0)
+}

@@ -1,0 +1,108 @@
+//! The checker `disturbance`: leaders change and terms rise only if a fault, a transfer or a removal explains it.
+//!
+//! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
+//! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
+//! processes, load can explain any timeout, so only punctual runs are judged.
+
+use super::conditions::{Conditions, Period, settings};
+use super::steps::{Kind, Reason, Step, Tenure};
+use super::{Anomalies, without_settings};
+use crate::evidence::Evidence;
+use crate::finding::{Budget, Checker, Finding, count};
+use crate::trace::{Place, PreVoteAnswer, Term};
+
+/// A fault explains an event for this number of election timeouts.
+const EXPLAINED_TIMEOUTS: u64 = 2;
+
+pub(crate) struct StableLeader;
+
+impl Checker for StableLeader {
+    fn name(&self) -> &'static str {
+        "disturbance"
+    }
+
+    fn about(&self) -> &'static str {
+        "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        // With rarer heartbeats, normal latency can cause an election timeout.
+        settings(evidence)
+            .is_some_and(|settings| settings.punctual && settings.heartbeat_ms <= settings.election_ms / 2)
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let mut anomalies = Anomalies::new();
+        for tenure in &run.steps().tenures {
+            step_down(run, tenure, &mut anomalies);
+        }
+        let mut campaigns = 0;
+        for step in run.steps().all() {
+            if let Kind::Term { previous, reason: Reason::Campaign } = step.kind {
+                campaigns += 1;
+                if step.term != previous + 1 {
+                    let what = format!("raised its term from {previous} to {} for one campaign", step.term);
+                    anomalies.add_step(evidence, "term jump", (step.place, what), []);
+                }
+                challenge(run, step, previous, &mut anomalies);
+            } else if step.kind == Kind::PreVote {
+                challenge(run, step, step.term, &mut anomalies);
+            }
+        }
+        let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
+        anomalies.finding(self, evidence, valid).with_checked("campaigns", campaigns)
+    }
+}
+
+/// Judges a leader that gives up its role within its term.
+fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies) {
+    let Some(step) = tenure.ended.filter(|step| step.kind == Kind::Role && step.term == tenure.elected.term)
+    else {
+        return;
+    };
+    let (leader, period) = (tenure.leader(), Period::ending(step.at, EXPLAINED_TIMEOUTS * run.election));
+    if step.voters.contains(&leader) && step.has_majority(|voter| run.are_connected(leader, voter, period)) {
+        let what =
+            format!("stepped down in term {}, although no fault separated it from a majority", step.term);
+        anomalies.add_step(run.evidence, "step-down without a cause", (step.place, what), [election(tenure)]);
+    }
+}
+
+/// Judges a campaign or a PreVote round of a node that was in `term`.
+fn challenge(run: &Conditions<'_>, step: &Step<'_>, term: Term, anomalies: &mut Anomalies) {
+    let steps = run.steps();
+    let Some(tenure) = steps.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
+    let (leader, candidate) = (tenure.leader(), step.place.node());
+    let period = Period::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
+    // From this time on, every node that is connected to the leader follows it.
+    let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
+    if candidate == leader || !(established..=tenure.until()).contains(&step.at) {
+        return;
+    }
+    // A PreVote that was granted before the leader was established may arrive at any later time.
+    let granted = Kind::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
+    let refuses = |voter| {
+        run.are_connected(leader, voter, period) && steps.latest(voter, granted, established).is_none()
+    };
+    let is_campaign = step.kind != Kind::PreVote;
+    let (title, connected) = if run.are_connected(leader, candidate, period) {
+        ("election timeout without a cause", "it")
+    } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && step.has_majority(refuses)
+    {
+        ("campaign against a working leader", "a majority")
+    } else {
+        return;
+    };
+    if !steps.is_transferred(candidate, term, step.at) {
+        let action = if is_campaign { "campaigned" } else { "requested PreVotes" };
+        let what = format!(
+            "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
+        );
+        anomalies.add_step(run.evidence, title, (step.place, what), [election(tenure)]);
+    }
+}
+
+fn election<'a>(tenure: &Tenure<'a>) -> (Place<'a>, String) {
+    (tenure.elected.place, format!("became leader of term {}", tenure.elected.term))
+}

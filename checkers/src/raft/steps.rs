@@ -1,0 +1,240 @@
+//! Reduces the trace of a node to the few events that concern elections, each with the state of the node.
+
+use crate::evidence::Evidence;
+use crate::history::{NodeId, Time};
+use crate::trace::{
+    DiagnosticEvent, LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase,
+};
+
+/// The last entry of a log. A greater value is more up-to-date (Raft paper, §5.4.1).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LogEnd {
+    pub(super) term: Term,
+    pub(super) index: LogIndex,
+}
+
+impl std::fmt::Display for LogEnd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}@{}", self.index, self.term)
+    }
+}
+
+/// The events that concern elections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Boot { vote: Option<NodeId> },
+    Exit,
+    Term { previous: Term, reason: Reason },
+    Role,
+    Members,
+    Vote { term: Term, candidate: NodeId },
+    CampaignLost,
+    PreVote,
+    Answer { term: Term, candidate: NodeId, answer: PreVoteAnswer },
+    TransferSent { to: NodeId },
+}
+
+/// Why a node entered a term.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    Campaign,
+    Message,
+    /// The node ended before its trace showed the reason.
+    Unknown,
+}
+
+/// An event, and the state of the node directly after it.
+#[derive(Clone, Copy)]
+pub(super) struct Step<'a> {
+    pub(super) place: Place<'a>,
+    /// The time on the clock of the history.
+    pub(super) at: Time,
+    pub(super) kind: Kind,
+    pub(super) term: Term,
+    pub(super) role: Role,
+    /// Empty if the node knows no configuration.
+    pub(super) voters: &'a [NodeId],
+    /// `None` if the trace does not show the end of the log.
+    pub(super) log: Option<LogEnd>,
+    /// The latest append or commit in the current term and role.
+    pub(super) progress: Option<Place<'a>>,
+}
+
+impl Step<'_> {
+    /// Returns whether a majority of the voters satisfies `counts`.
+    pub(super) fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        2 * self.voters.iter().filter(|&&voter| counts(voter)).count() > self.voters.len()
+    }
+}
+
+/// The steps of one node.
+pub(super) struct Node<'a> {
+    pub(super) id: NodeId,
+    pub(super) trace: &'a Trace,
+    pub(super) steps: Vec<Step<'a>>,
+}
+
+impl<'a> Node<'a> {
+    fn new(trace: &'a Trace, origin_ns: u64) -> Self {
+        let mut steps = Vec::with_capacity(64);
+        let (mut term, mut role, mut voters) = (0, Role::Follower, &[][..]);
+        let (mut log, mut committed, mut progress) = (None::<LogEnd>, None, None);
+        for (place, event) in trace.events() {
+            let kind = match *event {
+                TraceEvent::Append { first_index, ref entries, .. } => {
+                    let index = (first_index + entries.len() as LogIndex).saturating_sub(1);
+                    log = entries.last().map(|&(term, _)| LogEnd { term, index });
+                    progress = Some(place);
+                    continue;
+                }
+                TraceEvent::Commit { index, entry_term, .. } => {
+                    committed = Some(LogEnd { term: entry_term, index });
+                    progress = Some(place);
+                    continue;
+                }
+                TraceEvent::Truncate { .. } => {
+                    log = None;
+                    continue;
+                }
+                TraceEvent::Restore { index, .. } => {
+                    // A node commits the last entry of a snapshot that it installs.
+                    if log.is_none_or(|end| end.index < index) {
+                        log = committed.filter(|entry| entry.index == index);
+                    }
+                    continue;
+                }
+                TraceEvent::Boot { term: found, vote, last_index, last_term, .. } => {
+                    (term, role, progress) = (found, Role::Follower, None);
+                    log = Some(LogEnd { term: last_term, index: last_index });
+                    Kind::Boot { vote }
+                }
+                TraceEvent::Term { term: entered } => {
+                    progress = None;
+                    Kind::Term { previous: std::mem::replace(&mut term, entered), reason: Reason::Unknown }
+                }
+                TraceEvent::Role { role: taken, term: current } => {
+                    (term, role, progress) = (current, taken, None);
+                    Kind::Role
+                }
+                TraceEvent::Members { voters: ref current, .. } => {
+                    voters = current;
+                    Kind::Members
+                }
+                TraceEvent::Vote { term, candidate } => Kind::Vote { term, candidate },
+                TraceEvent::Diagnostic(ref event) => match diagnostic_kind(event) {
+                    Some(kind) => kind,
+                    None => continue,
+                },
+                TraceEvent::Durable { .. } | TraceEvent::Apply { .. } | TraceEvent::Snapshot { .. } => {
+                    continue;
+                }
+            };
+            let at = place.at_ns().saturating_sub(origin_ns);
+            steps.push(Step { place, at, kind, term, role, voters, log, progress });
+        }
+        for index in 0..steps.len() {
+            if let Kind::Term { previous, .. } = steps[index].kind {
+                steps[index].kind = Kind::Term { previous, reason: reason(&steps[index + 1..]) };
+            }
+        }
+        Self { id: trace.node(), trace, steps }
+    }
+
+    /// Returns the steps from `from` to `until`, both included.
+    pub(super) fn between(&self, from: Time, until: Time) -> &[Step<'a>] {
+        let steps = &self.steps[..self.steps.partition_point(|step| step.at <= until)];
+        &steps[steps.partition_point(|step| step.at < from)..]
+    }
+
+    /// Returns the last step before the time `at`.
+    pub(super) fn before(&self, at: Time) -> Option<&Step<'a>> {
+        self.steps[..self.steps.partition_point(|step| step.at < at)].last()
+    }
+}
+
+fn diagnostic_kind(event: &DiagnosticEvent) -> Option<Kind> {
+    match *event {
+        DiagnosticEvent::PreVote { .. } => Some(Kind::PreVote),
+        DiagnosticEvent::PreVoteAnswer { term, candidate, answer } => {
+            Some(Kind::Answer { term, candidate, answer })
+        }
+        DiagnosticEvent::CampaignLost { .. } => Some(Kind::CampaignLost),
+        DiagnosticEvent::Transfer { to, phase: TransferPhase::Sent, .. } => Some(Kind::TransferSent { to }),
+        DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. } => Some(Kind::Exit),
+        _ => None,
+    }
+}
+
+/// Derives why a node entered a term from the steps that follow. A candidate that campaigns again records only the end
+/// of its previous campaign, because its role does not change.
+fn reason(following: &[Step<'_>]) -> Reason {
+    let lost = following.first().is_some_and(|step| step.kind == Kind::CampaignLost);
+    match following.get(usize::from(lost)) {
+        None | Some(Step { kind: Kind::Exit | Kind::Boot { .. }, .. }) => Reason::Unknown,
+        Some(Step { role: Role::Candidate, .. }) => Reason::Campaign,
+        Some(_) => Reason::Message,
+    }
+}
+
+/// The period in which a node led a term.
+pub(super) struct Tenure<'a> {
+    pub(super) elected: Step<'a>,
+    /// `None` if the node leads at the end of its trace.
+    pub(super) ended: Option<Step<'a>>,
+}
+
+impl Tenure<'_> {
+    pub(super) fn leader(&self) -> NodeId {
+        self.elected.place.node()
+    }
+
+    pub(super) fn until(&self) -> Time {
+        self.ended.map_or(Time::MAX, |step| step.at)
+    }
+}
+
+/// The steps of all nodes.
+pub(super) struct Steps<'a> {
+    pub(super) nodes: Vec<Node<'a>>,
+    pub(super) tenures: Vec<Tenure<'a>>,
+}
+
+impl<'a> Steps<'a> {
+    /// Returns no steps if a node left no trace, because the missing events could justify what the other nodes did.
+    pub(super) fn new(evidence: &'a Evidence) -> Self {
+        let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
+        let origin_ns = evidence.history.header().origin_ns;
+        let nodes: Vec<_> = traces.iter().map(|trace| Node::new(trace, origin_ns)).collect();
+        let mut tenures = Vec::new();
+        for Node { steps, .. } in &nodes {
+            for (index, step) in steps.iter().enumerate() {
+                if step.kind == Kind::Role && step.role == Role::Leader {
+                    let ends = |later: &&Step<'_>| {
+                        later.role != Role::Leader || later.term != step.term || later.kind == Kind::Exit
+                    };
+                    tenures.push(Tenure { elected: *step, ended: steps[index..].iter().find(ends).copied() });
+                }
+            }
+        }
+        Self { nodes, tenures }
+    }
+
+    pub(super) fn node(&self, id: NodeId) -> Option<&Node<'a>> {
+        self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns all steps, grouped by node.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Step<'a>> {
+        self.nodes.iter().flat_map(|node| &node.steps)
+    }
+
+    /// Returns the latest step of this kind that `node` took at or before `until`.
+    pub(super) fn latest(&self, node: NodeId, kind: Kind, until: Time) -> Option<&Step<'a>> {
+        self.node(node)?.between(0, until).iter().rfind(|step| step.kind == kind)
+    }
+
+    /// Returns whether the leader of `term` asked `to` to campaign, at or before `until`.
+    pub(super) fn is_transferred(&self, to: NodeId, term: Term, until: Time) -> bool {
+        self.all().any(|step| step.kind == Kind::TransferSent { to } && step.term == term && step.at <= until)
+    }
+}

@@ -1,0 +1,391 @@
+//! One node: the loop that owns the protocol and the store, and carries out the protocol's outputs.
+//!
+//! Every event (a tick, a message, a client's request, a completed write) becomes one [`Input`]. All inputs that have
+//! arrived since the last iteration of the loop are handled in one step of the protocol. The node carries out the
+//! outputs of a step before the next step. Under load, many commands therefore share one write, one sync and one
+//! message to each follower. The node writes the trace events of a step before it sends messages, writes to the log or
+//! answers clients. The loop never waits for a sync or for another node, because the [`Host`] writes the log and
+//! sends the messages. [`process`] is the host of a real node, and the simulation of the harness is another host.
+
+mod apply;
+mod error;
+pub mod process;
+mod requests;
+mod settings;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+pub use self::apply::SnapshotJob;
+pub use self::error::NodeError;
+pub use self::settings::{Settings, Tuning};
+use crate::api::{Cluster, Done};
+use crate::failpoint::{self, Failpoints};
+use crate::kv::{Kv, Txn};
+use crate::raft::{
+    AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,
+    RejectReason, RequestId, Role, Term, Write,
+};
+use crate::rules::Selected;
+use crate::trace::TraceEvent;
+
+/// The duration of one tick of the protocol.
+pub const TICK: Duration = Duration::from_millis(10);
+/// The maximum number of inputs in one step of the protocol. The results of the first input in a step are delayed until
+/// the last input is handled.
+pub const STEP_INPUTS_MAX: usize = 256;
+/// The interval, in ticks, at which the node discards requests that have timed out or whose client has disconnected.
+const SWEEP_TICKS: u64 = 100;
+/// The number of messages to one peer for which the trace gets one event.
+const MESSAGES_PER_EVENT: u64 = 100;
+
+/// The environment of a node: its trace, connections, disk and clocks. No method waits for a sync or for another node.
+pub trait Host {
+    /// Adds an event to the trace. A crash loses the event until [`Host::flush_trace`] is called.
+    fn trace(&mut self, event: TraceEvent);
+    /// Writes the added events.
+    fn flush_trace(&mut self) -> Result<(), NodeError>;
+    /// Sends a message, or drops it.
+    fn send(&mut self, envelope: Envelope);
+    /// Prepares connections to these members.
+    fn connect(&mut self, members: &Members);
+    /// Starts a write. The host later passes [`Input::Persisted`] to the node.
+    fn write(&mut self, write: Write);
+    /// Starts a job. The host later passes the result of [`SnapshotJob::run`] to the node.
+    fn take_snapshot(&mut self, job: SnapshotJob);
+    /// Returns the time of the monotonic clock in ms, which is at least 1.
+    fn monotonic_ms(&self) -> u64;
+    /// Returns the time of day in ms.
+    fn realtime_ms(&self) -> u64;
+}
+
+/// A client's request that waits for the protocol.
+struct Waiting {
+    txn: Txn,
+    /// The term and the tick in which the request was last passed to the protocol.
+    term: Term,
+    tick: u64,
+    /// Whether the request was proposed more than once.
+    is_retried: bool,
+    /// Whether this node's log has contained the request.
+    was_appended: bool,
+    reply: oneshot::Sender<Result<Done, RejectReason>>,
+}
+
+/// The reply channel of a client that requested a membership change or a leadership transfer.
+type AdminReply = oneshot::Sender<Result<Cluster, RejectReason>>;
+
+/// An effect outside of the node, such as a message. The node writes the trace before it carries out an effect.
+enum Effect {
+    Send(Envelope),
+    Write(Write),
+    /// Sends the reply for a command that was applied.
+    Applied(oneshot::Sender<Result<Done, RejectReason>>, Done),
+    AdminAnswer(AdminReply, Result<Cluster, RejectReason>),
+    Answer(oneshot::Sender<Result<Done, RejectReason>>, Result<Done, RejectReason>),
+}
+
+/// A running node.
+pub struct Node {
+    raft: Raft,
+    kv: Kv,
+    rules: Selected,
+    retries_writes: bool,
+    incarnation: u64,
+    last_sequence: u64,
+    waiting: BTreeMap<u64, Waiting>,
+    admin_replies: BTreeMap<u64, AdminReply>,
+    addresses: BTreeMap<NodeId, SocketAddr>,
+    failpoints: Failpoints,
+    /// The highest index that this node has acknowledged to a leader.
+    acknowledged: Index,
+    /// The number of ticks since the node started.
+    ticks: u64,
+    /// The tick at which abandoned requests are next discarded.
+    sweep_at: u64,
+    /// The number of messages to each peer that the trace does not contain yet.
+    untraced_messages: BTreeMap<NodeId, u64>,
+    /// The last index of the log when the node started.
+    recovered_index: Index,
+    /// The request of this node that was appended at each index. Only a planted bug fills this map.
+    appended: BTreeMap<Index, RequestId>,
+    /// The `seq` and the term of each write of a vote that is not durable yet.
+    unstored_votes: VecDeque<(u64, Term)>,
+    /// The effects of the current step.
+    effects: Vec<Effect>,
+    applied_index: Index,
+    snapshot_entries: u64,
+    snapshot_index: Index,
+    is_taking_snapshot: bool,
+    logged: Leadership,
+}
+
+/// The role, the term and the leader of the node. The node writes a log message when one of these values changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Leadership {
+    role: Role,
+    term: Term,
+    leader: Option<NodeId>,
+}
+
+/// Returns a number that determines the order of the inputs within a step. Inputs with lower numbers are handled first.
+fn input_order(input: &Input) -> u8 {
+    match input {
+        // Client requests come first, so that one message to a follower contains both the new entries and the new
+        // commit index.
+        Input::Propose { .. } | Input::Read { .. } | Input::Change { .. } | Input::Transfer { .. } => 0,
+        Input::Message(_) | Input::Persisted { .. } | Input::SnapshotTaken { .. } => 1,
+        // Ticks come last, so that the messages that have arrived are handled before an election timeout is checked.
+        Input::Tick => 2,
+    }
+}
+
+impl Node {
+    /// Starts a node with the state from its disk. `torn_bytes` is the size of an incomplete record that the recovery
+    /// has removed. `incarnation` must be different for each start of the node.
+    pub fn start(
+        settings: &Settings,
+        (recovered, torn_bytes): (Recovered, u64),
+        incarnation: u64,
+        failpoints: Failpoints,
+        host: &mut dyn Host,
+    ) -> Result<Self, NodeError> {
+        host.trace(boot(settings, &recovered, torn_bytes));
+        host.flush_trace()?;
+        failpoints.hit(failpoint::AFTER_RECOVERY);
+        let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
+        let mut node = Self {
+            logged: Leadership { role: raft.role(), term: raft.term(), leader: raft.leader() },
+            recovered_index: raft.last_index(),
+            raft,
+            kv: Kv::default(),
+            rules: Selected::new(settings.rules()),
+            retries_writes: settings.tuning.retry_writes,
+            incarnation,
+            last_sequence: 0,
+            waiting: BTreeMap::new(),
+            admin_replies: BTreeMap::new(),
+            addresses: settings.membership.peers.clone(),
+            failpoints,
+            acknowledged: 0,
+            ticks: 0,
+            sweep_at: SWEEP_TICKS,
+            untraced_messages: BTreeMap::new(),
+            appended: BTreeMap::new(),
+            unstored_votes: VecDeque::new(),
+            effects: Vec::new(),
+            applied_index: 0,
+            snapshot_entries: settings.snapshot_entries,
+            snapshot_index: 0,
+            is_taking_snapshot: false,
+        };
+        node.carry_out(&mut outputs, host)?;
+        Ok(node)
+    }
+
+    /// Returns the state of the protocol.
+    #[must_use]
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// Lets ticks pass that cause no output: at most [`Raft::idle_ticks`]. The simulation uses this function to skip idle
+    /// time.
+    pub fn skip_ticks(&mut self, ticks: u32) {
+        self.ticks += u64::from(ticks);
+        self.raft.skip_ticks(ticks);
+    }
+
+    /// Handles the inputs in one step of the protocol, and leaves `inputs` empty.
+    pub fn step(&mut self, inputs: &mut Vec<Input>, host: &mut dyn Host) -> Result<(), NodeError> {
+        inputs.sort_by_key(input_order);
+        for input in &*inputs {
+            match input {
+                Input::Message(Envelope { message: Message::InstallSnapshot { done: true, .. }, .. }) => {
+                    self.failpoints.hit(failpoint::BEFORE_SNAPSHOT_INSTALL);
+                }
+                Input::SnapshotTaken { .. } => self.is_taking_snapshot = false,
+                Input::Persisted { seq } => {
+                    while let Some((_, term)) = self.unstored_votes.pop_front_if(|(write, _)| *write <= *seq)
+                    {
+                        host.trace(TraceEvent::VoteStored { term });
+                    }
+                }
+                Input::Tick => self.ticks += 1,
+                _ => {}
+            }
+        }
+        if self.ticks >= self.sweep_at {
+            self.waiting.retain(|_, waiting| !waiting.reply.is_closed());
+            self.admin_replies.retain(|_, reply| !reply.is_closed());
+            self.sweep_at = self.ticks + SWEEP_TICKS;
+            self.retry_writes(inputs);
+        }
+        self.raft.observe_clock(self.rules.lease_clock_ms(host, self.ticks));
+        while !inputs.is_empty() {
+            let before = self.logged;
+            let mut outputs = self.raft.step_all(inputs.drain(..));
+            self.carry_out(&mut outputs, host)?;
+            self.raft.reuse(outputs);
+            if self.logged != before {
+                self.retry_writes(inputs);
+            }
+        }
+        self.take_snapshot(host);
+        Ok(())
+    }
+
+    fn carry_out(&mut self, outputs: &mut Vec<Output>, host: &mut dyn Host) -> Result<(), NodeError> {
+        let led = self.logged.role == Role::Leader;
+        for output in outputs.drain(..) {
+            self.perform(output, host)?;
+        }
+        self.log_role_change();
+        host.flush_trace()?;
+        if !led && self.logged.role == Role::Leader {
+            self.failpoints.hit(failpoint::AFTER_LEADER_ELECTED);
+        }
+        let mut effects = std::mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Send(envelope) => {
+                    self.hit_failpoint_before_sending(&envelope);
+                    host.send(envelope);
+                }
+                Effect::Write(write) => {
+                    let members = |entry: &Entry| matches!(entry.payload, Payload::Members { .. });
+                    if write.entries.iter().any(members) {
+                        self.failpoints.hit(failpoint::AFTER_MEMBERS_APPENDED);
+                    }
+                    let vote = write.hard_state.filter(|state| state.vote.is_some());
+                    self.unstored_votes.extend(vote.map(|state| (write.seq, state.term)));
+                    self.note_appended(&write.entries);
+                    host.write(write);
+                }
+                Effect::Applied(reply, done) => {
+                    self.failpoints.hit(failpoint::BEFORE_CLIENT_REPLY);
+                    let _ = reply.send(Ok(done));
+                }
+                Effect::AdminAnswer(reply, answer) => {
+                    let _ = reply.send(answer);
+                }
+                Effect::Answer(reply, answer) => {
+                    // Sending the reply fails only if the client has disconnected. The client's request still takes
+                    // effect.
+                    let _ = reply.send(answer);
+                }
+            }
+        }
+        self.effects = effects;
+        Ok(())
+    }
+
+    /// Crashes the node before it sends this message, if the failpoint for this kind of message is armed.
+    fn hit_failpoint_before_sending(&mut self, envelope: &Envelope) {
+        match envelope.message {
+            Message::VoteReply { granted: true } => self.failpoints.hit(failpoint::BEFORE_VOTE_REPLY),
+            Message::AppendReply { outcome: AppendOutcome::Matched { index }, .. }
+                if index > self.acknowledged =>
+            {
+                self.failpoints.hit(failpoint::BEFORE_APPEND_REPLY);
+                self.acknowledged = index;
+            }
+            Message::TimeoutNow => self.failpoints.hit(failpoint::BEFORE_TIMEOUT_NOW),
+            _ => {}
+        }
+    }
+
+    /// Carries out an output that stays inside the node. Adds any other output to `effects`.
+    fn perform(&mut self, output: Output, host: &mut dyn Host) -> Result<(), NodeError> {
+        match output {
+            Output::Trace(event) => host.trace(event),
+            Output::Send(envelope) => {
+                let count = self.untraced_messages.entry(envelope.to).or_default();
+                *count += 1;
+                if *count == MESSAGES_PER_EVENT {
+                    host.trace(TraceEvent::Messages { to: envelope.to, count: std::mem::take(count) });
+                }
+                self.effects.push(Effect::Send(envelope));
+            }
+            Output::Write(write) => self.effects.push(Effect::Write(write)),
+            Output::Apply(entries) => {
+                for entry in entries {
+                    self.apply(&entry, host)?;
+                }
+            }
+            Output::Restore(snapshot) => self.restore(&snapshot, host)?,
+            Output::ReadReady { request } => {
+                if let Some(Waiting { txn, reply, .. }) = self.take_waiting(request) {
+                    let done = Done { outcome: self.kv.read(&txn), term: self.raft.term() };
+                    self.effects.push(Effect::Answer(reply, Ok(done)));
+                }
+            }
+            // Another proposal of this request may still be committed, so the client must not get a rejection.
+            Output::Rejected { request, .. } if self.is_retried(request) => {}
+            Output::Rejected { request, reason } => {
+                if let Some(Waiting { reply, was_appended, .. }) = self.take_waiting(request) {
+                    assert!(
+                        !was_appended || !self.rules.enforces_invariants(),
+                        "a request that a log has contained may be committed, and is never rejected"
+                    );
+                    self.effects.push(Effect::Answer(reply, Err(reason)));
+                } else if let Some(reply) = self.take_admin_reply(request) {
+                    self.effects.push(Effect::AdminAnswer(reply, Err(reason)));
+                }
+            }
+            Output::Transferred { request } => {
+                if let Some(reply) = self.take_admin_reply(request) {
+                    self.effects.push(Effect::AdminAnswer(reply, Ok(self.cluster())));
+                }
+            }
+            Output::Members(members) => host.connect(&members),
+            Output::AckEarly { request } => {
+                if let Some(Waiting { txn, reply, .. }) = self.take_waiting(request) {
+                    // A planted bug makes the leader answer before the command is applied. The reply is correct only if
+                    // no other entry is applied before this command.
+                    let outcome = self.kv.clone().apply(&txn, 0);
+                    self.effects.push(Effect::Answer(reply, Ok(Done { outcome, term: self.raft.term() })));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn log_role_change(&mut self) {
+        let now = Leadership { role: self.raft.role(), term: self.raft.term(), leader: self.raft.leader() };
+        if now == self.logged {
+            return;
+        }
+        let Leadership { role, term, leader } = now;
+        let role = match role {
+            Role::Follower => "follower",
+            Role::PreCandidate => "pre-candidate",
+            Role::Candidate => "candidate",
+            Role::Leader => "leader",
+        };
+        match leader {
+            Some(leader) => tracing::info!("{role} in term {term}, n{leader} leads"),
+            None => tracing::info!("{role} in term {term}, no leader known"),
+        }
+        self.logged = now;
+    }
+}
+
+fn boot(settings: &Settings, recovered: &Recovered, torn_bytes: u64) -> TraceEvent {
+    let snapshot = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index, snapshot.term));
+    let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
+    TraceEvent::Boot {
+        bug: settings.bug.map(|bug| bug.name.to_owned()),
+        pre_vote: settings.pre_vote,
+        check_quorum: settings.check_quorum,
+        term: recovered.hard_state.term,
+        vote: recovered.hard_state.vote,
+        snapshot_index: snapshot.0,
+        last_index: last.0,
+        last_term: last.1,
+        torn_bytes,
+    }
+}

@@ -1,0 +1,299 @@
+//! Applies the [`Model`] of a fault to the simulated cluster, and heals it.
+//!
+//! Faults may overlap. So after each injection and heal, the state of links, processors and clients is computed again
+//! from all faults in force.
+
+use std::collections::BTreeSet;
+
+use checkers::history::{FaultEffect, NodeId, Outcome, Time};
+use nemesis::disk::{self, Action, RuleId};
+use nemesis::faults::Model;
+use nemesis::net::{Endpoint, Link, Rule};
+use raft_kv::failpoint::USUAL;
+use rand::seq::IndexedRandom;
+
+use super::agenda::{SECOND, nanos};
+use super::clients::Access;
+use super::disk::Flip;
+use super::world::{World, index};
+
+/// The time within which a disk must reach the operation at which it loses power.
+const OPERATION_WITHIN: Time = 3 * SECOND;
+
+/// A fault that is in force, or whose injection is in progress.
+pub(super) struct Active {
+    model: Model,
+    targets: Vec<NodeId>,
+    began: Time,
+    effect: FaultEffect,
+    rules: Vec<(NodeId, RuleId)>,
+    flips: Vec<(NodeId, Flip)>,
+    /// The targets whose removal the cluster has applied.
+    removed: BTreeSet<NodeId>,
+}
+
+pub(super) enum Progress {
+    Waiting,
+    Ended(Outcome, &'static str),
+}
+
+const APPLIED: Progress = Progress::Ended(Outcome::Installed, "applied");
+
+impl Active {
+    /// The links that the fault affects, each with its rule.
+    fn links(&self) -> impl Iterator<Item = (Link, Rule)> {
+        let links = match &self.model {
+            Model::Links(links, rule) => Some((links, *rule)),
+            Model::CutInTurn(first, ..) => Some((first, Rule::BLOCK)),
+            _ => None,
+        };
+        links.into_iter().flat_map(|(links, rule)| links.iter().map(move |&link| (link, rule)))
+    }
+
+    fn note_links(&mut self) {
+        let mut effect = std::mem::take(&mut self.effect);
+        for (link, rule) in self.links() {
+            match (link.from, link.to) {
+                (Endpoint::Node(from), Endpoint::Node(to)) if rule.block => effect.cut.extend([(from, to)]),
+                (Endpoint::Node(from), Endpoint::Node(to)) => effect.impaired.extend([from, to]),
+                (Endpoint::Node(node), Endpoint::Harness) => effect.unreachable.extend([node]),
+                (Endpoint::Harness, _) => {}
+            }
+        }
+        self.effect = effect;
+    }
+}
+
+impl World {
+    /// Begins an injection, and returns its index in [`World::faults`].
+    pub(super) fn inject(&mut self, model: Model, targets: &[NodeId]) -> usize {
+        let (effect, rules, flips, removed) = Default::default();
+        let mut active = Active {
+            model,
+            targets: targets.to_vec(),
+            began: self.shared.agenda.now,
+            effect,
+            rules,
+            flips,
+            removed,
+        };
+        targets.iter().for_each(|&node| self.affect(node, &mut active));
+        self.faults.push(Some(active));
+        self.update();
+        self.faults.len() - 1
+    }
+
+    /// Makes the changes of a fault that need no waiting.
+    fn affect(&mut self, node: NodeId, Active { model, effect, rules, flips, .. }: &mut Active) {
+        let (machine, shared) = (&mut self.machines[index(node)], &mut self.shared);
+        let affected = match &*model {
+            Model::Kill => {
+                machine.kill(shared);
+                &mut effect.down
+            }
+            Model::Pause => &mut effect.stopped,
+            Model::PauseClients => &mut effect.unreachable,
+            Model::Slow(_) => &mut effect.impaired,
+            Model::Restart => {
+                self.restart(node);
+                &mut effect.impaired
+            }
+            Model::Clocks(changes) => {
+                changes.iter().for_each(|&(clock, change)| machine.set_clock(clock, Some(change), shared));
+                &mut effect.skewed
+            }
+            Model::Remove | Model::Demote | Model::Wipe => &mut effect.removed,
+            Model::Disk(rule) => {
+                rules.push((node, machine.disk.lock().rules.arm(rule.clone())));
+                &mut effect.faulty_disk
+            }
+            Model::BitFlip(pattern) => {
+                machine.kill(shared);
+                flips.extend(machine.disk.lock().flip(pattern, &mut shared.rng).map(|flip| (node, flip)));
+                self.revive(node);
+                &mut effect.faulty_disk
+            }
+            Model::CrashAt { point, nth, .. } => {
+                let usual = USUAL.choose(&mut shared.rng).expect("there are failpoints").name;
+                return machine.failpoints.arm(format!("{}=crash@{nth}", point.as_deref().unwrap_or(usual)));
+            }
+            Model::PowerLoss { after, .. } => {
+                return rules.extend(
+                    after.iter().map(|(rule, _)| (node, machine.disk.lock().rules.arm(rule.clone()))),
+                );
+            }
+            Model::Links(..) | Model::CutInTurn(..) | Model::Transfer => return,
+        };
+        affected.insert(node);
+    }
+
+    /// Continues an injection. If `may_wait` is false, the injection ends.
+    pub(super) fn continue_injection(&mut self, fault: usize, may_wait: bool) -> Progress {
+        let mut active = self.faults[fault].take().expect("the fault is not healed yet");
+        let progress = self.advance(&mut active, may_wait);
+        self.faults[fault] = Some(active);
+        if let Progress::Ended(..) = progress {
+            self.update();
+        }
+        progress
+    }
+
+    fn advance(&mut self, active: &mut Active, may_wait: bool) -> Progress {
+        let waited = self.shared.agenda.now - active.began;
+        let wait = |limit, outcome, seen| {
+            if may_wait && waited < limit { Progress::Waiting } else { Progress::Ended(outcome, seen) }
+        };
+        let Active { targets, effect, rules, .. } = active;
+        match &active.model {
+            Model::CutInTurn(_, lag, _) if may_wait && waited < nanos(*lag) => return Progress::Waiting,
+            Model::CutInTurn(_, _, then) => {
+                // The history has no place for the first cut, which has delayed messages of every node.
+                effect.impaired.extend(self.nodes());
+                active.model = Model::Links(then.clone(), Rule::BLOCK);
+            }
+            Model::CrashAt { wait: limit, .. } => {
+                effect.down.extend(
+                    targets
+                        .iter()
+                        .filter(|&&node| self.machines[index(node)].crashed_at >= Some(active.began)),
+                );
+                if effect.down.is_empty() {
+                    return wait(nanos(*limit), Outcome::Skipped, "no target reached the failpoint");
+                }
+                targets.iter().for_each(|&node| self.machines[index(node)].failpoints.arm(String::new()));
+                // The heal of another fault may have started the node again.
+                effect.down.iter().for_each(|&node| self.machines[index(node)].kill(&mut self.shared));
+            }
+            Model::PowerLoss { after, mode, unsynced } => {
+                let hits = rules
+                    .iter()
+                    .map(|&(node, rule)| self.machines[index(node)].disk.lock().rules.hits(rule))
+                    .max();
+                let progress =
+                    wait(OPERATION_WITHIN, Outcome::Skipped, "no target reached the disk operation");
+                if hits < after.as_ref().map(|(_, needed)| *needed)
+                    && (hits == Some(0) || matches!(progress, Progress::Waiting))
+                {
+                    return progress;
+                }
+                for &node in &*targets {
+                    let machine = &mut self.machines[index(node)];
+                    machine.kill(&mut self.shared);
+                    effect.down.insert(node);
+                    if unsynced.is_some_and(|unsynced| {
+                        machine.disk.lock().lose_power(*mode, unsynced, &mut self.shared.rng)
+                    }) {
+                        effect.lost_unsynced.insert(node);
+                    }
+                }
+            }
+            Model::Remove | Model::Demote | Model::Wipe => {
+                for &node in &*targets {
+                    if !active.removed.contains(&node) && self.remove(node) {
+                        active.removed.insert(node);
+                    }
+                    if !active.removed.contains(&node)
+                        || (matches!(active.model, Model::Demote) && !self.make_learner(node))
+                    {
+                        return wait(
+                            Time::MAX,
+                            Outcome::Indeterminate,
+                            "the cluster has not applied the change",
+                        );
+                    }
+                }
+                for &node in targets.iter().filter(|_| matches!(active.model, Model::Wipe)) {
+                    let machine = &mut self.machines[index(node)];
+                    machine.kill(&mut self.shared);
+                    machine.disk.lock().wipe();
+                    machine.settings.joins = true;
+                    effect.down.insert(node);
+                    effect.wiped.insert(node);
+                }
+            }
+            Model::Transfer if !self.transfer(targets) => {
+                return wait(Time::MAX, Outcome::Indeterminate, "no other node has become the leader");
+            }
+            _ => {}
+        }
+        active.note_links();
+        APPLIED
+    }
+
+    pub(super) fn effect(&self, fault: usize) -> FaultEffect {
+        self.faults[fault].as_ref().expect("the fault is not healed yet").effect.clone()
+    }
+
+    /// Undoes a fault, except for changes of the membership.
+    pub(super) fn heal(&mut self, fault: usize) {
+        let Active { model, targets, rules, flips, effect, .. } =
+            self.faults[fault].take().expect("a fault is healed once");
+        for (node, rule) in rules {
+            self.machines[index(node)].disk.lock().rules.disarm(rule);
+        }
+        for (node, flip) in flips {
+            self.machines[index(node)].kill(&mut self.shared);
+            self.machines[index(node)].disk.lock().flip_back(flip);
+        }
+        for node in targets {
+            let machine = &mut self.machines[index(node)];
+            if let Model::CrashAt { .. } = model {
+                machine.failpoints.arm(String::new());
+            }
+            if effect.skewed.contains(&node)
+                && !self.faults.iter().flatten().any(|other| other.effect.skewed.contains(&node))
+            {
+                nemesis::clock::Clock::ALL
+                    .into_iter()
+                    .for_each(|clock| machine.set_clock(clock, None, &mut self.shared));
+            }
+        }
+        self.update();
+        effect.down.union(&effect.faulty_disk).for_each(|&node| self.revive(node));
+    }
+
+    /// Starts a node, unless it runs or a fault keeps it down.
+    pub(super) fn revive(&mut self, node: NodeId) {
+        if !self.faults.iter().flatten().any(|fault| fault.effect.down.contains(&node)) {
+            self.machines[index(node)].start(&mut self.shared);
+        }
+    }
+
+    pub(super) fn restart(&mut self, node: NodeId) {
+        self.machines[index(node)].kill(&mut self.shared);
+        self.revive(node);
+    }
+
+    /// Computes the state of links, processors, disks and clients from the faults in force.
+    fn update(&mut self) {
+        let Self { shared, machines, clients, faults, .. } = self;
+        let rules = faults.iter().flatten().flat_map(Active::links).filter_map(|(link, rule)| {
+            match (link.from, link.to) {
+                (Endpoint::Node(from), Endpoint::Node(to)) => Some((index(from), index(to), rule)),
+                _ => None,
+            }
+        });
+        shared.network.set_rules(rules, &mut shared.agenda);
+        for machine in machines {
+            let node = machine.devices.tracer.node;
+            let (mut cpu_percent, mut sync_delay, mut access) = (100, 0, Access::Open);
+            for fault in faults.iter().flatten().filter(|fault| fault.targets.contains(&node)) {
+                match fault.model {
+                    Model::Pause => cpu_percent = 0,
+                    Model::Slow(percent) => cpu_percent = percent.min(cpu_percent),
+                    Model::Disk(disk::Rule { action: Action::Delay(delay), .. }) => {
+                        sync_delay = nanos(delay).max(sync_delay);
+                    }
+                    Model::PauseClients => access = Access::Paused,
+                    _ if fault.effect.unreachable.contains(&node) => access = Access::Cut,
+                    _ => {}
+                }
+            }
+            machine.set_speed(cpu_percent, sync_delay, shared);
+            for client in clients.iter_mut().filter(|client| client.node == node && client.access != access) {
+                client.access = access;
+                client.run(machine, shared);
+            }
+        }
+    }
+}

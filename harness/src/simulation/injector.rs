@@ -1,0 +1,186 @@
+//! Connects the nemesis to the simulated cluster: its time, its observed state, and its tasks.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checkers::history::{Evidence, FaultEffect, NodeId, Outcome, Receipt, Time};
+use nemesis::actor::{TimeSource, WaitEnd};
+use nemesis::faults::{Fault, FaultError, InjectionParams};
+use nemesis::injector::{Changes, Injector, Task, TaskState};
+use nemesis::signals::{NodeSignals, Signals};
+use nemesis::target::Rng;
+use raft_kv::raft::Raft;
+
+use super::agenda::{MILLISECOND, SECOND, nanos};
+use super::faults::Progress;
+use super::world::{World, index};
+
+/// The interval at which a waiting injection or heal continues.
+const POLL: Time = 50 * MILLISECOND;
+/// The time for which a heal tries to make its nodes voters again. The final heal tries for longer.
+const RESTORE_WITHIN: Time = 5 * SECOND;
+const FINAL_RESTORE_WITHIN: Time = 60 * SECOND;
+
+#[derive(Clone, Copy)]
+pub(super) struct Simulated<'a>(pub(super) &'a RefCell<World>);
+
+/// What the nemesis knows about an injection.
+#[derive(Default)]
+pub(super) struct Injected {
+    /// The index in [`World::faults`]; `None` if there is nothing to heal.
+    fault: Option<usize>,
+    effect: FaultEffect,
+}
+
+pub(super) enum Work {
+    /// The injection with this index in [`World::faults`].
+    Inject(usize),
+    /// A heal that tries until the deadline to make these nodes voters.
+    Restore { nodes: BTreeSet<NodeId>, deadline: Time, is_final: bool },
+}
+
+impl Changes for Injected {
+    fn is_empty(&self) -> bool {
+        self.fault.is_none()
+    }
+
+    fn effect(&self) -> FaultEffect {
+        self.effect.clone()
+    }
+
+    fn began(&self) -> Option<Duration> {
+        None
+    }
+}
+
+impl TimeSource for Simulated<'_> {
+    fn now(&self) -> Duration {
+        Duration::from_nanos(self.0.borrow().shared.agenda.now)
+    }
+
+    fn wait_until(&self, due: Duration) -> WaitEnd {
+        self.sleep_until(due);
+        if self.0.borrow().shared.network.is_flooded { WaitEnd::Stopped } else { WaitEnd::Due }
+    }
+
+    fn sleep_until(&self, due: Duration) {
+        self.0.borrow_mut().run_until(nanos(due));
+    }
+}
+
+impl Injector for Simulated<'_> {
+    type Changes = Injected;
+    type Suspended = Work;
+
+    fn nodes(&mut self) -> Vec<NodeId> {
+        self.0.borrow().nodes()
+    }
+
+    fn leader(&mut self) -> Option<NodeId> {
+        self.0.borrow().leader()
+    }
+
+    fn is_down(&mut self, node: NodeId) -> bool {
+        self.0.borrow().machines[index(node)].raft().is_none()
+    }
+
+    fn signals(&mut self) -> Signals {
+        let world = self.0.borrow();
+        let mut signals = Signals { leader: world.leader(), ..Signals::default() };
+        for machine in &world.machines {
+            let tracer = &machine.devices.tracer;
+            let clients = world.clients.iter().filter(|client| client.node == tracer.node);
+            let mut node = NodeSignals {
+                acknowledged: clients.map(|client| client.acknowledged).sum(),
+                last_index: machine.raft().map_or(0, Raft::last_index),
+                commit_index: machine.raft().map_or(0, Raft::commit_index),
+                ..NodeSignals::default()
+            };
+            node.events.extend(tracer.counts.iter().filter(|(_, times)| *times > 0).cloned());
+            signals.elections += tracer.led.len() as u64;
+            signals.nodes.insert(tracer.node, node);
+        }
+        signals
+    }
+
+    fn inject(
+        &mut self,
+        fault: &'static dyn Fault,
+        injection: InjectionParams<'_>,
+        mut rng: Rng,
+    ) -> TaskState<Self> {
+        let Some(model) = fault.model(&self.nodes(), &injection, &mut rng) else {
+            return ended(
+                Outcome::Skipped,
+                "the simulation does not support this fault",
+                Injected::default(),
+            );
+        };
+        let fault = self.0.borrow_mut().inject(model, injection.targets);
+        self.resume(Work::Inject(fault), true)
+    }
+
+    fn pulse(&mut self, _: &dyn Fault, injected: &mut Injected) -> Result<(), FaultError> {
+        injected.effect.impaired.iter().for_each(|&node| self.0.borrow_mut().restart(node));
+        Ok(())
+    }
+
+    fn heal(&mut self, _: &'static dyn Fault, injected: Injected, others: &[&Injected]) -> TaskState<Self> {
+        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().heal(fault));
+        let mut nodes = injected.effect.removed;
+        nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
+        self.resume(
+            Work::Restore { nodes, deadline: nanos(self.now()) + RESTORE_WITHIN, is_final: false },
+            true,
+        )
+    }
+
+    fn heal_everything(&mut self, nodes: BTreeSet<NodeId>) -> TaskState<Self> {
+        self.nodes().into_iter().for_each(|node| self.0.borrow_mut().revive(node));
+        self.resume(
+            Work::Restore { nodes, deadline: nanos(self.now()) + FINAL_RESTORE_WITHIN, is_final: true },
+            true,
+        )
+    }
+
+    fn resume(&mut self, work: Work, may_continue: bool) -> TaskState<Self> {
+        let mut world = self.0.borrow_mut();
+        let (now, may_continue) = (world.shared.agenda.now, may_continue && !world.shared.network.is_flooded);
+        match &work {
+            &Work::Inject(fault) => match world.continue_injection(fault, may_continue) {
+                Progress::Waiting => {}
+                Progress::Ended(Outcome::Skipped, seen) => {
+                    world.heal(fault);
+                    return ended(Outcome::Skipped, seen, Injected::default());
+                }
+                Progress::Ended(outcome, seen) => {
+                    return ended(
+                        outcome,
+                        seen,
+                        Injected { fault: Some(fault), effect: world.effect(fault) },
+                    );
+                }
+            },
+            Work::Restore { nodes, deadline, is_final } => {
+                if nodes.iter().filter(|&&node| !world.make_voter(node)).count() == 0 {
+                    return ended(Outcome::Installed, "healed", Injected::default());
+                }
+                if now >= *deadline || !may_continue {
+                    // Other faults may prevent a membership change, so only the final heal must succeed.
+                    let outcome = if *is_final { Outcome::Indeterminate } else { Outcome::Installed };
+                    return ended(outcome, "a removed node is not a voter again yet", Injected::default());
+                }
+            }
+        }
+        TaskState::Waiting(
+            Task { wakes_at: Duration::from_nanos(now + POLL), suspended: work },
+            Box::default(),
+        )
+    }
+}
+
+fn ended<'a>(outcome: Outcome, seen: &str, injected: Injected) -> TaskState<Simulated<'a>> {
+    let evidence = vec![Evidence { source: "simulation".to_owned(), node: None, seen: seen.to_owned() }];
+    TaskState::Ended(Box::new((Ok(Receipt { outcome, evidence }), injected)))
+}

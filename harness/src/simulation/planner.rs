@@ -1,0 +1,147 @@
+//! Draws the plans of simulated runs.
+//!
+//! With `--faults` or `--scenario`, a seed has the same plan as in `harness test`. Otherwise, the seed also draws every
+//! setting that the user has not set, and a [dense schedule](super::dense).
+
+use std::num::NonZeroU32;
+
+use checkers::MajorityService;
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+use systems::Reads;
+use systems::error::Result;
+
+use super::{Environment, check_system, dense};
+use crate::plan::{Plan, plan};
+use crate::spec::{RunConfig, RunSpec, Variety};
+
+/// The workloads that a seed draws from. The more often a value occurs in a list of this file, the more often it is drawn.
+const WORKLOADS: &[&str] = &[
+    "register",
+    "register",
+    "register",
+    "register",
+    "register",
+    "register",
+    "unguarded-append",
+    "unguarded-append",
+    "unguarded-counter",
+    "set",
+    "append",
+    "txn",
+];
+
+/// The options of simulated runs.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct SimulationSpec {
+    /// The options that real runs also have.
+    #[command(flatten)]
+    pub run: RunSpec,
+    /// Also change the rates of clocks while nodes serve reads under leases, which makes stale reads possible
+    #[arg(long)]
+    pub skewed_clocks: bool,
+}
+
+/// Draws a plan for each seed.
+pub struct Planner {
+    spec: SimulationSpec,
+    config: RunConfig,
+}
+
+pub(super) fn pick<T: Clone>(values: &[T], rng: &mut Pcg64Mcg) -> T {
+    values.choose(rng).expect("the list is not empty").clone()
+}
+
+impl Planner {
+    /// Checks the options.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error that names the invalid option.
+    pub fn new(spec: SimulationSpec) -> Result<Self> {
+        spec.run.cluster.system.as_deref().map(check_system).transpose()?;
+        let config = RunConfig { spec: None, ..spec.run.resolve_on(|| None)?.config };
+        let planner = Self { spec, config };
+        planner.plan(1).map(|_| planner)
+    }
+
+    /// Like [`Planner::new`], for options of `harness test` such as `--nodes 3 --bug stale-read`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error that names the invalid option.
+    pub fn from_words(options: &str) -> Result<Self> {
+        Self::new(SimulationSpec { run: RunSpec::from_words(options)?, skewed_clocks: false })
+    }
+
+    /// Draws the plan of a seed. The plan does not depend on the planted bug.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error if the options contradict each other.
+    pub fn plan(&self, seed: u64) -> Result<Plan> {
+        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
+        let is_dense = self.spec.run.faults.is_none() && self.spec.run.scenario.is_none();
+        // Slow links and disks keep a cluster for longer in the states between two messages.
+        let slowest_us = self.config.settings.election_ms as u32 * if is_dense { 40 } else { 2 };
+        let mut time_us = || slowest_us / pick(&[1, 1, 4, 20], rng);
+        let environment = Environment {
+            latency_us: time_us(),
+            sync_us: time_us(),
+            step_us: time_us() / 8,
+            datagrams: rng.random(),
+        };
+        if !is_dense {
+            return Ok(plan(&self.config, seed)?.in_environment(Some(environment)));
+        }
+        let mut plan = plan(&self.draw_settings(rng), seed)?.in_environment(Some(environment));
+        plan.schedule = dense::draw(&plan, self.spec.skewed_clocks, rng);
+        if let MajorityService::Required(times) = &mut plan.expectations.majority_service {
+            times.limit_ms += plan.schedule.packet_delay_ms();
+        }
+        // Faults may leave no quorum until the recovery phase.
+        (plan.expectations.operation_kinds, plan.expectations.ok_operations_min) = (Vec::new(), 1);
+        if !plan.settings.check_quorum || !plan.settings.pre_vote {
+            let reason = "without PreVote or CheckQuorum, partial partitions can prevent a stable leader";
+            plan.expectations.majority_service = MajorityService::NotJudged(reason.to_owned());
+        }
+        Ok(plan)
+    }
+
+    fn draw_settings(&self, rng: &mut Pcg64Mcg) -> RunConfig {
+        let (run, cluster) = (&self.spec.run, &self.spec.run.cluster);
+        let mut config = RunConfig { faults: Vec::new(), variety: Variety::Every, ..self.config.clone() };
+        let settings = &mut config.settings;
+        let election_ms = settings.election_ms;
+        settings.pre_vote &= rng.random_ratio(4, 5) || cluster.pre_vote.is_some();
+        settings.check_quorum &=
+            rng.random_ratio(4, 5) || cluster.check_quorum.is_some() || settings.reads == Reads::Lease;
+        if rng.random_ratio(1, 4) && settings.check_quorum && cluster.reads.is_none() {
+            settings.reads = Reads::Lease;
+        }
+        settings.heartbeat_ms = cluster.heartbeat_ms.unwrap_or(election_ms / pick(&[4, 4, 5, 10], rng));
+        settings.snapshot_entries = cluster.snapshot_entries.unwrap_or(pick(&[2, 5, 10, 20, 1000], rng));
+        let tuning = &mut settings.tuning;
+        let sizes: [(_, &[u32]); 5] = [
+            (&mut tuning.segment_bytes, &[200, 500, 2000, 5000]),
+            (&mut tuning.snapshot_chunk_bytes, &[64, 500, 65_536]),
+            (&mut tuning.append_entries_max, &[1, 2, 128]),
+            (&mut tuning.pipeline_max, &[2, 4, 16]),
+            (&mut tuning.request_timeout_ms, &[500, 5000, 5000, 5000]),
+        ];
+        for (size, values) in sizes {
+            *size = size.or(NonZeroU32::new(pick(values, rng)));
+        }
+        tuning.retry_writes |= rng.random_ratio(1, 4);
+        config.nodes = cluster.nodes.unwrap_or(pick(&[3, 3, 3, 4, 5, 5], rng));
+        config.workload = run.workload.as_deref().unwrap_or(pick(WORKLOADS, rng)).to_owned();
+        config.concurrency = run.concurrency.unwrap_or(u32::from(config.nodes) * pick(&[1, 2, 3], rng));
+        config.rate = run.rate.unwrap_or(pick(&[1, 1, 2, 2, 2, 3, 3, 5, 8, 16], rng));
+        config.operation_timeout_ms = run.operation_timeout_ms.unwrap_or(pick(&[1000, 2000, 5000], rng));
+        if run.time_limit.is_none() {
+            config.time_limit_ms = 20 * election_ms;
+        }
+        config
+    }
+}

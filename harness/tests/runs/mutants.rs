@@ -1,0 +1,113 @@
+//! Tests a correct cluster with a harness that has a deliberate defect. Each run must blame the harness.
+
+use checkers::CHECKERS;
+
+use crate::common::{Scratch, harness, shown};
+
+const UNKNOWN: i32 = 2;
+const ERROR: i32 = 255;
+
+fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
+    let scratch = Scratch::new(&format!("mutant-{mutant}"));
+    let time_limit = if faults == "none" { "1" } else { "4" };
+    let args = [
+        "test",
+        "--nodes=3",
+        "--seed=1",
+        "--rate=50",
+        "--json",
+        "--faults",
+        faults,
+        "--time-limit",
+        time_limit,
+    ];
+    let mut command = harness(scratch.path(), &args);
+    // With a link that stays cut, the run may wait for the whole recovery limit.
+    command.args((mutant == "heal-misses-a-link").then_some("--recovery-limit=2"));
+    let output = command.env("HARNESS_MUTANT", mutant).output().expect("the harness starts");
+    let text = shown(&output);
+    assert_eq!(output.status.code(), Some(status), "{mutant}: {text}");
+    assert!(text.contains(message), "{mutant}: {text}");
+    assert!(status != ERROR || text.contains("a defect of the harness"), "{mutant}: {text}");
+}
+
+#[test]
+fn any_checker_that_accepts_everything_is_detected() {
+    for name in CHECKERS.iter().map(|checker| checker.name()) {
+        assert_detected(name, "none", ERROR, &format!("the checker {name} of the harness"));
+    }
+}
+
+#[test]
+fn a_recorder_that_drops_completions_is_detected() {
+    assert_detected("recorder-drops-completions", "none", ERROR, "the harness recorded a wrong history");
+}
+
+#[test]
+fn a_recorder_that_misdates_events_is_detected() {
+    assert_detected("recorder-misdates-completions", "none", ERROR, "the harness recorded a wrong history");
+    // This history is well-formed.
+    assert_detected("recorder-misdates-events", "none", ERROR, "ns too early");
+}
+
+#[test]
+fn a_nemesis_that_does_nothing_is_detected() {
+    assert_detected("nemesis-does-nothing", "kill:n1", UNKNOWN, "the harness never tried to inject kill");
+}
+
+#[test]
+fn a_nemesis_that_only_reports_success_is_detected() {
+    assert_detected(
+        "nemesis-only-reports-success",
+        "kill:n1",
+        UNKNOWN,
+        "the harness could not prove the effect of kill",
+    );
+}
+
+#[test]
+fn a_switch_that_does_nothing_is_detected() {
+    assert_detected(
+        "switch-does-nothing",
+        "partition:n1",
+        UNKNOWN,
+        "the harness could not prove the effect of partition",
+    );
+}
+
+#[test]
+fn a_clock_that_does_nothing_is_detected() {
+    assert_detected(
+        "clock-does-nothing",
+        "clock-step:n1:offset_ms=60000",
+        UNKNOWN,
+        "the harness could not prove the effect of clock-step",
+    );
+}
+
+#[test]
+fn a_disk_that_does_nothing_is_detected() {
+    assert_detected(
+        "disk-does-nothing",
+        "disk-full:n1",
+        UNKNOWN,
+        "the harness could not prove the effect of disk-full",
+    );
+}
+
+#[test]
+fn a_heal_that_misses_one_link_is_detected() {
+    assert_detected(
+        "heal-misses-a-link",
+        "partition:n1",
+        UNKNOWN,
+        "the harness could not prove the end of partition",
+    );
+}
+
+#[test]
+fn a_power_loss_that_keeps_the_tail_is_detected() {
+    for faults in ["power-loss", "all"] {
+        assert_detected("power-loss-keeps-tail", faults, ERROR, "keeps the unsynced tail");
+    }
+}

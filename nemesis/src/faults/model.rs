@@ -1,0 +1,59 @@
+//! What each fault does, as plain data. The simulation applies these models instead of signals, a switch and FUSE.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::clock::{Change, Clock};
+use crate::disk::{self, Mode, Pattern, Unsynced};
+use crate::net::{self, Link};
+
+/// What one injection does to its targets.
+#[derive(Clone, Debug)]
+pub enum Model {
+    /// The targets are killed.
+    Kill,
+    /// The targets are paused.
+    Pause,
+    /// The clients of the targets are paused.
+    PauseClients,
+    /// The targets are killed and restarted, and again with each [pulse](super::Fault::pulse).
+    Restart,
+    /// The targets run only for this percentage of the time.
+    Slow(u64),
+    /// The targets crash at a failpoint.
+    CrashAt {
+        /// The name of the failpoint; `None` for a random one that working nodes reach.
+        point: Option<String>,
+        /// The node crashes when it reaches the failpoint for the nth time.
+        nth: u64,
+        /// How long the failpoint stays armed.
+        wait: Duration,
+    },
+    /// These links get this rule.
+    Links(BTreeSet<Link>, net::Rule),
+    /// The first links are cut. After the given time, the second links are cut instead.
+    CutInTurn(BTreeSet<Link>, Duration, BTreeSet<Link>),
+    /// These clocks of the targets are changed.
+    Clocks(Vec<(Clock, Change)>),
+    /// The targets are removed from the cluster.
+    Remove,
+    /// The targets are removed from the cluster and added as learners.
+    Demote,
+    /// The targets are removed from the cluster and killed, and their data is deleted.
+    Wipe,
+    /// The leader transfers its leadership to a node that is not a target.
+    Transfer,
+    /// The disks of the targets get this rule.
+    Disk(disk::Rule),
+    /// The targets are killed and may lose unsynced data.
+    PowerLoss {
+        /// A rule that must first affect this number of operations.
+        after: Option<(disk::Rule, u64)>,
+        /// Which names are durable.
+        mode: Mode,
+        /// What happens to unsynced data; `None` if it is kept.
+        unsynced: Option<Unsynced>,
+    },
+    /// The targets are restarted with a flipped bit in a matching file.
+    BitFlip(Pattern),
+}
