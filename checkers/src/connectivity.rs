@@ -122,6 +122,11 @@ impl Period {
         self.configurations.iter().all(of)
     }
 
+    /// Returns whether the node votes in every configuration in use. A removed node may not know of its removal.
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+        self.configurations.iter().all(|voters| voters.contains(&node))
+    }
+
     /// Returns the nodes that could lead: the running nodes that are connected with a majority. Nodes with other
     /// faults, such as a skewed clock, are included.
     pub(crate) fn could_lead(&self) -> impl Iterator<Item = NodeId> {

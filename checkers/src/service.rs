@@ -93,7 +93,7 @@ impl<'a> Service<'a> {
             let Some(anywhere) = longest(&|_| true, excused_min) else { continue };
             let majority = period.connected_majority();
             let unserved = match &majority {
-                Some(majority) => longest(&|node| majority.contains(&node), limit),
+                Some(majority) => longest(&|node| majority.contains(&node) && period.is_voter(node), limit),
                 // Without a connected majority, no service is required. The excuse is reported if the time without
                 // service was longer than `excused_min`.
                 None => Some(anywhere),

@@ -100,6 +100,12 @@ fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
     }
 }
 
+/// With this seed, all updates of six seconds go to two removed nodes, and one of them has an old configuration.
+#[test]
+fn removed_nodes_need_not_serve_clients() {
+    assert_eq!(findings(&plan("", 292_675)), []);
+}
+
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
 /// any clock drift.
 #[test]
