@@ -170,7 +170,11 @@ fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
             None
         }
         Event::Fault { began, time, .. } => Some((*began, *time)),
-        Event::Invoke { .. } | Event::Complete { .. } | Event::Death { .. } | Event::Phase { .. } => None,
+        Event::Invoke { .. }
+        | Event::Complete { .. }
+        | Event::Death { .. }
+        | Event::Overload { .. }
+        | Event::Phase { .. } => None,
     };
     evidence.history.incidents().iter().filter_map(|(_, event)| changing(event)).collect()
 }

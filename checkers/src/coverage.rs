@@ -102,11 +102,13 @@ fn missed_situations(evidence: &Evidence) -> Vec<String> {
     missing_items
 }
 
-/// Explains why a fault is missing, if the cause is in the harness.
+/// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.
 fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
-    let attempts = counts.installed + counts.skipped + counts.indeterminate;
-    if attempts == 0 && history.phase_start(Phase::Recovery).is_some() {
-        return Some(format!("the harness never tried to inject {}", counts.name));
+    if counts.indeterminate == 0 {
+        history.phase_start(Phase::Recovery)?;
+        if counts.installed + counts.skipped == 0 {
+            return Some(format!("the harness never tried to inject {}", counts.name));
+        }
     }
     history.incidents().iter().find_map(|(_, event)| unproven::injection(event, &counts.name))
 }

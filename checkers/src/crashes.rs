@@ -8,6 +8,7 @@
 //! contains. But a panic counts as a crash even during a disk fault.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 
 use crate::disturbance::disturbances;
 use crate::evidence::Evidence;
@@ -28,6 +29,7 @@ impl Checker for Crashes {
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
         let mut crashes = Vec::new();
         let mut others = Vec::new();
+        let mut exited = BTreeSet::new();
         let mut stopped = 0;
         let known = LazyCell::new(|| disturbances(evidence));
         for &(index, ref event) in evidence.history.incidents() {
@@ -45,13 +47,14 @@ impl Checker for Crashes {
             let title = if *crash { "node crashed" } else { "node exited without a crash" };
             let anomaly =
                 Anomaly { title: title.to_owned(), text, events: vec![evidence.history.locate(index)] };
+            exited.insert(node);
             if *crash { crashes.push(anomaly) } else { others.push(anomaly) }
         }
         let deaths = crashes.len() + others.len();
         let finding = if crashes.is_empty() && !others.is_empty() {
             let summary = format!(
                 "{} exited without a crash, see the log for the reason: {}; the run is neither valid nor invalid",
-                count(others.len(), "node"),
+                count(exited.len(), "node"),
                 others[0].text[0],
             );
             others.truncate(ANOMALIES_MAX);

@@ -545,6 +545,15 @@ pub enum Event {
         /// The last lines of the node's log output.
         log: Vec<String>,
     },
+    /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
+    Overload {
+        /// The end of the measurement.
+        time: Time,
+        /// The end of the previous measurement.
+        began: Time,
+        /// The real time of the computation, divided by its processor time.
+        slowdown: u32,
+    },
     /// A phase of the run begins.
     Phase {
         /// The time when the phase begins.

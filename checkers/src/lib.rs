@@ -40,6 +40,7 @@ mod lost_writes;
 pub mod measures;
 pub mod model;
 mod one_response;
+mod overload;
 pub mod picture;
 pub mod plain;
 pub mod raft;

@@ -27,6 +27,7 @@
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
+//! overload 2.5 12                     (since this time in seconds, with this slowdown)
 //! n1: boot term=1 vote=n2 snapshot=0 last=3@1
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
@@ -315,6 +316,10 @@ impl<'a> Words<'a> {
                 };
                 let effect = Box::new(FaultEffect { backup, ..effect });
                 Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
+            }
+            "overload" => {
+                self.next();
+                Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") }
             }
             "death" => {
                 self.next();

@@ -5,20 +5,30 @@
 //! because no fault excuses them.
 
 use crate::finding::{Finding, Verdict, seconds};
-use crate::history::{Event, Evidence, FaultPhase, History, Outcome, Receipt};
+use crate::history::{Event, Evidence, FaultPhase, History, Outcome, Phase, Receipt};
+use crate::overload;
 
-/// The checkers whose verdict depends on when the faults ended.
-const RELY_ON_HEALS: &[&str] = &["disturbance", "message-storm", "recovery", "availability", "bounds"];
+/// The checkers whose verdict depends on when the faults ended, and on the speed of the machine.
+const OF_OUTAGES: &[&str] = &["disturbance", "message-storm", "recovery", "availability", "bounds"];
 
-/// Changes the findings about outages from invalid to unknown if the harness left a fault in force.
+/// Changes the findings about outages from invalid to unknown if the harness left a fault in force, or if the machine was
+/// overloaded.
 pub(crate) fn excuse_outages(history: &History, findings: &mut [Finding]) {
-    let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) else { return };
-    for finding in findings {
-        if finding.verdict == Verdict::Invalid && RELY_ON_HEALS.contains(&finding.checker.as_str()) {
-            finding.verdict = Verdict::Unknown;
+    let is_outage = |finding: &&mut Finding| {
+        finding.verdict == Verdict::Invalid && OF_OUTAGES.contains(&finding.checker.as_str())
+    };
+    for finding in findings.iter_mut().filter(is_outage) {
+        let phase = if finding.checker == "recovery" { Phase::Recovery } else { Phase::Drive };
+        if let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) {
             finding.summary = format!("not judged, because {failed}");
-            finding.anomalies.clear();
+        } else if let Some(overload) = overload::since(history, history.phase_start(phase).unwrap_or(0)) {
+            finding.summary =
+                format!("{overload}; replay the run with less load to confirm this: {}", finding.summary);
+        } else {
+            continue;
         }
+        finding.verdict = Verdict::Unknown;
+        finding.anomalies.clear();
     }
 }
 
@@ -39,18 +49,31 @@ pub(crate) fn heal(event: &Event) -> Option<String> {
     })
 }
 
-/// Reports an injection of the fault `name` if the evidence does not show its effect.
+/// Reports an injection of the fault `name` if it was skipped, or if the evidence does not show its effect.
 pub(crate) fn injection(event: &Event, name: &str) -> Option<String> {
     let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { return None };
-    (fault == name && receipt.outcome == Outcome::Indeterminate)
-        .then(|| format!("the harness could not prove the effect of {fault}: {}", reason(receipt)))
+    match receipt.outcome {
+        _ if fault != name => None,
+        Outcome::Installed => None,
+        Outcome::Skipped => {
+            receipt.evidence.last().map(|last| format!("{fault} was skipped: {}", observation(last)))
+        }
+        Outcome::Indeterminate => {
+            Some(format!("the harness could not prove the effect of {fault}: {}", reason(receipt)))
+        }
+    }
 }
 
 fn reason(receipt: &Receipt) -> String {
-    contrary(receipt).map_or("without evidence".to_owned(), |Evidence { source, node, seen }| {
-        let node = node.map(|node| format!(" of {node}")).unwrap_or_default();
-        format!("{source}{node}: {seen}")
-    })
+    contrary(receipt).map_or("without evidence".to_owned(), observation)
+}
+
+fn observation(Evidence { source, node, seen }: &Evidence) -> String {
+    match node {
+        Some(node) => format!("{source} of {node}: {seen}"),
+        None if source == "nemesis" => seen.clone(),
+        None => format!("{source}: {seen}"),
+    }
 }
 
 /// The observation that makes a receipt indeterminate. Only remarks of the nemesis can follow it.

@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cluster::Cluster;
+use crate::overload::Monitor;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::report::Progress;
@@ -59,6 +60,7 @@ pub(crate) async fn drive(
     let shown = show_progress(plan, cluster, recorder, progress);
 
     recorder.phase(Phase::Drive);
+    let monitor = Monitor::start(Arc::clone(recorder))?;
     let sent_before = packets_sent(cluster);
     let nemesis_done = nemesis(plan, cluster, recorder, progress, stop);
     let healed = tokio::select! {
@@ -95,6 +97,7 @@ pub(crate) async fn drive(
             ),
         );
     }
+    drop(monitor);
     // Record the `End` phase only if no final read is missing. If the history has no `End` phase, the checkers consider
     // the run incomplete.
     if unresponsive.is_empty() && !stop.requested() {
@@ -122,15 +125,23 @@ async fn nemesis(
     let end = Arc::new(actor::Stop::default());
     let began = Instant::now();
     let time_limit = Duration::from_millis(plan.time_limit_ms);
+    let nemesis_limit = plan.nemesis_limit();
     let mut thread = tokio::task::spawn_blocking({
         let (schedule, mut cluster) = (plan.schedule.clone(), cluster.clone());
         let schedule = if mutant::is("nemesis-does-nothing") { Schedule::default() } else { schedule };
         let (recorder, end, seed) = (Arc::clone(recorder), Arc::clone(&end), plan.streams.targets);
         move || {
-            actor::run(&schedule, time_limit, &mut cluster, seed, &end, &mut |record: actor::FaultRecord| {
-                tracing::info!(fault = record.fault, phase = ?record.phase, nodes = ?record.nodes, outcome = ?record.receipt.outcome, "nemesis");
-                recorder.fault(&record);
-            })
+            actor::run(
+                &schedule,
+                nemesis_limit,
+                &mut cluster,
+                seed,
+                &end,
+                &mut |record: actor::FaultRecord| {
+                    tracing::info!(fault = record.fault, phase = ?record.phase, nodes = ?record.nodes, outcome = ?record.receipt.outcome, "nemesis");
+                    recorder.fault(&record);
+                },
+            )
         }
     });
     let joined = tokio::select! {
@@ -150,7 +161,7 @@ async fn nemesis(
         .map_err(|error| Error::harness(format!("the nemesis panicked: {error}")))?
         .map_err(|error| Error::harness(error).help("the events recorded so far are in the run directory"))?;
     for step in cut_short {
-        progress.phase("warning", &format!("the time limit of {} s: {step}", time_limit.as_secs_f64()));
+        progress.phase("warning", &format!("the time limit of {} s: {step}", nemesis_limit.as_secs_f64()));
     }
     Ok(())
 }
@@ -398,7 +409,7 @@ async fn show_progress(plan: &Plan, cluster: &Cluster, recorder: &Recorder, prog
         tick.tick().await;
         progress.drive(&crate::report::DriveState {
             elapsed: began.elapsed(),
-            time_limit: Duration::from_millis(plan.time_limit_ms),
+            time_limit: Duration::from_millis(plan.time_limit_ms).max(began.elapsed()),
             ok: recorder.counts().ok.load(Ordering::Relaxed),
             leader: cluster.observer().leader(),
             leader_changes: cluster.observer().leader_changes(),

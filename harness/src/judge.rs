@@ -182,7 +182,7 @@ fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
         Event::Fault { nodes, .. } => &nodes[..],
         Event::Death { node, .. } => std::slice::from_ref(node),
-        Event::Invoke { .. } | Event::Complete { .. } | Event::Phase { .. } => &[],
+        Event::Invoke { .. } | Event::Complete { .. } | Event::Overload { .. } | Event::Phase { .. } => &[],
     });
     let last = operation_nodes.chain(affected_nodes.copied()).max().filter(|node| node.0 > plan.nodes);
     let describe =

@@ -33,6 +33,7 @@ mod logs;
 mod maintenance;
 mod nightly;
 mod observer;
+mod overload;
 mod page;
 pub mod plan;
 mod published;

@@ -76,6 +76,9 @@ pub struct Plan {
     pub rate: u32,
     /// Duration of the drive phase, in which clients send requests and the nemesis injects faults.
     pub time_limit_ms: u64,
+    /// The longest extension of the drive phase for faults that had to wait until the nodes served again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overtime_ms: Option<u64>,
     /// Time after which a client stops waiting for a response.
     pub operation_timeout_ms: u64,
     /// Maximum time from the end of the last fault until every node serves requests again.
@@ -242,6 +245,11 @@ impl Plan {
         maintenance::check(&config, &self.schedule, system)
     }
 
+    /// The time by which all faults are healed. It is at most twice the time limit.
+    pub fn nemesis_limit(&self) -> Duration {
+        Duration::from_millis(self.time_limit_ms + self.overtime_ms.unwrap_or(0).min(self.time_limit_ms))
+    }
+
     /// The default settings of the system.
     pub fn default_settings(&self) -> Settings {
         systems::of(&self.system, self.described.as_ref())
@@ -382,6 +390,8 @@ pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
         concurrency: config.concurrency,
         rate: config.rate,
         time_limit_ms: config.time_limit_ms,
+        overtime_ms: (config.described.is_some() && config.scenario.is_none())
+            .then_some(config.time_limit_ms),
         operation_timeout_ms: config.operation_timeout_ms,
         recovery_limit_ms: config.recovery_limit_ms,
         tcp: config.tcp.clone(),

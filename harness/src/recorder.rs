@@ -11,6 +11,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
@@ -151,6 +152,15 @@ impl Recorder {
     /// Records that a node ended without being killed by the harness.
     pub fn death(&self, node: NodeId, status: &str, crash: bool, log: &[String]) {
         self.record(|time| Event::Death { time, node, status: status.to_owned(), crash, log: log.to_vec() });
+    }
+
+    /// Records that the machine was overloaded during the `period` that ends now.
+    pub(crate) fn overload(&self, period: Duration, slowdown: u32) {
+        self.record(|time| Event::Overload {
+            time,
+            began: time.saturating_sub(period.as_nanos() as Time),
+            slowdown,
+        });
     }
 
     /// Records the start of a phase.

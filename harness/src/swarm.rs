@@ -108,18 +108,23 @@ mod tests {
     fn kill_pause_and_partition_always_stay_if_they_were_requested() {
         let cases = [("all", 3), ("kill:one,kill:leader,kill,pause,partition", 3), ("pause,delay,loss", 1)];
         for (requested, basic) in cases {
-            for (variety, time_limit_ms) in
-                [(Variety::Mix, 11_000), (Variety::Swarm, 11_000), (Variety::Swarm, 30_000)]
-            {
+            for (variety, time_limit_ms) in [
+                (Variety::Mix, 11_000),
+                (Variety::Mix, 30_000),
+                (Variety::Swarm, 11_000),
+                (Variety::Swarm, 30_000),
+            ] {
                 let mut faults = nemesis::faults::selection::parse(requested).expect("they exist");
                 // raft-kv does not support these faults.
                 faults.retain(|choice| {
                     !["compact", "change-version", "lose-majority"].contains(&&*choice.fault)
                 });
                 let idle = RunConfig::idle("raft-kv", 5, Settings::default());
-                let config = RunConfig { faults, variety, time_limit_ms, ..idle };
+                let config = RunConfig { faults, variety, time_limit_ms, max_concurrent_faults: 2, ..idle };
                 for seed in 0..100 {
                     let steps = plan(&config, seed).expect("it can run").schedule.steps;
+                    let is_filled = steps.iter().any(|step| step.end_ms() > time_limit_ms * 2 / 3);
+                    assert!(is_filled, "{requested}, seed {seed}: the faults end long before the time limit");
                     let planned =
                         BASIC_FAULTS.iter().filter(|name| steps.iter().any(|step| step.fault == **name));
                     assert_eq!(

@@ -1,8 +1,8 @@
 //! The nemesis executes a schedule of faults on a cluster, and records every injection and every heal.
 //!
 //! The function [`run`] returns when the schedule is complete, the time limit is reached or the run is stopped. Before
-//! [`run`] returns, it heals every fault in force. The function [`heal::everything_and_members`] then repairs all
-//! remaining effects of faults.
+//! [`run`] returns, it heals every fault in force. The function [`crate::faults::heal::everything_and_members`] then
+//! repairs all remaining effects of faults.
 //!
 //! Each injection and each heal is a [`Task`]. If a task has to wait, the nemesis continues with other steps
 //! and resumes the task later. If an injection still waits when the duration of its step is over, the nemesis aborts
@@ -21,23 +21,26 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Outcome, Receipt};
+use checkers::history::{FaultEffect, NodeId, Receipt};
 
 use crate::cluster::Cluster;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs, Unknown, heal};
-use crate::injector::{Changes, Ended, Injector, Task, TaskState};
+use crate::faults::{Fault, FaultError, Unknown};
+use crate::injector::{Ended, Injector, Task, TaskState};
 use crate::pace::RealTime;
 use crate::params::Params;
-use crate::record::{FaultAction, Records, delayed_by, note, skipped, waited_for};
+use crate::record::{FaultAction, Records, skipped, waited_for};
 use crate::schedule::{Schedule, Step};
 use crate::signals::Signals;
-use crate::target::roles::{Assigned, Resolver};
-use crate::target::{Rng, Roles};
+use crate::target::Roles;
+use crate::target::roles::Assigned;
 use crate::task::TaskRunner;
 use crate::trigger::{Otherwise, Progress, View};
 
 pub use crate::pace::{Stop, TimeSource, WaitEnd};
 pub use crate::record::FaultRecord;
+
+mod heals;
+mod injections;
 
 /// The interval at which the nemesis evaluates the conditions of steps and retries injections.
 const TRIGGER_POLL: Duration = Duration::from_millis(20);
@@ -399,159 +402,6 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         self.shift_later_steps(step.at_ms);
     }
 
-    /// Retries each skipped injection whose next attempt is due.
-    fn retry(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
-        while let Some(at) = self.attempts.iter().position(|attempt| attempt.wakes_at() <= now) {
-            let attempt = self.attempts.remove(at);
-            self.inject(attempt)?;
-        }
-        Ok(())
-    }
-
-    fn inject(&mut self, mut attempt: Attempt) -> Result<(), NemesisError> {
-        let (step, fault) = self.steps[attempt.index];
-        attempt.began = self.pace.now();
-        // Each step has its own random stream. So if a step is removed from a plan, the targets of the other steps stay
-        // the same.
-        let mut rng = Rng::new(self.targets_seed, step.at_ms);
-        let affected = self.affected_nodes();
-        let (all, leader) = (self.injector.nodes(), self.injector.leader());
-        let resolved = Resolver {
-            all,
-            leader,
-            steps: &self.progress,
-            affected,
-            roles: self.roles,
-            assigned: &mut self.assigned,
-        }
-        .resolve(&step.target, &mut rng);
-        let resolved = resolved.and_then(|(nodes, links)| Ok((self.not_healing(fault, nodes)?, links)));
-        attempt.params = step.params.complete(fault.params(), &mut rng);
-        let nodes = resolved.clone().unwrap_or_default().0;
-        let state = match resolved {
-            Ok((targets, links)) => self.injector.inject(
-                fault,
-                InjectionParams { targets: &targets, links: links.as_ref(), params: &attempt.params },
-                rng,
-            ),
-            Err(reason) => TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default()))),
-        };
-        // The duration of a step is counted from the current attempt if later steps wait for this injection. If later
-        // steps do not wait for this injection, the duration is counted from the first attempt to inject the fault.
-        let from = if attempt.blocks_later_steps { attempt.began } else { attempt.since };
-        let due = (from + Duration::from_millis(step.duration_ms)).min(self.ends_by(step));
-        let began = attempt.signals.clone();
-        let (index, active, recheck_at, pulse) = (attempt.index, I::Changes::default(), None, None);
-        let injection =
-            Injection { index, step, fault, nodes, active, due, recheck_at, pulse, began, in_progress: None };
-        self.continue_injection(injection, attempt, state)
-    }
-
-    /// Handles an injection whose task has begun to wait or has ended.
-    fn continue_injection(
-        &mut self,
-        mut injection: Injection<'e, I>,
-        mut attempt: Attempt,
-        state: TaskState<I>,
-    ) -> Result<(), NemesisError> {
-        let (task, active) = match state {
-            TaskState::Ended(ended) => return self.finish_injection(injection, attempt, *ended),
-            TaskState::Waiting(task, active) => (task, active),
-        };
-        // A rule for links acts at once. Its injection waits only for its ramp and for its probes.
-        if injection.fault.takes_links() {
-            self.progress[injection.index] = Progress::InForce(injection.nodes.clone());
-        }
-        if std::mem::take(&mut attempt.blocks_later_steps) {
-            self.begun(injection.step, attempt.signals.clone());
-        }
-        injection.active = *active;
-        injection.in_progress = Some((Work::Injection(Box::new(attempt)), task));
-        self.injections.push(injection);
-        Ok(())
-    }
-
-    /// Records an injection that has ended. If the injection was skipped and the duration of its step is not over,
-    /// schedules another attempt and records nothing.
-    fn finish_injection(
-        &mut self,
-        mut injection: Injection<'e, I>,
-        mut attempt: Attempt,
-        (mut result, active): Ended<I::Changes>,
-    ) -> Result<(), NemesisError> {
-        let Injection { index, step, fault, .. } = injection;
-        if let Ok(receipt) = &mut result {
-            if let Some((_, refused)) = &attempt.refused {
-                receipt.evidence.push(delayed_by(refused, attempt.began.saturating_sub(attempt.since)));
-            }
-            let params = (!attempt.params.is_empty()).then(|| note("params", attempt.params.to_string()));
-            let waited = attempt.waited.clone().map(|waited| note("trigger", waited));
-            receipt.evidence.splice(0..0, waited.into_iter().chain(params));
-        }
-        let now = self.pace.now();
-        let retry_until = (attempt.since + Duration::from_millis(step.duration_ms)).min(self.ends_by(step));
-        let is_skipped = result.as_ref().is_ok_and(|receipt| receipt.outcome == Outcome::Skipped);
-        if let Ok(receipt) = &result
-            && is_skipped
-            && active.is_empty()
-            && !self.is_over
-            && now < retry_until
-        {
-            self.progress[index] = Progress::Pending;
-            attempt.refused = Some((injection.nodes, receipt.clone()));
-            self.attempts.push(attempt);
-            return Ok(());
-        }
-        let began = active.began().unwrap_or(attempt.began);
-        let effect = active.effect();
-        self.removed.extend(&effect.removed);
-        let action = FaultAction::inject(index, fault.name(), &injection.nodes, began, effect);
-        let error = self.records.add(action, result, Some(step));
-        self.progress[index] = Progress::Skipped;
-        if !is_skipped || !active.is_empty() {
-            self.progress[index] = Progress::InForce(injection.nodes.clone());
-            if error.is_some() {
-                // An injection that failed halfway is healed immediately.
-                injection.due = now;
-            }
-            injection.pulse =
-                fault.period(&attempt.params).map(|period| Pulse { period, next: now + period });
-            injection.active = active;
-            self.injections.push(injection);
-        }
-        if attempt.blocks_later_steps {
-            self.begun(step, attempt.signals);
-        }
-        match error.filter(FaultError::is_trouble) {
-            Some(source) => Err(NemesisError::Inject { fault: fault.name(), source }),
-            None => Ok(()),
-        }
-    }
-
-    /// The targets of all current faults, and the nodes that are down.
-    fn affected_nodes(&mut self) -> BTreeSet<NodeId> {
-        let mut affected =
-            self.injections.iter().flat_map(|injection| injection.nodes.clone()).collect::<BTreeSet<_>>();
-        let nodes = self.injector.nodes();
-        affected.extend(nodes.into_iter().filter(|&node| self.injector.is_down(node)));
-        affected
-    }
-
-    /// Returns `nodes`. Returns an error if the fault changes the membership and another membership fault is still
-    /// being healed on one of these nodes.
-    fn not_healing(&self, fault: &dyn Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
-        let changes_membership = |fault: &dyn Fault| fault.needs() == Needs::Membership;
-        let mut heals = self.injections.iter().filter(|injection| injection.is_healing());
-        let conflicts = |injection: &&Injection<'_, I>| {
-            changes_membership(injection.fault) && injection.nodes.iter().any(|node| nodes.contains(node))
-        };
-        match heals.find(conflicts).filter(|_| changes_membership(fault)) {
-            Some(injection) => Err(format!("{} is still being healed", injection.fault.name())),
-            None => Ok(nodes),
-        }
-    }
-
     /// Resumes each injection and each heal whose wait is over, and aborts each injection whose duration is over.
     fn resume_tasks(&mut self) -> Result<(), NemesisError> {
         let now = self.pace.now();
@@ -580,44 +430,6 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         Ok(())
     }
 
-    /// Heals the faults whose duration is over. A fault with an `until` condition is healed when this condition holds,
-    /// or when the time limit of the condition is reached.
-    fn heal_due(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
-        let mut at = 0;
-        while at < self.injections.len() {
-            let injection = &self.injections[at];
-            if injection.in_progress.is_some() || injection.recheck_at.unwrap_or(injection.due) > now {
-                at += 1;
-                continue;
-            }
-            let (step, due) = (injection.step, injection.due);
-            let Some(until) = &step.until else {
-                self.heal(at, None)?;
-                continue;
-            };
-            let signals = self.injector.signals();
-            let began = &self.injections[at].began;
-            let view = View {
-                now: &signals,
-                start: &self.start,
-                step: began,
-                steps: &self.progress,
-                roles: &self.assigned,
-            };
-            let holds = until.when.holds(&view);
-            if holds || now >= due + Duration::from_millis(until.within_ms) {
-                let waited = waited_for(&until.when, holds, now.saturating_sub(due), until.within_ms);
-                self.shift_later_steps(step.end_ms());
-                self.heal(at, Some(waited))?;
-            } else {
-                self.injections[at].recheck_at = Some(now + TRIGGER_POLL);
-                at += 1;
-            }
-        }
-        Ok(())
-    }
-
     /// Repeats the action of each periodic fault whose next action is due.
     fn pulse_due(&mut self) -> Result<(), NemesisError> {
         for injection in self.injections.iter_mut().filter(|injection| injection.in_progress.is_none()) {
@@ -638,22 +450,6 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         Ok(())
     }
 
-    /// Heals the fault at the index `at` of `injections`. `reason` describes how the wait for the `until` condition of
-    /// the step ended.
-    fn heal(&mut self, at: usize, reason: Option<String>) -> Result<(), NemesisError> {
-        let mut injection = self.injections.remove(at);
-        let heal = Heal { began: self.pace.now(), reason };
-        let state = self.begin_heal(&mut injection);
-        self.continue_heal(injection, heal, state)
-    }
-
-    /// Begins to undo the changes of a fault. A change is not undone if another fault in force has made the same
-    /// change.
-    fn begin_heal(&mut self, injection: &mut Injection<'e, I>) -> TaskState<I> {
-        let others = self.injections.iter().map(|other| &other.active).collect::<Vec<_>>();
-        self.injector.heal(injection.fault, std::mem::take(&mut injection.active), &others)
-    }
-
     /// Runs a task until it ends. No other step of the schedule runs in the meantime.
     fn finish(&mut self, mut state: TaskState<I>, may_continue: bool) -> Ended<I::Changes> {
         loop {
@@ -666,45 +462,6 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
                     state = self.injector.resume(task.suspended, may_continue);
                 }
             }
-        }
-    }
-
-    /// Handles a heal whose task has begun to wait or has ended.
-    fn continue_heal(
-        &mut self,
-        mut injection: Injection<'e, I>,
-        heal: Heal,
-        state: TaskState<I>,
-    ) -> Result<(), NemesisError> {
-        match state {
-            TaskState::Ended(ended) => self.finish_heal(injection, heal, *ended),
-            TaskState::Waiting(task, active) => {
-                injection.active = *active;
-                injection.in_progress = Some((Work::Heal(heal), task));
-                self.injections.push(injection);
-                Ok(())
-            }
-        }
-    }
-
-    /// Records a heal that has ended.
-    fn finish_heal(
-        &mut self,
-        injection: Injection<'_, I>,
-        heal: Heal,
-        (mut result, _): Ended<I::Changes>,
-    ) -> Result<(), NemesisError> {
-        if let (Ok(receipt), Some(reason)) = (&mut result, heal.reason) {
-            receipt.evidence.insert(0, note("until", reason));
-        }
-        let action =
-            FaultAction::heal(Some(injection.index), injection.fault.name(), &injection.nodes, heal.began);
-        let error = self.records.add(action, result, None);
-        let signals = self.injector.signals();
-        self.progress[injection.index] = Progress::Healed(injection.nodes, Box::new(signals));
-        match error.filter(FaultError::is_trouble) {
-            Some(source) => Err(NemesisError::Heal { fault: injection.fault.name(), source }),
-            None => Ok(()),
         }
     }
 
@@ -750,50 +507,5 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let action = FaultAction::inject(index, fault.name(), nodes, self.pace.now(), FaultEffect::default());
         // `add` returns an error only if the given result is an error.
         let _none = self.records.add(action, Ok(receipt), Some(step));
-    }
-
-    /// Heals the faults in force, beginning with the latest one, and then performs the final heal.
-    fn heal_all(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
-        // Heals that are already in progress are completed last, because they may need nodes or links that other faults
-        // still affect.
-        self.injections.sort_by_key(|injection| !injection.is_healing());
-        while let Some(mut injection) = self.injections.pop() {
-            let (heal, state) = match injection.in_progress.take() {
-                Some((Work::Heal(heal), task)) => (heal, TaskState::Waiting(task, Box::default())),
-                Some((Work::Injection(_), _)) => unreachable!("injections in progress were aborted before"),
-                None => {
-                    let reason =
-                        (now >= self.limit).then(|| self.record_cut_short(&injection, now)).flatten();
-                    (Heal { began: self.pace.now(), reason }, self.begin_heal(&mut injection))
-                }
-            };
-            let ended = self.finish(state, true);
-            // The error is ignored here, because `finish_heal` has already recorded it. The final heal below undoes the
-            // remaining changes of the fault.
-            let _recorded = self.finish_heal(injection, heal, ended);
-        }
-        let nodes = self.injector.nodes();
-        let (began, removed) = (self.pace.now(), std::mem::take(&mut self.removed));
-        let state = self.injector.heal_everything(removed);
-        let (healed, _) = self.finish(state, true);
-        match self.records.add(FaultAction::heal(None, heal::FINAL_HEAL, &nodes, began), healed, None) {
-            Some(source) => Err(NemesisError::Heal { fault: heal::FINAL_HEAL, source }),
-            None => Ok(()),
-        }
-    }
-
-    /// If the time limit ends this fault too early, records this and returns a description. A fault ends too early if
-    /// its duration is not over or its `until` condition does not hold yet.
-    fn record_cut_short(&mut self, injection: &Injection<'_, I>, now: Duration) -> Option<String> {
-        let left = injection.due.saturating_sub(now);
-        let early = match &injection.step.until {
-            _ if !left.is_zero() => format!("{:.1} s before its end", left.as_secs_f64()),
-            Some(until) => format!("before this condition held: {}", until.when),
-            None => return None,
-        };
-        let (number, fault) = (injection.index + 1, injection.fault.name());
-        self.cut_short.push(format!("step {number} ({fault}) was healed {early}"));
-        Some(format!("healed at the time limit, {early}"))
     }
 }

@@ -141,15 +141,22 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
     let mut members = Rng::new(seed, MEMBERS_STREAM);
     let mut first_round = (0..kinds.len()).collect::<Vec<_>>();
     first_round.shuffle(&mut times);
-    let mut first_round = first_round.into_iter();
+    let is_basic =
+        kinds.iter().map(|kind| BASIC_FAULTS.contains(&kind.members()[0].fault.name())).collect::<Vec<_>>();
+    let rounds_ms = |rounds: usize| rounds as u64 * durations.round_min_ms();
 
     let mut steps = Vec::new();
     let mut now_ms = 0;
     loop {
-        let still_due_ms = first_round.len() as u64 * durations.round_min_ms();
+        // In a mix, overlapping faults can use up time that was meant for the rest of the first round.
+        while now_ms + rounds_ms(first_round.len()) > spec.time_limit_ms
+            && let Some(last) = first_round.iter().rposition(|&kind| !is_basic[kind])
+        {
+            first_round.remove(last);
+        }
         // The time until the time limit, minus the minimum durations of all faults that must still be injected.
         let Some(mut spare_ms) =
-            (spec.time_limit_ms - now_ms).checked_sub(still_due_ms.max(durations.round_min_ms()))
+            (spec.time_limit_ms - now_ms).checked_sub(rounds_ms(first_round.len().max(1)))
         else {
             return Ok(steps.into());
         };
@@ -158,7 +165,7 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
         }
         let quiet_ms = draw_span(durations.quiet, &mut spare_ms, &mut times);
         let duration_ms = draw_span(durations.fault, &mut spare_ms, &mut times);
-        let due = first_round.next();
+        let due = (!first_round.is_empty()).then(|| first_round.remove(0));
         let kind = due.unwrap_or_else(|| times.random_range(0..kinds.len()));
         let candidate = kinds[kind].next(&mut members);
         // The first injection of a fault does not overlap with other faults. A mix is an exception, because it rarely
@@ -175,9 +182,11 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
         }
         let first = candidate.step(now_ms + quiet_ms, duration_ms, target.clone(), &mut settings);
         let mut group = vec![first];
+        let ends_by_ms =
+            spec.time_limit_ms - rounds_ms(first_round.iter().filter(|&&kind| is_basic[kind]).count());
         while overlaps {
             let number = steps.len() + 1;
-            match overlap::draw(&group, number, &mut kinds, spec, &mut overlapping) {
+            match overlap::draw(&group, number, ends_by_ms, &mut kinds, spec, &mut overlapping) {
                 Some(step) => group.push(step),
                 None => break,
             }

@@ -110,6 +110,12 @@ enum EventLine<'a> {
         crash: bool,
         log: &'a [String],
     },
+    Overload {
+        time: Time,
+        began: Time,
+        r#type: &'static str,
+        slowdown: u32,
+    },
     Phase {
         time: Time,
         r#type: &'static str,
@@ -134,6 +140,9 @@ impl<'a> From<&'a Event> for EventLine<'a> {
             }
             Event::Death { time, node, ref status, crash, ref log } => {
                 EventLine::Death { time, r#type: "death", node, status, crash, log }
+            }
+            Event::Overload { time, began, slowdown } => {
+                EventLine::Overload { time, began, r#type: "overload", slowdown }
             }
             Event::Phase { time, phase } => EventLine::Phase { time, r#type: "phase", phase },
         }
@@ -266,10 +275,15 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             crash: line.field("crash")?,
             log: line.field("log")?,
         }),
+        "overload" => {
+            Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
+        }
         "phase" => Ok(Event::Phase { time, phase: line.field("phase")? }),
         unknown => Err(line.malformed(
             "type",
-            format!("`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death or phase"),
+            format!(
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, overload or phase"
+            ),
         )),
     }
 }

@@ -203,7 +203,7 @@ impl Stream {
                 self.state = State::Violated;
                 Some(Violation { key: self.key.clone(), time: *time, process: *process, problem })
             }
-            Event::Fault { .. } | Event::Death { .. } | Event::Phase { .. } => None,
+            Event::Fault { .. } | Event::Death { .. } | Event::Overload { .. } | Event::Phase { .. } => None,
         }
     }
 

@@ -233,7 +233,11 @@ impl<'a> Cluster<'a> {
             }
             // All remaining faults are healed before the recovery phase begins.
             Event::Phase { phase: Phase::Recovery, .. } => self.faults.clear(),
-            Event::Phase { .. } | Event::Death { .. } | Event::Invoke { .. } | Event::Complete { .. } => {}
+            Event::Overload { .. }
+            | Event::Phase { .. }
+            | Event::Death { .. }
+            | Event::Invoke { .. }
+            | Event::Complete { .. } => {}
         }
     }
 

@@ -109,6 +109,8 @@ pub struct Facts {
     pub restarts: bool,
     /// The exit status of the node's program after a panic, for example 101 for Rust programs.
     pub panic_status: i32,
+    /// Texts in the last lines of the log which show that a panic was a deliberate stop, and no crash.
+    pub deliberate_panics: &'static [&'static str],
     /// The time limit for the boot: the boot fails if a node does not serve clients within this time.
     pub boot_limit: Duration,
     /// The number of election timeouts within which a connected majority elects a leader and serves clients. `None` if
@@ -165,6 +167,7 @@ impl Default for Facts {
             starts_in_order: false,
             restarts: false,
             panic_status: 101,
+            deliberate_panics: &[],
             boot_limit: Duration::from_secs(30),
             elects_within: None,
             trace_coverage: TraceCoverage::Everything,

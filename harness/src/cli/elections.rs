@@ -1,12 +1,11 @@
 //! `harness elections`: compares how systems elect a leader after a crash, a partition, or a needless election.
 
-use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
 use systems::error::{Error, Result};
 
-use super::place::Place;
+use super::place::Series;
 use crate::child::{Runner, print_progress};
 use crate::elections::{Case, DEFAULT_SCENARIOS, DEFAULT_SYSTEMS, elections};
 use crate::plan::{Plan, plan};
@@ -35,21 +34,12 @@ pub(super) struct Args {
     /// Number of runs of each system in each scenario
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
     runs: u64,
-    /// First seed
-    #[arg(long, default_value_t = 1, value_name = "N")]
-    seed: u64,
-    /// Number of runs at the same time; with more than one, the runs slow each other down
-    #[arg(long, default_value = "1", value_name = "N", value_parser = super::jobs)]
-    jobs: NonZeroUsize,
     #[command(flatten)]
-    place: Place,
-    /// Print the result as one JSON object on standard output
-    #[arg(long)]
-    json: bool,
+    series: Series,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    super::seeds(args.seed, args.runs)?;
+    super::seeds(args.series.seed, args.runs)?;
     let scenarios = args.scenarios.iter().map(|name| Ok((name, scenario::find(name)?.about)));
     let scenarios = scenarios.collect::<Result<Vec<_>>>()?;
     let systems = if args.systems.is_empty() { default_systems(args) } else { args.systems.clone() };
@@ -60,10 +50,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             cases.push(Case { scenario, about, system: system.clone(), plans });
         }
     }
-    let runner =
-        Runner { results: args.place.results.clone(), tun: args.place.tun.clone(), keep_going: true };
-    let mut elections = elections(cases, args.jobs, runner)?;
-    if args.json {
+    let runner = Runner {
+        results: args.series.place.results.clone(),
+        tun: args.series.place.tun.clone(),
+        keep_going: true,
+    };
+    let mut elections = elections(cases, args.series.jobs, runner)?;
+    if args.series.json {
         super::print(&format!("{}\n", elections.to_json()))?;
     } else {
         let files = [
@@ -100,8 +93,8 @@ fn plans(scenario: &str, system: &str, args: &Args) -> Result<Vec<Plan>> {
         Error::usage(format!("`{system}`: {}", error.message))
             .help("write options of `harness test` after the system, for example raft-kv,pre-vote=off")
     })?;
-    let config = spec.over(&base).resolve(&args.place.tun)?.config;
-    let plans = super::seeds(args.seed, args.runs)?.map(|seed| {
+    let config = spec.over(&base).resolve(&args.series.place.tun)?.config;
+    let plans = super::seeds(args.series.seed, args.runs)?.map(|seed| {
         let mut plan = plan(&config, seed)?;
         plan.expectations.situations.clear();
         plan.expectations.bounds.clear();

@@ -1,12 +1,11 @@
 //! `harness finds`: reproduces the known bugs of released software.
 
-use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
 use systems::error::{Error, Result};
 
-use super::place::Place;
+use super::place::Series;
 use crate::child::Runner;
 use crate::finds::reproduce::{self, Case};
 use crate::finds::{self, Find};
@@ -23,17 +22,8 @@ pub(super) struct Args {
     /// Number of runs per find and version [default: depends on the find]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
     runs: Option<u64>,
-    /// Seed of the first run of each find and version
-    #[arg(long, default_value_t = 1, value_name = "N")]
-    seed: u64,
-    /// Number of runs at the same time; with more than one, the runs slow each other down
-    #[arg(long, default_value = "1", value_name = "N", value_parser = super::jobs)]
-    jobs: NonZeroUsize,
     #[command(flatten)]
-    place: Place,
-    /// Print the result as one JSON object on standard output
-    #[arg(long)]
-    json: bool,
+    series: Series,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -48,9 +38,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     // All plans are drawn before the first run starts, because the probe of this machine needs a process with one thread.
     let mut cases = Vec::new();
     for (find, version) in chosen {
-        let seeds = super::seeds(args.seed, args.runs.unwrap_or(find.runs))?;
+        let seeds = super::seeds(args.series.seed, args.runs.unwrap_or(find.runs))?;
         let plans = |version: &str| -> Result<Vec<Plan>> {
-            let config = find.spec(version).resolve(&args.place.tun)?.config;
+            let config = find.spec(version).resolve(&args.series.place.tun)?.config;
             seeds.clone().map(|seed| plan(&config, seed)).collect()
         };
         match version {
@@ -59,11 +49,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             None => cases.extend(find.versions().map(|version| Case::new(find, version, plans(version)))),
         }
     }
-    let runner =
-        Runner { results: args.place.results.join("finds"), tun: args.place.tun.clone(), keep_going: false };
-    reproduce::run(&mut cases, args.jobs, &runner);
-    let text =
-        if args.json { format!("{}\n", reproduce::to_json(&cases)) } else { reproduce::to_text(&cases) };
+    let runner = Runner {
+        results: args.series.place.results.join("finds"),
+        tun: args.series.place.tun.clone(),
+        keep_going: false,
+    };
+    reproduce::run(&mut cases, args.series.jobs, &runner);
+    let text = if args.series.json {
+        format!("{}\n", reproduce::to_json(&cases))
+    } else {
+        reproduce::to_text(&cases)
+    };
     super::conclude(reproduce::verdict(&cases), super::print(&text))
 }
 

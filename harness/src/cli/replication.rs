@@ -1,6 +1,5 @@
 //! `harness replication`: measures how many acknowledged writes each mode of replication loses under each fault.
 
-use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use checkers::Verdict;
@@ -8,7 +7,7 @@ use serde_json::json;
 use systems::error::Result;
 use systems::names;
 
-use super::place::Place;
+use super::place::Series;
 use crate::child::Runner;
 use crate::plan::plan;
 use crate::replication::{self, SCENARIOS, table};
@@ -31,17 +30,8 @@ pub(super) struct Args {
     /// Number of runs of each mode in each scenario
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
     runs: u64,
-    /// First seed
-    #[arg(long, default_value_t = 1, value_name = "N")]
-    seed: u64,
-    /// Number of runs at the same time; with more than one, the runs slow each other down
-    #[arg(long, default_value = "1", value_name = "N", value_parser = super::jobs)]
-    jobs: NonZeroUsize,
     #[command(flatten)]
-    place: Place,
-    /// Print the result as one JSON object on standard output
-    #[arg(long)]
-    json: bool,
+    series: Series,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -60,19 +50,19 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for scenario in args.scenario.as_deref().map_or(SCENARIOS.to_vec(), |only| vec![only]) {
         for mode in &modes {
             let spec = RunSpec { scenario: Some(scenario.to_owned()), ..mode.spec() };
-            let config = spec.resolve(&args.place.tun)?.config;
-            for seed in super::seeds(args.seed, args.runs)? {
+            let config = spec.resolve(&args.series.place.tun)?.config;
+            for seed in super::seeds(args.series.seed, args.runs)? {
                 plans.push((mode, plan(&config, seed)?));
             }
         }
     }
-    let results = args.place.results.join("replication");
-    let runner = Runner { results, tun: args.place.tun.clone(), keep_going: true };
+    let results = args.series.place.results.join("replication");
+    let runner = Runner { results, tun: args.series.place.tun.clone(), keep_going: true };
     let mut runs = Vec::new();
-    let ended = replication::run(plans, args.jobs, &runner, &mut runs);
+    let ended = replication::run(plans, args.series.jobs, &runner, &mut runs);
     let verdict =
         replication::verdict(&runs).max(if ended.is_ok() { Verdict::Valid } else { Verdict::Unknown });
-    let text = match args.json {
+    let text = match args.series.json {
         true => format!("{}\n", json!({"format": FORMAT, "verdict": verdict, "runs": runs})),
         false => table::text(&modes, &runs),
     };

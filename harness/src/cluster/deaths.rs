@@ -21,8 +21,8 @@ use crate::recorder::Recorder;
 
 /// Time between two checks for nodes that ended by themselves.
 const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
-/// Number of log lines that the report of a death contains.
-const LOG_LINES: usize = 12;
+/// Number of log lines that the report of a death contains. The reason often precedes a stack trace.
+const LOG_LINES: usize = 30;
 
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
@@ -57,9 +57,11 @@ impl Cluster {
             }
         }
         let deaths = std::mem::take(&mut *self.unreported());
-        let report = |UnreportedDeath { death, log_bytes }| Death {
-            log: self.last_lines(death.node, log_bytes),
-            ..death
+        let report = |UnreportedDeath { death, log_bytes }| {
+            let log = self.last_lines(death.node, log_bytes);
+            let mut reasons = self.shared.system.facts().deliberate_panics.iter();
+            let is_deliberate = reasons.any(|reason| log.iter().any(|line| line.contains(reason)));
+            Death { crash: death.crash && !is_deliberate, log, ..death }
         };
         deaths.into_iter().map(report).collect()
     }

@@ -49,7 +49,6 @@ impl Planner {
         }
         let defaults = RunSpec::from_settings("nodes=3,rate=100,faults=all")?;
         let mut base = RunConfig { spec: None, ..given.over(&defaults).resolve(tun)?.config };
-        base.time_limit_ms = base.time_limit_ms.max(15 * base.settings.election_ms);
         if given.recovery_limit.is_none() {
             base.recovery_limit_ms = base.recovery_limit_ms.max(RECOVERY_LIMIT_MS);
         }

@@ -102,6 +102,10 @@ fn with_steps(plan: &Plan, steps: Vec<Step>) -> Plan {
     let mut changed = plan.clone();
     changed.expectations.faults.retain(|expected| names.contains(&expected.name));
     changed.schedule.steps = steps;
+    // At its recorded time, a step can begin too late for a condition that refers to it. The planned times are valid.
+    if changed.schedule.check(usize::from(plan.nodes)).is_err() {
+        return plan.clone();
+    }
     changed.time_limit_ms = plan.time_limit_ms.max(needs_ms(&changed.schedule));
     changed
 }

@@ -90,6 +90,8 @@ scenarios! {
     "old-leader-receives-requests",
     "snapshot-to-old-leader",
     "restart-after-failed-sync",
+    "crash-while-catching-up",
+    "leader-cannot-store-term",
     "leader-restarts-at-once",
     "damaged-first-segment",
 }

@@ -173,7 +173,8 @@ pub(crate) fn shrink(failed: &RunDir, directory: &Path, runner: &Runner, effort:
             .line(&format!("running the smallest plan {confirmations} times to measure its failure rate"));
         let outcome = context.repeat(&search.best, &search.checkers, confirmations, |_, _| true)?;
         let is_frequent = outcome.hits >= search.needed_hits(confirmations);
-        if is_frequent || context.is_over(&search.best) || !search.revert(&outcome) {
+        // A plan that never fails is no result, even if the time is over.
+        if is_frequent || (outcome.hits > 0 && context.is_over(&search.best)) || !search.revert(&outcome) {
             break (outcome, is_minimal);
         }
         search.write(&file)?;
@@ -323,7 +324,8 @@ impl Search {
         for edit in edits {
             let text = serde_json::to_string(&edit.plan).expect("a plan has only string keys");
             // The system might not support the smaller plan, for example a cluster with a single node.
-            if self.refused.contains_key(&text) || edit.plan.check_system().is_err() {
+            let can_run = has_valid_schedule(&edit.plan) && edit.plan.check_system().is_ok();
+            if self.refused.contains_key(&text) || !can_run {
                 continue;
             }
             if context.is_over(&self.best) {
@@ -423,7 +425,13 @@ fn first_plans(failed: &RunDir) -> Result<Vec<(&'static str, Plan)>> {
     }
     plans.push(("the original plan", plan));
     plans.push(("all recorded faults, triggered by events", anchored));
+    plans.retain(|(_, plan)| has_valid_schedule(plan));
     Ok(plans)
+}
+
+/// An edit that moves or removes steps can leave a condition that refers to a step which has not begun.
+fn has_valid_schedule(plan: &Plan) -> bool {
+    plan.schedule.check(usize::from(plan.nodes)).is_ok()
 }
 
 impl Candidate {

@@ -148,7 +148,7 @@ pub struct RunSpec {
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// Duration of faults and client requests, in seconds [default: 30, or as in the scenario]
+    /// Duration of faults and client requests, in seconds [default: 30, but at least 30 election timeouts, or as in the scenario]
     #[arg(long, value_name = "S", value_parser = whole_seconds)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_limit: Option<u64>,
@@ -252,6 +252,8 @@ const NODES: u16 = 5;
 const MAX_CONCURRENT_FAULTS: usize = 2;
 const RATE: u32 = 300;
 const TIME_LIMIT_S: u64 = 30;
+/// The duration of a fault grows with the election timeout. So many timeouts leave time for about eight faults.
+const TIME_LIMIT_ELECTIONS: u64 = 30;
 pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
 const RECOVERY_LIMIT_S: u64 = 20;
 /// Minimum of the default number of clients. In a cluster of more than 5 nodes, the default number of clients is
@@ -543,6 +545,7 @@ impl RunSpec {
                 .map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?,
             None => workload.consistency(),
         };
+        let time_limit_s = TIME_LIMIT_S.max(settings.election_ms.saturating_mul(TIME_LIMIT_ELECTIONS) / 1000);
         let config = RunConfig {
             system: system.name().to_owned(),
             described: facts.described.cloned(),
@@ -555,7 +558,7 @@ impl RunSpec {
             variety,
             max_concurrent_faults: *spec.max_concurrent_faults.get_or_insert(MAX_CONCURRENT_FAULTS),
             allow_quorum_loss: spec.allow_quorum_loss,
-            time_limit_ms: spec.time_limit.get_or_insert(TIME_LIMIT_S).saturating_mul(1000),
+            time_limit_ms: spec.time_limit.get_or_insert(time_limit_s).saturating_mul(1000),
             rate: *spec.rate.get_or_insert(RATE),
             // Two clients per node: one client sends all kinds of requests, and the other client only reads.
             concurrency: *spec.concurrency.get_or_insert_with(|| (u32::from(nodes) * 2).max(CONCURRENCY_MIN)),

@@ -29,6 +29,9 @@ use nix::unistd::{ForkResult, Pid, fork, pipe2};
 /// child responds within this limit.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
+/// The output of a child that has read another part of a file. So the time limit does not depend on the size of the file.
+const STILL_READING: [u64; 3] = [u64::MAX; 3];
+
 /// The size and the hash of a file, as read through the mount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileState {
@@ -56,17 +59,19 @@ pub struct Probe {
 /// Reads complete files and returns their sizes and hashes; `None` for files that do not exist.
 pub(super) fn look(root: &Path, paths: &[String]) -> io::Result<Vec<Option<FileState>>> {
     let names = paths.iter().map(|path| c_path(&root.join(path))).collect::<io::Result<Vec<_>>>()?;
-    let mut buffer = vec![0_u8; 1 << 16];
+    let mut buffer = vec![0_u8; 1 << 20];
     let words = in_child(RESPONSE_LIMIT, move |out| {
         for name in &names {
-            let (errno, bytes, hash) = read_all(name, &mut buffer);
+            let (errno, bytes, hash) = read_all(name, &mut buffer, out);
             out.put([errno as u64, bytes, hash]);
         }
     })?;
-    let seen = words.chunks_exact(3).map(|words| match Errno::from_raw(words[0] as i32) {
-        Errno::UnknownErrno => Ok(Some(FileState { bytes: words[1], hash: words[2] })),
-        Errno::ENOENT => Ok(None),
-        errno => Err(errno.into()),
+    let seen = words.chunks_exact(3).filter(|words| **words != STILL_READING).map(|words| {
+        match Errno::from_raw(words[0] as i32) {
+            Errno::UnknownErrno => Ok(Some(FileState { bytes: words[1], hash: words[2] })),
+            Errno::ENOENT => Ok(None),
+            errno => Err(errno.into()),
+        }
     });
     let seen = seen.collect::<io::Result<Vec<_>>>()?;
     if seen.len() == paths.len() { Ok(seen) } else { Err(no_response()) }
@@ -242,7 +247,7 @@ fn c_path(path: &Path) -> io::Result<CString> {
 
 // The following functions run in the child process, so they must not allocate memory.
 
-fn read_all(name: &CString, buffer: &mut [u8]) -> (i32, u64, u64) {
+fn read_all(name: &CString, buffer: &mut [u8], out: &mut Output) -> (i32, u64, u64) {
     const ZEROS: &[u8] = &[0; 4096];
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0100_0000_01b3;
@@ -267,6 +272,7 @@ fn read_all(name: &CString, buffer: &mut [u8]) -> (i32, u64, u64) {
             };
         }
         offset += length as u64;
+        out.put(STILL_READING);
     }
 }
 

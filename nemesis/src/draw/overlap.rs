@@ -20,10 +20,11 @@ use crate::target::{Rng, Target};
 const SAME_NODES: f64 = 4.0 / 5.0;
 
 /// Draws a step that begins while the first step of `group` is in force. `number` is the number of the group's first
-/// step in the schedule. Returns `None` if no further fault is possible.
+/// step in the schedule. The new step ends by `ends_by_ms`. Returns `None` if no further fault is possible.
 pub(super) fn draw(
     group: &[Step],
     number: usize,
+    ends_by_ms: u64,
     kinds: &mut [Kind],
     spec: &ScheduleSpec<'_>,
     rng: &mut Rng,
@@ -48,7 +49,7 @@ pub(super) fn draw(
         false => (first.duration_ms * 2 / 3, first.duration_ms / 3),
     };
     let at_ms = first.at_ms + rng.random_range(1..=latest_ms.max(1));
-    let left_ms = spec.time_limit_ms.saturating_sub(at_ms);
+    let left_ms = ends_by_ms.saturating_sub(at_ms);
     let duration_ms = rng.random_range(shortest_ms..=first.duration_ms).min(left_ms);
     // The random stream of a step is derived from its start time, so two steps must not have the same start time.
     let is_taken = group.iter().any(|step| step.at_ms == at_ms);

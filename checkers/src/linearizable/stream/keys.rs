@@ -64,7 +64,9 @@ impl StreamChecker {
                 stream
             }
             Event::Complete { process, .. } => self.active.remove(process)?,
-            Event::Fault { .. } | Event::Death { .. } | Event::Phase { .. } => return None,
+            Event::Fault { .. } | Event::Death { .. } | Event::Overload { .. } | Event::Phase { .. } => {
+                return None;
+            }
         };
         self.streams[stream].on_event(event)
     }

@@ -73,6 +73,8 @@ impl System for Etcd {
             version_of: Some(version_of),
             // The exit status of a Go program after a panic.
             panic_status: 2,
+            // etcd stops after a disk error, in some places with a panic.
+            deliberate_panics: &["no space left on device", "input/output error"],
             // As in raft-kv, an election takes at most six election timeouts. After a partition, the members need up to
             // six more election timeouts to reconnect.
             elects_within: Some(12),
@@ -166,6 +168,9 @@ impl StartNode for Etcd {
             .args(["--heartbeat-interval", &settings.heartbeat_ms.to_string()])
             .args(["--election-timeout", &settings.election_ms.to_string()])
             .args(["--snapshot-count", &settings.snapshot_entries.to_string()])
+            // By default, etcd refuses a change of members for 5 s after a node has reconnected. That is longer than the
+            // time between two faults.
+            .arg("--strict-reconfig-check=false")
             .arg(format!("--pre-vote={}", settings.pre_vote));
         if let Some(option) = catch_up_option(&program.version) {
             command.args([option, &settings.snapshot_entries.div_ceil(10).to_string()]);

@@ -26,6 +26,7 @@ tests!(
     a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate,
     monotonic_cannot_be_skewed_if_waits_are_not_traced,
     a_program_that_is_executed_by_another_is_hooked,
+    a_program_without_inherited_descriptors_is_hooked,
     an_exec_removes_a_hook_without_traced_waits,
     a_traced_process_can_be_stopped_and_continued,
     exit_statuses_are_reported,
@@ -154,6 +155,16 @@ fn a_program_that_is_executed_by_another_is_hooked() {
     assert!(clock.is_mapped_by(waiter.child.pid()).expect("readable"));
     clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
     assert!(waiter.end() >= LENGTH);
+}
+
+fn a_program_without_inherited_descriptors_is_hooked() {
+    let (clock, waiter) = (clock(Level::Waits), waiter::command("read"));
+    let script =
+        r#"for path in /proc/self/fd/*; do fd=${path##*/}; ((fd > 2)) && exec {fd}>&-; done; exec "$@""#;
+    let mut command = Command::new("bash");
+    command.args(["-c", script, "bash"]).arg(waiter.get_program()).args(waiter.get_args());
+    let waiter = Waiter::of(&clock, command);
+    assert!(clock.is_mapped_by(waiter.child.pid()).expect("readable"));
 }
 
 fn an_exec_removes_a_hook_without_traced_waits() {
