@@ -4,11 +4,25 @@
 //! other groups of faults omit unsupported faults, and faults under which even a correct system may fail. The report
 //! contains the reason for each omitted fault.
 
-use nemesis::capability::Capabilities;
+use std::path::Path;
+use std::sync::OnceLock;
+
+use nemesis::capability::{Capabilities, DEFECT_HELP, Defect};
 use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{FAULTS, Fault, Needs, find};
 use systems::System;
 use systems::error::{Error, Result};
+
+/// The capabilities of this machine. The first call probes the machine, and later calls return the same result.
+///
+/// # Errors
+///
+/// Fails if the probe shows a defect of the harness. A first call after the start of a thread is such a defect.
+pub(crate) fn machine(tun: &Path) -> Result<&'static Capabilities> {
+    static MACHINE: OnceLock<std::result::Result<Capabilities, Defect>> = OnceLock::new();
+    let probed = MACHINE.get_or_init(|| Capabilities::probe(tun));
+    probed.as_ref().map_err(|defect| Error::harness(defect).help(DEFECT_HELP))
+}
 
 /// The faults of a run.
 #[derive(Clone, Debug)]
@@ -44,17 +58,13 @@ impl SelectedFaults {
     }
 }
 
-/// Selects the faults from the list on the command line. `probe` determines the capabilities of the machine. This
-/// function calls `probe` only if a fault needs more than processes and links, which are always available.
+/// Selects the faults from the list on the command line. The machine is probed only if a fault needs more than processes
+/// and links, without which no run starts. `tun` is `None` for the simulation, which needs nothing from the machine.
 ///
 /// # Errors
 ///
 /// Fails if a requested fault does not exist, or if a fault that was requested by name is not supported.
-pub(crate) fn choose<M: Into<Option<Capabilities>>>(
-    text: &str,
-    system: &dyn System,
-    probe: impl FnOnce() -> M,
-) -> Result<SelectedFaults> {
+pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Result<SelectedFaults> {
     let (all, requested) = text.split(',').map(str::trim).partition::<Vec<_>, _>(|item| *item == "all");
     let requested =
         selection::parse(&requested.join(",")).map_err(|error| Error::usage(error.to_string()))?;
@@ -65,15 +75,16 @@ pub(crate) fn choose<M: Into<Option<Capabilities>>>(
     let all = if is_all { FAULTS } else { &[] };
 
     let is_special = |fault: &dyn Fault| !matches!(fault.needs(), Needs::Processes | Needs::Links);
-    let machine =
-        requested_faults.clone().chain(all.iter().copied()).any(is_special).then(probe).and_then(Into::into);
-    // A group may omit what the machine lacks, but it must not hide a defect.
-    let mut missing =
-        machine.iter().flat_map(Capabilities::all).filter_map(|(_, found)| found.as_ref().err());
-    if let Some(defect) = missing.find(|missing| missing.is_defect()) {
-        return Err(Error::harness(defect).help(&defect.help));
+    let needs_probe = requested_faults.clone().chain(all.iter().copied()).any(is_special);
+    let machine = tun.filter(|_| needs_probe).map(machine).transpose()?;
+    // Every run needs these capabilities. If their test has failed only by chance, runs would pass without their faults.
+    let mut basics = [Needs::Processes, Needs::Links].into_iter();
+    if let Some(missing) = basics.find_map(|needs| machine?.missing(needs)) {
+        return Err(
+            Error::harness(format!("this machine cannot run a cluster: {missing}")).help(&missing.help)
+        );
     }
-    let unsupported_reason = |fault: &dyn Fault| unsupported_reason(fault, machine.as_ref(), system);
+    let unsupported_reason = |fault: &dyn Fault| unsupported_reason(fault, machine, system);
     let opt_in_reason =
         |fault: &dyn Fault| fault.opt_in_reason().or_else(|| (system.facts().opt_in_reason)(fault));
     let is_supported = |choice: &Choice| {
@@ -153,32 +164,32 @@ mod tests {
 
     use super::*;
 
-    fn unexpected_probe() -> Capabilities {
-        panic!("only processes and links are needed")
+    /// A probe would fail, because tests have several threads.
+    fn choose(text: &str, system: &dyn System) -> Result<SelectedFaults> {
+        super::choose(text, system, Some("/dev/net/tun".as_ref()))
     }
 
     #[test]
     fn faults_of_processes_and_links_are_selected_without_probing_the_machine() {
-        let selected = choose("kill,partition:minority", &RaftKv, unexpected_probe).expect("they exist");
+        let selected = choose("kill,partition:minority", &RaftKv).expect("they exist");
         let names = selected.faults.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!((names.join(" ").as_str(), selected.is_all), ("kill partition:minority", false));
     }
 
     #[test]
     fn a_group_reports_its_omitted_faults() {
-        let selected = choose("packets", &RaftKv, unexpected_probe).expect("a group");
+        let selected = choose("packets", &RaftKv).expect("a group");
         assert!(selected.faults.iter().all(|choice| choice.group == Some("packets")));
         let [data, tcp] = &selected.left_out[..] else { panic!("{:?}", selected.left_out) };
         assert!(data.starts_with("corrupt-data: ") && tcp.starts_with("slow-tcp: "), "{data}; {tcp}");
-        let selected = choose("packets,corrupt-data,slow-tcp", &RaftKv, unexpected_probe)
-            .expect("a group and two faults");
+        let selected = choose("packets,corrupt-data,slow-tcp", &RaftKv).expect("a group and two faults");
         assert!(selected.faults.iter().any(|choice| choice.fault == "corrupt-data"));
         assert!(selected.left_out.is_empty(), "they were requested by name: {:?}", selected.left_out);
     }
 
     #[test]
     fn a_mistyped_name_is_a_usage_error() {
-        let error = choose("kill,alll", &RaftKv, unexpected_probe).expect_err("no such fault");
+        let error = choose("kill,alll", &RaftKv).expect_err("no such fault");
         assert!(error.message.contains("no fault `alll`, did you mean `all`?"), "{error}");
     }
 
@@ -191,11 +202,11 @@ mod tests {
         let (system, _) = systems::find_version(file.to_str().expect("a path of ours")).expect("well-formed");
         std::fs::remove_file(file).expect("it is ours");
 
-        let selected = choose("packets", system, unexpected_probe).expect("the group has other faults");
+        let selected = choose("packets", system).expect("the group has other faults");
         assert!(selected.faults.iter().all(|choice| choice.fault != "delay"), "{selected:?}");
         let left_out = selected.left_out.iter().find(|reason| reason.starts_with("delay: "));
         assert!(left_out.is_some_and(|reason| reason.contains("deleted by hand")), "{selected:?}");
-        let error = choose("delay", system, unexpected_probe).expect_err("it is excluded");
+        let error = choose("delay", system).expect_err("it is excluded");
         assert!(error.message.contains("its sessions are deleted by hand"), "{error}");
     }
 }

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use crate::clock;
 use crate::disk;
 use crate::faults::Needs;
-use crate::net::doctor;
+use crate::net::{doctor, single_threaded};
 use crate::proc;
 
 /// The advice for the user if the harness has detected a defect in itself.
@@ -32,18 +32,45 @@ impl MissingCapability {
     pub(crate) fn new(reason: &impl ToString, help: &str) -> Self {
         Self { reason: reason.to_string(), help: help.to_owned() }
     }
+}
 
-    /// Whether the cause is a defect of the harness, and not a limit of the machine.
-    pub fn is_defect(&self) -> bool {
-        self.help == DEFECT_HELP
+/// A test of a capability has shown a defect of the harness. This says nothing about the machine, so it is never a reason
+/// to run without a fault.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Defect(pub String);
+
+/// Why the test of a capability has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TrialError {
+    /// The machine lacks the capability.
+    #[error(transparent)]
+    Missing(#[from] MissingCapability),
+    /// The harness is at fault.
+    #[error(transparent)]
+    Defect(#[from] Defect),
+}
+
+impl TrialError {
+    /// What the user can do.
+    pub fn help(&self) -> &str {
+        match self {
+            Self::Missing(missing) => &missing.help,
+            Self::Defect(_) => DEFECT_HELP,
+        }
     }
+}
+
+/// Checks that this process may fork, which the tests of the sandbox and of the disk do.
+pub(crate) fn may_fork() -> Result<(), Defect> {
+    single_threaded().map_err(|error| Defect(format!("the machine was probed too late: {error}")))
 }
 
 /// The result of testing a capability: how the machine provides it, or why it is missing.
 pub(crate) type Found = Result<String, MissingCapability>;
 
 /// A function that tests one capability. The argument is the result of the sandbox test.
-type Trial = fn(&doctor::Report) -> Found;
+type Trial = fn(&doctor::Report) -> Result<String, TrialError>;
 
 /// The test of each capability, in the order in which `harness doctor` shows the results. Capabilities that depend on
 /// the system under test are not included.
@@ -59,12 +86,20 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Tests all capabilities. `tun` is the path of the TUN device. This function forks, so it must be called while the
-    /// process has only one thread.
-    pub fn probe(tun: &Path) -> Self {
+    /// Tests all capabilities. `tun` is the path of the TUN device.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a test shows a defect of the harness, or if the process has several threads, because the tests fork.
+    pub fn probe(tun: &Path) -> Result<Self, Defect> {
+        may_fork()?;
         let sandbox = doctor::probe(tun);
-        let found = TRIALS.iter().map(|(needs, trial)| (*needs, trial(&sandbox))).collect();
-        Self { sandbox, found }
+        let found = TRIALS.iter().map(|(needs, trial)| match trial(&sandbox) {
+            Ok(how) => Ok((*needs, Ok(how))),
+            Err(TrialError::Missing(missing)) => Ok((*needs, Err(missing))),
+            Err(TrialError::Defect(defect)) => Err(defect),
+        });
+        Ok(Self { found: found.collect::<Result<_, _>>()?, sandbox })
     }
 
     /// Each capability with the result of its test.
@@ -79,19 +114,21 @@ impl Capabilities {
     }
 }
 
-fn processes(_sandbox: &doctor::Report) -> Found {
+fn processes(_sandbox: &doctor::Report) -> Result<String, TrialError> {
     match proc::stat(Pid::this()) {
         Ok(Some(_)) => Ok("signals, and /proc for evidence".to_owned()),
-        Ok(None) => Err(MissingCapability::new(&"/proc does not contain this process", "mount /proc")),
-        Err(error) => Err(MissingCapability::new(&format!("/proc cannot be read: {error}"), "mount /proc")),
+        Ok(None) => Err(MissingCapability::new(&"/proc does not contain this process", "mount /proc").into()),
+        Err(error) => {
+            Err(MissingCapability::new(&format!("/proc cannot be read: {error}"), "mount /proc").into())
+        }
     }
 }
 
-fn disks(_sandbox: &doctor::Report) -> Found {
+fn disks(_sandbox: &doctor::Report) -> Result<String, TrialError> {
     disk::self_test().map(|()| "a FUSE file system that can discard unsynced data".to_owned())
 }
 
-fn links(sandbox: &doctor::Report) -> Found {
+fn links(sandbox: &doctor::Report) -> Result<String, TrialError> {
     match sandbox.privileges {
         Some(privileges) => Ok(format!("a switch between namespaces, created {privileges}")),
         None => {
@@ -100,7 +137,7 @@ fn links(sandbox: &doctor::Report) -> Found {
                 .into_iter()
                 .next()
                 .unwrap_or_else(|| "the sandbox does not work".to_owned());
-            Err(MissingCapability::new(&reason, "see the sandbox checks of `harness doctor`"))
+            Err(MissingCapability::new(&reason, "see the sandbox checks of `harness doctor`").into())
         }
     }
 }
@@ -108,7 +145,20 @@ fn links(sandbox: &doctor::Report) -> Found {
 /// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on them. Both
 /// clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits are not, even
 /// correct programs fail.
-fn clocks(_sandbox: &doctor::Report) -> Found {
+fn clocks(_sandbox: &doctor::Report) -> Result<String, TrialError> {
     let tried = clock::test(clock::Level::Waits);
     tried.map(|()| "a replaced vDSO, and waits traced with ptrace and seccomp".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_probe_beside_another_thread_is_a_defect_and_not_a_missing_capability() {
+        let probed = std::thread::spawn(|| (Capabilities::probe("/dev/net/tun".as_ref()), disk::self_test()));
+        let (machine, disk) = probed.join().expect("the probe does not panic");
+        assert!(machine.is_err(), "{machine:?}");
+        assert!(matches!(disk, Err(TrialError::Defect(_))), "{disk:?}");
+    }
 }

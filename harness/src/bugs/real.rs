@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use checkers::Verdict;
-use nemesis::capability::Capabilities;
 use raft_kv::bugs::Bug;
 use systems::error::{Error, Result};
 use systems::shell;
@@ -50,13 +49,12 @@ struct Search<'a> {
 impl Cells {
     /// Tests what this machine supports. Call this function while the process has only one thread.
     pub(crate) fn new(bugs: &[&'static Bug], tun: &Path) -> Result<Self> {
-        let machine = Capabilities::probe(tun);
+        let machine = crate::faults::machine(tun)?;
         if let Some(missing) = machine.missing(nemesis::faults::Needs::Links) {
             return Err(Error::harness(missing)
                 .help("run `harness doctor`, or use only the simulation with --simulate"));
         }
-        let config =
-            |options: String| Ok(RunSpec::from_words(&options)?.resolve_on(|| Some(machine.clone()))?.config);
+        let config = |options: String| Ok(RunSpec::from_words(&options)?.resolve(tun)?.config);
         let cells = Faults::BOTH.into_iter().flat_map(|faults| bugs.iter().map(move |&bug| (bug, faults)));
         Ok(Self(cells.map(|(bug, faults)| (bug, faults, config(faults.options(bug, Mode::Real)))).collect()))
     }

@@ -75,7 +75,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         return super::print(&printed.collect::<Result<Vec<_>>>()?.join("\n")).map(|()| ExitCode::SUCCESS);
     }
     let published = args.write.then(|| Published::open(&args.place.results.join("README.md"))).transpose()?;
-    // All plans are drawn before the first run starts, because the probe of this machine needs a process with one thread.
+    // A defect of the probe must end the command, and not only the rows that need it.
+    crate::faults::machine(&args.place.tun)?;
     let tasks = chosen.into_iter().map(|row| Task { plans: plans(&row, args), row }).collect();
     let runner = Runner {
         results: args.place.results.join("conformance"),

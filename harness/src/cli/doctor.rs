@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use nemesis::capability::Capabilities;
 use nemesis::faults::FAULTS;
 use systems::error::Result;
 use systems::fetch::Package;
@@ -17,8 +16,7 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    // This must come first: the probe forks, and a process with several threads must not fork.
-    let machine = Capabilities::probe(&args.tun);
+    let machine = crate::faults::machine(&args.tun)?;
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
         lines.push((check.ok, check.name.to_owned(), check.detail.clone(), check.help.clone()));

@@ -42,6 +42,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     super::seeds(args.series.seed, args.runs)?;
     let scenarios = args.scenarios.iter().map(|name| Ok((name, scenario::find(name)?.about)));
     let scenarios = scenarios.collect::<Result<Vec<_>>>()?;
+    // A defect of the probe must end the command, and not only the systems that need it.
+    crate::faults::machine(&args.series.place.tun)?;
     let systems = if args.systems.is_empty() { default_systems(args) } else { args.systems.clone() };
     let mut cases = Vec::new();
     for (name, about) in scenarios {

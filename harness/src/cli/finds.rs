@@ -35,7 +35,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         let entries = chosen.iter().map(|&(find, version)| describe(find, version));
         return super::print(&entries.collect::<String>()).map(|()| ExitCode::SUCCESS);
     }
-    // All plans are drawn before the first run starts, because the probe of this machine needs a process with one thread.
+    // A defect of the probe must end the command, and not only the finds that need it.
+    crate::faults::machine(&args.series.place.tun)?;
     let mut cases = Vec::new();
     for (find, version) in chosen {
         let seeds = super::seeds(args.series.seed, args.runs.unwrap_or(find.runs))?;

@@ -15,7 +15,7 @@ use systems::System;
 use systems::error::Result;
 use systems::parameters::Parameter;
 
-use crate::faults::unsupported_reason;
+use crate::faults::{machine, unsupported_reason};
 use crate::scenario::{self, SCENARIOS};
 use crate::workload::WORKLOADS;
 
@@ -66,8 +66,7 @@ const KINDS: [Kind; 12] = [
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
     if args.kind == Some(Kind::Faults) {
-        // The probe forks. This is safe here, because the process still has only one thread.
-        super::print(&faults(&Capabilities::probe(&args.tun), system))?;
+        super::print(&faults(machine(&args.tun)?, system))?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.kind == Some(Kind::Scenarios) {

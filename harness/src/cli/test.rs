@@ -69,7 +69,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             consent::admit(&mut plan, args.allow_programs)?;
             plan.check_system()?;
             if plan.schedule.needs(nemesis::faults::Needs::Disks) {
-                nemesis::disk::self_test().map_err(|missing| Error::harness(&missing).help(missing.help))?;
+                nemesis::disk::self_test().map_err(|error| Error::harness(&error).help(error.help()))?;
             }
             // The settings may have been edited, so derive the expectations that depend on them again.
             (plan.in_environment(None), Vec::new())

@@ -164,7 +164,7 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
         // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
         level = Level::Waits;
     }
-    nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help))?;
+    nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
     let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));
     nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {
         Error::harness(format!("failed to create the shared memory of the clock hook: {error}"))

@@ -111,9 +111,10 @@ pub(crate) fn run(options: &Options, fail_on: FailOn) -> Result<Finished> {
     let runner =
         Runner { results: options.directory.join("runs"), tun: options.tun.clone(), keep_going: false };
     let children = Arc::new(ChildProcesses::default());
-    cancel_on_signals(&children)?;
-    // All entries are checked before the first run, so that a mistake in the file ends the night at once.
+    // All entries are checked before the first run, so that a mistake in the file ends the night at once. This
+    // probes the machine, so it must come before the first thread.
     let worker = Worker::new(&options.matrix.entries, &runner, &children, first_seed(&options.night)?)?;
+    cancel_on_signals(&children)?;
     let elapsed_before = done.iter().map(|outcome| outcome.ended_s).fold(0.0, f64::max);
     let elapsed = || elapsed_before + clock.elapsed().as_secs_f64();
     let mut night = Night::new(&options.night, &options.shard.label());

@@ -64,7 +64,7 @@ impl Planner {
     pub fn new(spec: SimulationSpec) -> Result<Self> {
         spec.run.cluster.system.as_deref().map(check_system).transpose()?;
         let config =
-            RunConfig { spec: None, draws_operation_timeout: false, ..spec.run.resolve_on(|| None)?.config };
+            RunConfig { spec: None, draws_operation_timeout: false, ..spec.run.resolve_on(None)?.config };
         let planner = Self { spec, config };
         check_plan(&planner.plan(1)?).map(|()| planner)
     }

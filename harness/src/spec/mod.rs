@@ -10,7 +10,6 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
-use nemesis::capability::Capabilities;
 use raft_kv::node::Tuning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -472,11 +471,11 @@ impl RunSpec {
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
     pub fn resolve(&self, tun: &Path) -> Result<Resolved> {
-        self.resolve_on(|| Some(Capabilities::probe(tun)))
+        self.resolve_on(Some(tun))
     }
 
-    /// Like [`resolve`](Self::resolve). `probe` returns `None` for the simulation, which needs nothing from the machine.
-    pub(crate) fn resolve_on(&self, probe: impl FnOnce() -> Option<Capabilities>) -> Result<Resolved> {
+    /// Like [`resolve`](Self::resolve). `tun` is `None` for the simulation, which needs nothing from the machine.
+    pub(crate) fn resolve_on(&self, tun: Option<&Path>) -> Result<Resolved> {
         let (system, program) = self.cluster.system()?;
         let facts = system.facts();
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
@@ -513,7 +512,7 @@ impl RunSpec {
             Some(scenario) => scenario.faults(),
             None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
         };
-        let mut chosen = faults::choose(&faults, system, probe)?;
+        let mut chosen = faults::choose(&faults, system, tun)?;
         let other_program = self.other_program(system)?;
         chosen.match_versions(&faults, other_program.is_some())?;
         let variety = match (spec.swarm, chosen.is_all) {

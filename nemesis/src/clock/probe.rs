@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Change, Child, Clock, Level, NodeClock};
-use crate::capability::MissingCapability;
+use crate::capability::{Defect, MissingCapability, TrialError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
 pub const ARGUMENT: &str = "clock-probe";
@@ -38,6 +38,8 @@ const ATTEMPTS: usize = 3;
 
 /// The output of a successful self-test.
 const SUCCESS: &str = "works";
+/// The exit status of a self-test that has shown a defect of the harness.
+const DEFECT_STATUS: u8 = 3;
 
 /// Runs the probe, which responds to requests until the standard input ends. Alternatively, runs the self-test that
 /// [`test()`] requests.
@@ -48,8 +50,10 @@ pub fn main() -> ExitCode {
             "waits" => self_test(Level::Waits),
             _ => Err(io::Error::other("unknown self-test")),
         };
+        let is_defect =
+            result.as_ref().err().and_then(io::Error::get_ref).is_some_and(|error| error.is::<Defect>());
         println!("{}", result.map_or_else(|error| error.to_string(), |()| SUCCESS.to_owned()));
-        return ExitCode::SUCCESS;
+        return ExitCode::from(if is_defect { DEFECT_STATUS } else { 0 });
     }
     match respond(io::stdin().lock(), io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -218,17 +222,20 @@ impl ClockReading {
 ///
 /// # Errors
 ///
-/// The machine cannot skew the clocks of a process at this level. The error contains the reason.
-pub fn test(level: Level) -> Result<(), MissingCapability> {
+/// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
+pub fn test(level: Level) -> Result<(), TrialError> {
     if !cfg!(target_arch = "x86_64") {
         return Err(MissingCapability::new(
             &UNSUPPORTED,
             "use an x86-64 machine, or run without clock faults",
-        ));
+        )
+        .into());
     }
     let help = "clock faults need ptrace of child processes and a seccomp filter; a container may forbid either, and \
                 kernel.yama.ptrace_scope must be below 3";
-    let missing = |what: &str| MissingCapability::new(&format!("failed to skew {level}: {what}"), help);
+    let missing = |what: &str| {
+        TrialError::from(MissingCapability::new(&format!("failed to skew {level}: {what}"), help))
+    };
     let mut command = Probe::command();
     command.arg(match level {
         Level::Reads => "reads",
@@ -238,6 +245,7 @@ pub fn test(level: Level) -> Result<(), MissingCapability> {
     match String::from_utf8_lossy(&output.stdout).trim() {
         SUCCESS => Ok(()),
         "" => Err(missing(&format!("the self-test ended without output: {}", output.status))),
+        what if output.status.code() == Some(DEFECT_STATUS.into()) => Err(Defect(what.to_owned()).into()),
         what => Err(missing(what)),
     }
 }
@@ -253,7 +261,7 @@ fn self_test(level: Level) -> io::Result<()> {
             seen.0 / 1_000_000_000,
             STEP_NS / 1_000_000_000
         );
-        return Err(io::Error::other(text));
+        return Err(io::Error::other(Defect(text)));
     }
     if level == Level::Reads {
         return Ok(());

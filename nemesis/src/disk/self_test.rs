@@ -24,7 +24,7 @@ use super::probe;
 use super::rules::Pattern;
 use super::state::DATA;
 use super::{FaultyDisk, Mode, Unsynced};
-use crate::capability::{DEFECT_HELP, MissingCapability};
+use crate::capability::{Defect, MissingCapability, TrialError, may_fork};
 use crate::net::become_root_of;
 use crate::target::Rng;
 
@@ -39,7 +39,8 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 /// # Errors
 ///
 /// A step of the test failed. The error contains the step and a possible solution.
-pub fn self_test() -> Result<(), MissingCapability> {
+pub fn self_test() -> Result<(), TrialError> {
+    may_fork()?;
     let directory = mkdtemp(&std::env::temp_dir().join("faulty-disk-XXXXXX"))
         .map_err(|errno| missing(format!("failed to create a temporary directory: {errno}")))?;
     let outcome = in_child(|| try_in_own_namespace(&directory));
@@ -48,11 +49,11 @@ pub fn self_test() -> Result<(), MissingCapability> {
     outcome
 }
 
-fn missing(what: impl Into<String>) -> MissingCapability {
-    MissingCapability { reason: what.into(), help: "run without disk faults".to_owned() }
+fn missing(what: impl Into<String>) -> TrialError {
+    MissingCapability { reason: what.into(), help: "run without disk faults".to_owned() }.into()
 }
 
-fn in_child(work: impl FnOnce() -> Result<(), MissingCapability>) -> Result<(), MissingCapability> {
+fn in_child(work: impl FnOnce() -> Result<(), TrialError>) -> Result<(), TrialError> {
     let failed = |errno: Errno| missing(format!("failed to fork: {errno}"));
     let (from_child, to_parent) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
     // SAFETY: the process has only one thread, so the child may run any code.
@@ -61,9 +62,12 @@ fn in_child(work: impl FnOnce() -> Result<(), MissingCapability>) -> Result<(), 
             drop(from_child);
             let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
             let report = match outcome {
-                Ok(Ok(())) => "ok\n".to_owned(),
-                Ok(Err(MissingCapability { reason, help })) => format!("{reason}\n{help}"),
-                Err(_) => "the disk test panicked\n".to_owned(),
+                Ok(Ok(())) => "works".to_owned(),
+                Ok(Err(TrialError::Missing(MissingCapability { reason, help }))) => {
+                    format!("missing\n{reason}\n{help}")
+                }
+                Ok(Err(TrialError::Defect(defect))) => format!("defect\n{defect}"),
+                Err(_) => "defect\nthe test of the disk panicked".to_owned(),
             };
             let _ = File::from(to_parent).write_all(report.as_bytes());
             // SAFETY: `_exit` ends the child without running the exit handlers of the parent.
@@ -81,17 +85,18 @@ fn in_child(work: impl FnOnce() -> Result<(), MissingCapability>) -> Result<(), 
             // end.
             let _ = kill(child, Signal::SIGKILL);
             let _ = waitpid(child, None);
-            match report.split_once('\n') {
-                Some(("ok", _)) => Ok(()),
-                Some((what, help)) if !help.is_empty() => Err(MissingCapability::new(&what, help)),
-                Some((what, _)) => Err(missing(what)),
-                None => Err(missing("the disk did not respond in time")),
+            match report.splitn(3, '\n').collect::<Vec<_>>()[..] {
+                ["works"] => Ok(()),
+                ["missing", reason, help] => Err(MissingCapability::new(&reason, help).into()),
+                ["defect", what] => Err(Defect(what.to_owned()).into()),
+                _ if answered => Err(Defect("the test of the disk ended without a result".to_owned()).into()),
+                _ => Err(missing("the disk did not respond in time")),
             }
         }
     }
 }
 
-fn try_in_own_namespace(at: &Path) -> Result<(), MissingCapability> {
+fn try_in_own_namespace(at: &Path) -> Result<(), TrialError> {
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     unshare_mounts()
         .and_then(|()| {
@@ -116,7 +121,7 @@ fn try_in_own_namespace(at: &Path) -> Result<(), MissingCapability> {
 
 /// Verifies that a power loss discards a new file and the unsynced tail of an older file, and keeps the synced data.
 /// The receipt of a power loss cannot show this, because only the disk knows which data of a node is synced.
-fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), MissingCapability> {
+fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), TrialError> {
     let paths = ["log", "new"].map(|name| format!("{DATA}/{name}"));
     let [log, new] = &paths;
     probe::write(at, log, &[0x55; 4096], true)
@@ -138,7 +143,7 @@ fn test_power_loss(disk: &Disk, at: &Path) -> Result<(), MissingCapability> {
         [Some(4097..), None] => "keeps the unsynced tail of a file",
         [_, None] => "discards synced data",
     };
-    Err(MissingCapability::new(&format!("the power loss of the harness {defect}"), DEFECT_HELP))
+    Err(Defect(format!("the power loss of the harness {defect}")).into())
 }
 
 /// Creates a mount namespace. If the user is not root, also creates a user namespace.

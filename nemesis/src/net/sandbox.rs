@@ -220,7 +220,7 @@ fn unshare(ways: &[Privileges]) -> Result<Privileges, StepError> {
     Err(refusal.expect("there is at least one way"))
 }
 
-pub(super) fn single_threaded() -> Result<(), SandboxError> {
+pub(crate) fn single_threaded() -> Result<(), SandboxError> {
     // If `/proc/self/task` cannot be read, assume one thread. The kernel makes a similar check: it does not create a
     // user namespace for a process with several threads.
     let threads = fs::read_dir("/proc/self/task").map_or(1, Iterator::count);

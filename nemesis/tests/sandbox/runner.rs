@@ -148,7 +148,8 @@ pub(crate) fn run(tests: &[Test], arguments: &[String]) -> ExitCode {
     println!("\nrunning {} tests", chosen.len());
     let began = Instant::now();
     // The probe forks, so it must run before this process starts any thread.
-    let machine = (!chosen.is_empty()).then(|| Capabilities::probe(&tun()));
+    let machine =
+        (!chosen.is_empty()).then(|| Capabilities::probe(&tun()).expect("the harness has no defect"));
     let lack = |run: &Run| machine.as_ref().and_then(|machine| machine.missing(run.needs));
     // In CI, a missing capability is an error. Otherwise ignored tests would go unnoticed.
     let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true");
