@@ -13,6 +13,8 @@ use nemesis::faults::{FAULTS, Fault, Needs, find};
 use systems::System;
 use systems::error::{Error, Result};
 
+use crate::left_out::{Kind, LeftOut};
+
 /// The capabilities of this machine. The first call probes the machine, and later calls return the same result.
 ///
 /// # Errors
@@ -31,8 +33,8 @@ pub(crate) struct SelectedFaults {
     pub faults: Vec<Choice>,
     /// Whether `all` was requested. With `all`, a run may contain only some of the selected faults.
     pub is_all: bool,
-    /// The faults of requested groups that were omitted, each with the reason, in the format `wipe: …`.
-    pub left_out: Vec<String>,
+    /// The faults of requested groups that were omitted.
+    pub left_out: LeftOut,
 }
 
 impl SelectedFaults {
@@ -52,7 +54,7 @@ impl SelectedFaults {
         }
         if is_selected && !has_other_version && !text.contains(NAME) && self.faults.len() > 1 {
             self.faults.retain(|choice| choice.fault != NAME);
-            self.left_out.push(format!("{NAME}: it needs --other-version or --other-binary"));
+            self.left_out.add(Kind::Fault, NAME, "it needs --other-version or --other-binary");
         }
         Ok(())
     }
@@ -96,14 +98,14 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
         choice.group.is_some()
             && requested.iter().any(|other| other.group == choice.group && is_supported(other))
     };
-    let mut selected = SelectedFaults { is_all, faults: Vec::new(), left_out: Vec::new() };
+    let mut selected = SelectedFaults { is_all, faults: Vec::new(), left_out: LeftOut::default() };
     for choice in &requested {
         let fault = find(&choice.fault).expect("`selection::parse` accepts only existing faults");
         match unsupported_reason(fault) {
             None if choice.group.is_some() && opt_in_reason(fault).is_some() => (),
             None => selected.faults.push(choice.clone()),
             Some((reason, _)) if can_be_omitted(choice) => {
-                selected.left_out.push(format!("{}: {reason}", fault.name()));
+                selected.left_out.add(Kind::Fault, fault.name(), reason);
             }
             Some((reason, help)) => {
                 let error = Error::harness(format!("{} cannot be injected: {reason}", fault.name()));
@@ -116,7 +118,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
     {
         let is_requested = selected.faults.iter().any(|choice| choice.fault == fault.name());
         if let Some(reason) = opt_in_reason(*fault).filter(|_| !is_requested) {
-            selected.left_out.push(format!("{}: {reason}", fault.name()));
+            selected.left_out.add(Kind::Fault, fault.name(), reason);
         }
     }
     for fault in all {
@@ -124,7 +126,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
         let reason = unsupported_reason(*fault).map(|(reason, _)| reason);
         match reason.or_else(|| opt_in_reason(*fault).map(str::to_owned)) {
             _ if selected.faults.contains(&choice) => (),
-            Some(reason) => selected.left_out.push(format!("{}: {reason}", fault.name())),
+            Some(reason) => selected.left_out.add(Kind::Fault, fault.name(), reason),
             None => selected.faults.push(choice),
         }
     }
@@ -180,7 +182,9 @@ mod tests {
     fn a_group_reports_its_omitted_faults() {
         let selected = choose("packets", &RaftKv).expect("a group");
         assert!(selected.faults.iter().all(|choice| choice.group == Some("packets")));
-        let [data, tcp] = &selected.left_out[..] else { panic!("{:?}", selected.left_out) };
+        let mut lines = selected.left_out.lines();
+        lines.sort();
+        let [data, tcp] = &lines[..] else { panic!("{lines:?}") };
         assert!(data.starts_with("corrupt-data: ") && tcp.starts_with("slow-tcp: "), "{data}; {tcp}");
         let selected = choose("packets,corrupt-data,slow-tcp", &RaftKv).expect("a group and two faults");
         assert!(selected.faults.iter().any(|choice| choice.fault == "corrupt-data"));
@@ -204,7 +208,7 @@ mod tests {
 
         let selected = choose("packets", system).expect("the group has other faults");
         assert!(selected.faults.iter().all(|choice| choice.fault != "delay"), "{selected:?}");
-        let left_out = selected.left_out.iter().find(|reason| reason.starts_with("delay: "));
+        let left_out = selected.left_out.lines().into_iter().find(|reason| reason.starts_with("delay: "));
         assert!(left_out.is_some_and(|reason| reason.contains("deleted by hand")), "{selected:?}");
         let error = choose("delay", system).expect_err("it is excluded");
         assert!(error.message.contains("its sessions are deleted by hand"), "{error}");

@@ -28,6 +28,7 @@ mod forward;
 mod hunt;
 mod index;
 pub mod judge;
+pub mod left_out;
 mod limits;
 mod logs;
 mod maintenance;

@@ -26,6 +26,9 @@ const DELETE_BYTES_MIN: u64 = 1 << 20;
 /// Number of bytes that are read from the end of a log to find its last lines.
 const LAST_LINES_BYTES: u64 = 16 << 10;
 
+/// Maximum size of the copy of a log in the example of a failure, in bytes.
+const COPY_BYTES: u64 = 256 << 10;
+
 /// A log whose size is limited by deleting its middle.
 pub(crate) struct BoundedLog {
     path: PathBuf,
@@ -139,15 +142,42 @@ fn times_path(log: &Path) -> PathBuf {
     log.with_added_extension("times")
 }
 
-/// Returns the lines that were written to a log in a period (`CLOCK_MONOTONIC`, in nanoseconds). Each line has the time
-/// at which the harness noticed the line. Returns no lines if these times were not recorded.
-pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, String)> {
-    let Ok(times) = fs::read_to_string(times_path(log)) else { return Vec::new() };
+/// The recorded lengths of a log. Empty if there are none.
+fn read_growth(log: &Path) -> Vec<Growth> {
+    let times = fs::read_to_string(times_path(log)).unwrap_or_default();
     let growth = times.lines().filter_map(|line| {
         let (at, length) = line.split_once(' ')?;
         Some((at.parse().ok()?, length.parse().ok()?))
     });
-    let growth = growth.collect::<Vec<Growth>>();
+    growth.collect()
+}
+
+/// Copies the part of a log around a moment (`CLOCK_MONOTONIC`, in nanoseconds), with the times of its lines. A short log is
+/// copied completely. Without recorded times, the end of the log is copied.
+///
+/// # Errors
+///
+/// Fails if the log cannot be read, or the copy cannot be written.
+pub(crate) fn copy_around(log: &Path, to: &Path, at_ns: u64) -> io::Result<()> {
+    let (growth, mut source) = (read_growth(log), File::open(log)?);
+    let length = source.metadata()?.len();
+    let at = growth.iter().find(|(noticed, _)| *noticed >= at_ns).map_or(length, |(_, length)| *length);
+    // The cause of a failure is written before it, so most of the copy comes from there.
+    let end = at.saturating_add(COPY_BYTES / 4).max(COPY_BYTES).min(length);
+    let start = end.saturating_sub(COPY_BYTES);
+    let mut bytes = Vec::new();
+    source.seek(SeekFrom::Start(start))?;
+    source.take(end - start).read_to_end(&mut bytes)?;
+    systems::file::replace(to, &bytes)?;
+    let kept = growth.iter().filter(|(_, length)| *length > start);
+    let times = kept.map(|&(at, length)| format!("{at} {}\n", length.min(end) - start)).collect::<String>();
+    if times.is_empty() { Ok(()) } else { systems::file::replace(&times_path(to), times.as_bytes()) }
+}
+
+/// Returns the lines that were written to a log in a period (`CLOCK_MONOTONIC`, in nanoseconds). Each line has the time
+/// at which the harness noticed the line. Returns no lines if these times were not recorded.
+pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, String)> {
+    let growth = read_growth(log);
     let first = growth.partition_point(|(at, _)| *at < from);
     let end = growth.partition_point(|(at, _)| *at <= until);
     let Some(&(_, length)) = growth[..end].last().filter(|_| first < end) else { return Vec::new() };
@@ -266,5 +296,20 @@ mod tests {
         let last = length / 64 - 1;
         assert_eq!(lines, [format!("{:063}", last - 1), format!("{last:063}")]);
         assert_eq!(last_lines(&test_log.path, 64, 12).expect("it is there"), [format!("{:063}", 0)]);
+    }
+
+    #[test]
+    fn the_copy_of_a_long_log_contains_the_lines_around_the_moment_with_their_times() {
+        let (mut log, copy) = (TestLog::new("around"), TestLog::new("around-copy"));
+        log.append(8 * COPY_BYTES);
+        // Line n is noticed at the time n.
+        let times = (0..log.lines).map(|line| format!("{line} {}\n", (line + 1) * 64)).collect::<String>();
+        fs::write(times_path(&log.path), times).expect("a temporary file");
+        copy_around(&log.path, &copy.path, 10_000).expect("temporary files");
+        assert_eq!(fs::metadata(&copy.path).expect("it was written").len(), COPY_BYTES);
+        assert_eq!(timed_lines(&copy.path, (9_000, 10_500)), timed_lines(&log.path, (9_000, 10_500)));
+        for path in [&log.path, &copy.path] {
+            fs::remove_file(times_path(path)).expect("it is ours");
+        }
     }
 }

@@ -113,6 +113,7 @@ impl Report<'_> {
                 @for cause in causes.into_iter().flatten() {
                     p.cause { (one_line(cause)) }
                 }
+                @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
                 dl.commands {
                     @for (label, command) in self.commands(verdict) {
                         dt { (label) } dd { code { (one_line(&command)) } }

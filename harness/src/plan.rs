@@ -17,7 +17,7 @@ use checkers::model::Object;
 use checkers::{
     Consistency, Expectations, ExpectedFault, MajorityService, RaftSettings, SITUATIONS, ServiceTimes,
 };
-use nemesis::draw::{DrawError, ScheduleSpec, draw};
+use nemesis::draw::{DrawError, ScheduleSpec, draw, impossible};
 use nemesis::faults::Needs;
 use nemesis::net::Tcp;
 use nemesis::schedule::Schedule;
@@ -30,6 +30,7 @@ use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Guard, RaftKv, Settings, StartNode, System};
 use systems::{file, names, shell};
 
+use crate::left_out::{Kind, LeftOut};
 use crate::spec::{RunConfig, RunSpec, Variety};
 use crate::workload::Workload;
 use crate::{maintenance, simulation, swarm, workload};
@@ -92,6 +93,9 @@ pub struct Plan {
     pub schedule: Schedule,
     /// What the checkers require of the run.
     pub expectations: Expectations,
+    /// What was requested, but is not part of this run.
+    #[serde(default, skip_serializing_if = "LeftOut::is_empty")]
+    pub left_out: LeftOut,
     /// The environment of a simulated run; `None` for a run on real processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub simulation: Option<simulation::Environment>,
@@ -331,6 +335,11 @@ fn stream(seed: u64, purpose: u64) -> u64 {
 ///
 /// Returns a usage error, for example if a name is unknown, or if the time limit is too short for the selected faults.
 pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
+    plan_with(config, seed, None)
+}
+
+/// Like [`plan`], but with the given schedule, if there is one.
+pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedule>) -> Result<Plan> {
     config.check()?;
     let (system, workload, operation_kinds) = check_system(config)?;
     check_consistency(config)?;
@@ -344,9 +353,12 @@ pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
     drawn.operation_timeout_ms = swarm::operation_timeout_ms(&drawn, stream(seed, OPERATION_TIMEOUT));
     let config = &drawn;
     let is_leader_visible = system.facts().shows_leader;
-    let schedule = match &config.scenario {
-        Some(scenario) => scenario.schedule(config.nodes, Duration::from_millis(config.time_limit_ms))?,
-        None => random(config, streams.faults, is_leader_visible)?,
+    let schedule = match (schedule, &config.scenario) {
+        (Some(schedule), _) => schedule.clone(),
+        (None, Some(scenario)) => {
+            scenario.schedule(config.nodes, Duration::from_millis(config.time_limit_ms))?
+        }
+        (None, None) => random(config, streams.faults, is_leader_visible)?,
     };
     if !is_leader_visible && schedule.needs_leader() {
         let (name, system) = (config.scenario.as_ref().map_or("", |scenario| &scenario.name), system.name());
@@ -396,6 +408,7 @@ pub fn plan(config: &RunConfig, seed: u64) -> Result<Plan> {
         recovery_limit_ms: config.recovery_limit_ms,
         tcp: config.tcp.clone(),
         streams,
+        left_out: left_out(config, &schedule, is_leader_visible),
         schedule,
         expectations,
         simulation: None,
@@ -441,8 +454,25 @@ fn check_system(config: &RunConfig) -> Result<(&'static dyn System, &'static dyn
     Ok((system, workload, workload::operation_kinds(workload, system)?))
 }
 
-fn random(config: &RunConfig, seed: u64, is_leader_visible: bool) -> Result<Schedule> {
-    let spec = ScheduleSpec {
+/// What the configuration leaves out, and its faults that the schedule does not contain.
+fn left_out(config: &RunConfig, schedule: &Schedule, is_leader_visible: bool) -> LeftOut {
+    let mut left_out = config.left_out.clone();
+    if config.scenario.is_some() {
+        return left_out;
+    }
+    let impossible = impossible(&schedule_spec(config, is_leader_visible));
+    for name in config.faults.iter().map(|choice| choice.fault.as_str()) {
+        match impossible.iter().find(|(fault, _)| *fault == name) {
+            Some((_, reason)) => left_out.add(Kind::Fault, name, reason),
+            None if schedule.steps.iter().any(|step| step.fault == name) => (),
+            None => left_out.add(Kind::Fault, name, "not drawn; other seeds draw other faults"),
+        }
+    }
+    left_out
+}
+
+fn schedule_spec(config: &RunConfig, is_leader_visible: bool) -> ScheduleSpec<'_> {
+    ScheduleSpec {
         faults: &config.faults,
         mix: config.variety != Variety::Every,
         time_limit_ms: config.time_limit_ms,
@@ -451,13 +481,17 @@ fn random(config: &RunConfig, seed: u64, is_leader_visible: bool) -> Result<Sche
         max_concurrent_faults: config.max_concurrent_faults,
         allow_quorum_loss: config.allow_quorum_loss,
         is_leader_seen: is_leader_visible,
-    };
-    let drawn = draw(&spec, seed).map(|schedule| match &config.described {
-        // The recovery time of a system that a user describes is not known. So each fault waits until all nodes serve
-        // clients again. Without waits between the faults, the cluster could be unavailable for most of the run.
-        Some(_) => schedule.between_service(config.recovery_limit_ms),
-        None => schedule,
-    });
+    }
+}
+
+fn random(config: &RunConfig, seed: u64, is_leader_visible: bool) -> Result<Schedule> {
+    let drawn =
+        draw(&schedule_spec(config, is_leader_visible), seed).map(|schedule| match &config.described {
+            // The recovery time of a system that a user describes is not known. So each fault waits until all nodes serve
+            // clients again. Without waits between the faults, the cluster could be unavailable for most of the run.
+            Some(_) => schedule.between_service(config.recovery_limit_ms),
+            None => schedule,
+        });
     drawn.map_err(|error| {
         let usage = Error::usage(&error);
         match error {

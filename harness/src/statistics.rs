@@ -78,33 +78,25 @@ fn cumulative(hits: usize, tries: usize, p: f64) -> f64 {
     sum
 }
 
-/// The number of further pairs after which the sign test will show a difference, if `above`, `below` and equal pairs
-/// continue at the same rates. `None` if 1,000 pairs would not be enough.
-pub fn pairs_missing(above: usize, below: usize, pairs: usize) -> Option<usize> {
-    let scaled = |count: usize, total: usize| (count * total + pairs / 2) / pairs.max(1);
-    let is_enough = |total: &usize| is_significant(scaled(above, *total), scaled(below, *total));
-    (pairs.max(1)..=1000).find(is_enough).map(|total| total - pairs)
-}
-
-/// Whether the values differ significantly from zero, by the two-sided sign test at the 5 % level. Values of zero are
-/// ignored.
-pub fn differs(values: &[f64]) -> bool {
-    let above = values.iter().filter(|value| **value > 0.0).count();
-    let below = values.iter().filter(|value| **value < 0.0).count();
-    is_significant(above, below)
-}
-
-fn is_significant(above: usize, below: usize) -> bool {
-    let (n, rarer) = (above + below, above.min(below));
-    if n == 0 {
-        return false;
-    }
-    let (mut probability, mut tail) = (0.5_f64.powi(i32::try_from(n).unwrap_or(i32::MAX)), 0.0);
-    for k in 0..=rarer {
-        tail += probability;
-        probability *= (n - k) as f64 / (k + 1) as f64;
-    }
-    tail <= TAIL
+/// Whether the differences within successive pairs show that one side is higher more often than the other. Differences of
+/// zero are ignored.
+///
+/// This is a sequential sign test: the caller may ask after every pair, and stop at the first `true`. If both sides are
+/// equally likely to be higher, the ratio of the likelihoods is a martingale with the mean 1, so it ever reaches `1 / p` with
+/// a probability of at most `p` (Ville's inequality). The caller tests `measures` measures, which share the 5 %.
+pub fn differs(differences: &[f64], measures: usize) -> bool {
+    /// The alternatives: how often one side is higher, and the weight of this guess. Each side gets half of the weight.
+    const ALTERNATIVES: [(f64, f64); 3] = [(1.0, 0.5), (0.9, 0.25), (0.75, 0.25)];
+    let (mut above, mut below) = (0, 0);
+    differences.iter().any(|difference| {
+        above += i32::from(*difference > 0.0);
+        below += i32::from(*difference < 0.0);
+        // Logarithms keep the powers of long series in range. No pair against a side is a factor of 1, also if p is 1.
+        let logarithm = |p: f64, pairs: i32| if pairs == 0 { 0.0 } else { f64::from(pairs) * (2.0 * p).ln() };
+        let ratio = |p: f64| (logarithm(p, above) + logarithm(1.0 - p, below)).exp();
+        let mixed = ALTERNATIVES.iter().map(|&(p, weight)| weight * f64::midpoint(ratio(p), ratio(1.0 - p)));
+        mixed.sum::<f64>() >= measures as f64 / (2.0 * TAIL)
+    })
 }
 
 #[cfg(test)]
@@ -177,19 +169,20 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_missing_pairs_follows_from_the_rates_so_far() {
-        assert_eq!(pairs_missing(3, 0, 3), Some(3), "six of six are significant");
-        assert_eq!(pairs_missing(6, 0, 6), Some(0));
-        assert_eq!(pairs_missing(5, 5, 10), None);
-        assert!(pairs_missing(4, 1, 5).is_some_and(|more| (5..40).contains(&more)));
+    fn nine_pairs_decide_if_they_all_agree() {
+        assert!(!differs(&[1.0; 8], 5));
+        assert!(differs(&[1.0; 9], 5) && differs(&[-1.0; 9], 5));
+        assert!(!differs(&[0.0; 100], 5));
+        assert!(differs(&[-1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0].repeat(4), 5), "a few pairs may disagree");
     }
 
+    /// The test looks at each of five measures after each of 200 pairs.
     #[test]
-    fn five_of_five_are_not_enough_to_differ_and_six_are() {
-        assert!(!differs(&[1.0; 5]));
-        assert!(differs(&[1.0; 6]));
-        assert!(differs(&[-1.0; 6]));
-        assert!(!differs(&[0.0; 100]));
-        assert!(!differs(&[1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, -1.0]));
+    fn equal_sides_rarely_differ_however_often_the_test_is_asked() {
+        const SERIES: usize = 1000;
+        let mut rng = Pcg64Mcg::seed_from_u64(1);
+        let mut measure = || (0..200).map(|_| rng.random::<f64>() - 0.5).collect::<Vec<_>>();
+        let wrong = (0..SERIES).filter(|_| (0..5).any(|_| differs(&measure(), 5))).count();
+        assert!(wrong <= SERIES / 20, "{wrong} of {SERIES}");
     }
 }

@@ -108,6 +108,15 @@ const OVERLAP: f64 = 4.0 / 5.0;
 const FIRST_TARGET: f64 = 1.0 / 2.0;
 const FIRST_TARGET_IN_OVERLAP: f64 = 7.0 / 8.0;
 
+/// The selected faults that are not possible in this cluster, each with the reason. A mix and a group omit them.
+pub fn impossible(spec: &ScheduleSpec<'_>) -> Vec<(&'static str, String)> {
+    let errors = spec.faults.iter().filter_map(|choice| match Candidate::new(choice, spec) {
+        Err(DrawError::Impossible { fault, reason }) => Some((fault, reason)),
+        Ok(_) | Err(_) => None,
+    });
+    errors.collect()
+}
+
 /// Draws a schedule.
 ///
 /// # Errors

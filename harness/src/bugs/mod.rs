@@ -19,6 +19,7 @@ use systems::error::{Error, Result};
 use systems::file;
 
 use crate::child::FindingSummary;
+use crate::left_out::LeftOut;
 use crate::plan::Plan;
 
 /// Where the bugs run.
@@ -44,6 +45,9 @@ pub(crate) struct Matrix {
     /// The SHA-256 of the program and the `--seed` that gave these results.
     pub(crate) origin: (String, u64),
     pub(crate) bugs: BTreeMap<String, Row>,
+    /// What the options of the runs request, but no run contains.
+    #[serde(default)]
+    pub(crate) left_out: LeftOut,
 }
 
 pub(crate) type Row = BTreeMap<Faults, Cell>;

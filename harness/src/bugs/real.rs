@@ -54,7 +54,7 @@ impl Cells {
             return Err(Error::harness(missing)
                 .help("run `harness doctor`, or use only the simulation with --simulate"));
         }
-        let config = |options: String| Ok(RunSpec::from_words(&options)?.resolve(tun)?.config);
+        let config = |options: String| Ok(RunSpec::from_words(&options)?.resolve(tun)?);
         let cells = Faults::BOTH.into_iter().flat_map(|faults| bugs.iter().map(move |&bug| (bug, faults)));
         Ok(Self(cells.map(|(bug, faults)| (bug, faults, config(faults.options(bug, Mode::Real)))).collect()))
     }
@@ -72,6 +72,7 @@ pub(crate) fn fill(
         let unsupported =
             config.as_ref().err().map(|error| ("this machine".to_owned(), error.message.clone()));
         matrix.cell(bug, *faults).other_findings.extend(unsupported);
+        config.iter().for_each(|config| matrix.left_out.extend(&config.left_out));
     }
     let search = Search {
         cells,

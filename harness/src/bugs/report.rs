@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use systems::error::Result;
 
 use super::{Cell, Faults, Hit, Matrix, Mode, Row};
+use crate::left_out::LeftOut;
 use crate::published::Table;
 
 /// The results for some bugs. Each matrix has a row for each of these bugs.
@@ -88,6 +89,13 @@ impl Report<'_> {
         )
     }
 
+    /// What the runs of all modes have left out.
+    pub(crate) fn left_out(&self) -> LeftOut {
+        let mut left_out = LeftOut::default();
+        self.matrices.iter().for_each(|(_, matrix)| left_out.extend(&matrix.left_out));
+        left_out
+    }
+
     /// Invalid after a false alarm. Otherwise unknown if a bug has survived in all modes.
     pub(crate) fn verdict(&self) -> Verdict {
         match (self.control().2.is_empty(), self.bugs.iter().all(|bug| self.hit(bug).is_some())) {
@@ -161,6 +169,7 @@ impl Report<'_> {
                 format!("| `{}` | {} | {exposing} | {all} | {alarms} | {result} |", bug.name, bug.id.unwrap_or("–"))
             };
             let ran = self.rows(matrix).filter(|(_, row)| row.values().any(|cell| cell.runs > 0));
+            let head = format!("{}\n{head}", matrix.left_out.to_markdown());
             let table = Table { name: &format!("{} bugs", mode.name()), head: &head };
             table.update(path, &ran.map(line).collect::<Vec<_>>(), BUGS.iter().map(|bug| bug.name))
         })
@@ -189,6 +198,7 @@ pub(crate) fn heat_map(results: &Path) -> Markup {
                 } }
                 tbody { @for bug in BUGS { (heat_row(bug, &matrices)) } }
             } }
+            @for line in matrices.iter().flat_map(|(_, matrix)| matrix.left_out.lines()) { p.note { "Left out: " (line) } }
         }
     }
 }

@@ -25,7 +25,10 @@ pub(crate) fn fill(matrix: &mut Matrix, bugs: &[&Bug], runs_max: u64, deadline: 
         progress.at(done, bug.name);
         let first = first_seed(bug, matrix.origin.1);
         for faults in Faults::BOTH {
-            *matrix.cell(bug, faults) = cell(bug, faults, first..first + runs_max, deadline)?;
+            let options = faults.options(bug, Mode::Simulated);
+            let planner = Planner::from_words(&options)?;
+            matrix.left_out.extend(planner.left_out());
+            *matrix.cell(bug, faults) = cell(bug, &planner, &options, first..first + runs_max, deadline)?;
         }
         progress.line(&format!("{}: {}", bug.name, report::result(bug, &matrix.bugs[bug.name])));
     }
@@ -33,15 +36,19 @@ pub(crate) fn fill(matrix: &mut Matrix, bugs: &[&Bug], runs_max: u64, deadline: 
     Ok(())
 }
 
-fn cell(bug: &Bug, faults: Faults, seeds: std::ops::Range<u64>, deadline: Instant) -> Result<Cell> {
-    let options = faults.options(bug, Mode::Simulated);
-    let planner = Planner::from_words(&options)?;
+fn cell(
+    bug: &Bug,
+    planner: &Planner,
+    options: &str,
+    seeds: std::ops::Range<u64>,
+    deadline: Instant,
+) -> Result<Cell> {
     let (mut cell, mut measures) = (Cell::default(), Vec::new());
     while cell.hits < HITS && seeds.start + cell.runs < seeds.end && Instant::now() < deadline {
         let next = seeds.start + cell.runs;
         let pairs = sweep(next..seeds.end.min(next + (cell.runs / 2).clamp(BATCH_MIN, 1000)), |seed| {
             let control = planner.plan(seed)?;
-            Result::Ok([run(&with_bug(&control, bug), &options)?, run(&control, &options)?])
+            Result::Ok([run(&with_bug(&control, bug), options)?, run(&control, options)?])
         });
         for pair in pairs.into_values() {
             let [run, control] = pair?;

@@ -31,12 +31,12 @@ pub(super) struct Args {
     /// Time limit of the search, such as 90m or 2h
     #[arg(long, default_value = "2h", value_name = "TIME", value_parser = super::nightly::duration)]
     budget: Duration,
-    /// Maximum number of simulated runs of a bug, under its exposing faults and again under all faults
-    #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    seeds: u32,
-    /// Maximum number of real runs of a bug under its exposing faults; under all faults, it gets a fifth as many
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    runs: u32,
+    /// Maximum number of simulated runs of a bug, under its exposing faults and again under all faults [default: 1000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    seeds: Option<u32>,
+    /// Maximum number of real runs of a bug under its exposing faults; under all faults, it gets a fifth as many [default: 5]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    runs: Option<u32>,
     /// Offset of the seeds of all bugs; another value starts a new search
     #[arg(long, default_value_t = 1, value_name = "N")]
     seed: u32,
@@ -55,6 +55,14 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for name in &args.names {
         names::find("bug", name, BUGS.iter().copied(), |bug| bug.name)?;
     }
+    match (args.simulate, args.real) {
+        (true, false) => super::refuse_unused(
+            "in the simulation",
+            &[("--runs", args.runs.is_some()), ("--jobs", args.jobs.is_some())],
+        )?,
+        (false, true) => super::refuse_unused("on real processes", &[("--seeds", args.seeds.is_some())])?,
+        (true, true) | (false, false) => (),
+    }
     let mut bugs = BUGS.to_vec();
     bugs.retain(|bug| args.names.is_empty() || args.names.iter().any(|name| name == bug.name));
     let cells = (args.real || !args.simulate).then(|| Cells::new(&bugs, tun)).transpose()?;
@@ -68,7 +76,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let mut report = Report { bugs: &bugs, matrices: Vec::new() };
     if args.simulate || !args.real {
         let mut matrix = saved(Mode::Simulated)?;
-        simulated::fill(&mut matrix, &bugs, args.seeds.into(), deadline)?;
+        simulated::fill(&mut matrix, &bugs, args.seeds.unwrap_or(1000).into(), deadline)?;
         report.matrices.push((Mode::Simulated, matrix));
     }
     if let Some(cells) = cells {
@@ -79,7 +87,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             &cells,
             results,
             tun,
-            &Effort { runs_max: args.runs.into(), jobs, deadline },
+            &Effort { runs_max: args.runs.unwrap_or(5).into(), jobs, deadline },
         )? {
             print_progress("the search is not finished; run the same command again to continue it");
         }
@@ -93,6 +101,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         Ok(index) => print_progress(&format!("heat map: {}", super::short_path(&index))),
         Err(error) => print_progress(&format!("warning  {}", error.message)),
     }
-    let text = if args.json { format!("{}\n", report.to_json()) } else { report.to_text(&super::program()) };
-    super::conclude(report.verdict(), super::print(&text))
+    let text = report.to_text(&super::program());
+    super::conclude(
+        report.verdict(),
+        super::print_report(args.json, report.to_json(), &text, &report.left_out()),
+    )
 }

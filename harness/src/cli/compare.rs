@@ -7,8 +7,11 @@ use systems::error::{Error, Result};
 
 use super::test;
 use crate::child::Runner;
-use crate::compare::{Side, compare};
+use crate::compare::{Side, Until, compare};
 use crate::spec::{self, RunSpec};
+
+/// Without `--runs`, a comparison is undecided after this number of pairs.
+const PAIRS_MAX: u64 = 30;
 
 #[derive(Clone, Debug, clap::Args)]
 // Without an id, this group would get the same name as the group of the options of `test`.
@@ -20,9 +23,9 @@ pub(super) struct Args {
     /// Options of `test` for configuration B
     #[arg(long, value_name = "OPTION=VALUE,…", value_parser = spec::list)]
     b: String,
-    /// Number of pairs of runs
-    #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
-    runs: u64,
+    /// Number of pairs of runs [default: until a difference is significant; at least 9, at most 30]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
+    runs: Option<u64>,
     /// Number of pairs that run at the same time; with more than one, the runs slow each other down
     #[arg(long, default_value = "1", value_name = "N", value_parser = super::jobs)]
     jobs: NonZeroUsize,
@@ -32,9 +35,11 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    if args.common.plan.is_some() {
-        return Err(Error::usage("--plan cannot be used with `harness compare`"));
-    }
+    let test::Args { plan, pcap, verbose, .. } = &args.common;
+    super::refuse_unused(
+        "in a comparison",
+        &[("--plan", plan.is_some()), ("--pcap", *pcap), ("--verbose", *verbose)],
+    )?;
     let side = |settings: &str| -> Result<Side> {
         let spec = RunSpec::from_settings(settings).map_err(|error| {
             let error = Error { message: format!("`{settings}`: {}", error.message), ..error };
@@ -44,7 +49,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
                 error.help.as_ref().map_or_else(|| format.to_owned(), |help| format!("{help}\n{format}"));
             error.help(help)
         })?;
-        let config = spec.over(&args.common.spec).resolve(&args.common.place.tun)?.config;
+        let config = spec.over(&args.common.spec).resolve(&args.common.place.tun)?;
         Ok(Side { label: settings.to_owned(), config })
     };
     let (a, b) = (side(&args.a)?, side(&args.b)?);
@@ -58,14 +63,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         tun: args.common.place.tun.clone(),
         keep_going: true,
     };
-    let mut comparison = compare(&a, &b, super::seeds(first_seed, args.runs)?, args.jobs, runner)?;
-    let text = if args.common.json {
-        format!("{}\n", comparison.to_json())
-    } else {
-        let (picture, figures) =
-            (super::short_path(&comparison.picture), super::short_path(&comparison.figures));
-        format!("{}  {:<9}{picture}\n  {:<9}{figures}\n", comparison.to_text(), "picture", "figures")
-    };
-    let printed = super::print(&text);
+    let (pairs, until) = args.runs.map_or((PAIRS_MAX, Until::Decided), |runs| (runs, Until::LastSeed));
+    let mut comparison = compare(&a, &b, super::seeds(first_seed, pairs)?, until, args.jobs, runner)?;
+    let (picture, figures) = (super::short_path(&comparison.picture), super::short_path(&comparison.figures));
+    let text = format!("{}  {:<9}{picture}\n  {:<9}{figures}\n", comparison.to_text(), "picture", "figures");
+    let printed = super::print_report(args.common.json, comparison.to_json(), &text, &comparison.left_out);
     super::conclude(comparison.verdict, comparison.error.take().map_or(printed, Err))
 }

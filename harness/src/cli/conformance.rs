@@ -69,7 +69,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     chosen.iter().try_for_each(|row| super::seeds(args.seed, row.seeds).map(drop))?;
     if args.print_spec {
         let printed = chosen.iter().map(|row| {
-            let config = row.run.resolve(&args.place.tun)?.config;
+            let config = row.run.resolve(&args.place.tun)?;
             Ok(super::specification(&row.name, &config))
         });
         return super::print(&printed.collect::<Result<Vec<_>>>()?.join("\n")).map(|()| ExitCode::SUCCESS);
@@ -84,8 +84,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         keep_going: false,
     };
     let conformance = conformance::run(tasks, args.jobs, &runner);
-    let text = if args.json { format!("{}\n", conformance.to_json()) } else { conformance.to_text() };
-    let printed = super::print(&text);
+    let printed = super::print_report(
+        args.json,
+        conformance.to_json(),
+        &conformance.to_text(),
+        &conformance.left_out(),
+    );
     let written = published.map_or(Ok(()), |published| published.write(&conformance, &known));
     super::conclude(conformance.verdict, printed.and(written))
 }
@@ -130,6 +134,6 @@ fn choose(known: &[Row], args: &Args) -> Result<Vec<Row>> {
 
 /// Returns one plan per seed.
 fn plans(row: &Row, args: &Args) -> Result<Vec<Plan>> {
-    let config = row.run.resolve(&args.place.tun)?.config;
+    let config = row.run.resolve(&args.place.tun)?;
     super::seeds(args.seed, row.seeds)?.map(|seed| plan(&config, seed)).collect()
 }

@@ -6,8 +6,9 @@ use clap::builder::NonEmptyStringValueParser;
 use systems::error::{Error, Result};
 
 use super::place::Series;
-use crate::child::{Runner, print_progress};
+use crate::child::Runner;
 use crate::elections::{Case, DEFAULT_SCENARIOS, DEFAULT_SYSTEMS, elections};
+use crate::left_out::{Kind, LeftOut};
 use crate::plan::{Plan, plan};
 use crate::scenario;
 use crate::spec::{self, ClusterSpec, RunSpec};
@@ -44,11 +45,17 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let scenarios = scenarios.collect::<Result<Vec<_>>>()?;
     // A defect of the probe must end the command, and not only the systems that need it.
     crate::faults::machine(&args.series.place.tun)?;
-    let systems = if args.systems.is_empty() { default_systems(args) } else { args.systems.clone() };
+    let mut left_out = LeftOut::default();
+    let systems =
+        if args.systems.is_empty() { default_systems(args, &mut left_out) } else { args.systems.clone() };
+    if systems.is_empty() {
+        return Err(Error::usage("no system can run these scenarios").help(left_out.lines().join("\n")));
+    }
     let mut cases = Vec::new();
     for (name, about) in scenarios {
         for system in &systems {
             let (scenario, about, plans) = (name.clone(), about.clone(), plans(name, system, args)?);
+            plans.iter().for_each(|plan| left_out.extend(&plan.left_out));
             cases.push(Case { scenario, about, system: system.clone(), plans });
         }
     }
@@ -57,28 +64,22 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         tun: args.series.place.tun.clone(),
         keep_going: true,
     };
-    let mut elections = elections(cases, args.series.jobs, runner)?;
-    if args.series.json {
-        super::print(&format!("{}\n", elections.to_json()))?;
-    } else {
-        let files = [
-            ("picture", &elections.picture),
-            ("figures", &elections.figures),
-            ("table", &elections.markdown),
-        ];
-        let files = files.map(|(heading, path)| format!("  {heading:<9}{}\n", super::short_path(path)));
-        super::print(&(elections.to_text() + &files.concat()))?;
-    }
+    let mut elections = elections(cases, left_out, args.series.jobs, runner)?;
+    let files =
+        [("picture", &elections.picture), ("figures", &elections.figures), ("table", &elections.markdown)];
+    let files = files.map(|(heading, path)| format!("  {heading:<9}{}\n", super::short_path(path)));
+    let text = elections.to_text() + &files.concat();
+    super::print_report(args.series.json, elections.to_json(), &text, &elections.left_out)?;
     elections.error.take().map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
-/// The default systems that this machine can run. Prints the reason for each system that it cannot run.
-fn default_systems(args: &Args) -> Vec<String> {
+/// The default systems that this machine can run. The others are added to `left_out`.
+fn default_systems(args: &Args, left_out: &mut LeftOut) -> Vec<String> {
     let mut systems = Vec::new();
     for &system in DEFAULT_SYSTEMS {
         match args.scenarios.iter().try_for_each(|name| plans(name, system, args).map(drop)) {
             Ok(()) => systems.push(system.to_owned()),
-            Err(error) => print_progress(&format!("skipping {system}: {}", error.message)),
+            Err(error) => left_out.add(Kind::System, system, error.message),
         }
     }
     systems
@@ -95,11 +96,18 @@ fn plans(scenario: &str, system: &str, args: &Args) -> Result<Vec<Plan>> {
         Error::usage(format!("`{system}`: {}", error.message))
             .help("write options of `harness test` after the system, for example raft-kv,pre-vote=off")
     })?;
-    let config = spec.over(&base).resolve(&args.series.place.tun)?.config;
+    let config = spec.over(&base).resolve(&args.series.place.tun)?;
     let plans = super::seeds(args.series.seed, args.runs)?.map(|seed| {
         let mut plan = plan(&config, seed)?;
-        plan.expectations.situations.clear();
-        plan.expectations.bounds.clear();
+        let reason = "the requirements of a scenario apply only to Raft";
+        plan.expectations
+            .situations
+            .drain(..)
+            .for_each(|name| plan.left_out.add(Kind::Situation, &name, reason));
+        plan.expectations
+            .bounds
+            .drain(..)
+            .for_each(|bound| plan.left_out.add(Kind::Bound, &bound.measure, reason));
         Ok(plan)
     });
     plans.collect()

@@ -41,7 +41,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for (find, version) in chosen {
         let seeds = super::seeds(args.series.seed, args.runs.unwrap_or(find.runs))?;
         let plans = |version: &str| -> Result<Vec<Plan>> {
-            let config = find.spec(version).resolve(&args.series.place.tun)?.config;
+            let config = find.spec(version).resolve(&args.series.place.tun)?;
             seeds.clone().map(|seed| plan(&config, seed)).collect()
         };
         match version {
@@ -55,13 +55,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         tun: args.series.place.tun.clone(),
         keep_going: false,
     };
+    let left_out = reproduce::left_out(&cases);
     reproduce::run(&mut cases, args.series.jobs, &runner);
-    let text = if args.series.json {
-        format!("{}\n", reproduce::to_json(&cases))
-    } else {
-        reproduce::to_text(&cases)
-    };
-    super::conclude(reproduce::verdict(&cases), super::print(&text))
+    let (object, text) = (reproduce::to_json(&cases), reproduce::to_text(&cases));
+    super::conclude(
+        reproduce::verdict(&cases),
+        super::print_report(args.series.json, object, &text, &left_out),
+    )
 }
 
 fn choose(text: &str) -> Result<(&'static Find, Option<&str>)> {

@@ -16,6 +16,7 @@ use clap::{Parser, Subcommand};
 use nemesis::net::SandboxError;
 
 use crate::judge::Judgement;
+use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::report::NextSteps;
 use crate::run_dir::RunDir;
@@ -197,6 +198,20 @@ fn print(text: &str) -> Result<()> {
     }
 }
 
+/// Prints the report of a series of runs, as JSON or as text, with what the runs have left out.
+fn print_report(is_json: bool, mut object: serde_json::Value, text: &str, left_out: &LeftOut) -> Result<()> {
+    object["left_out"] = serde_json::json!(left_out);
+    print(&if is_json { format!("{object}\n") } else { format!("{text}{}", left_out.to_text()) })
+}
+
+/// Refuses the first of these options that is set, because it has no effect in this `case`.
+fn refuse_unused(case: &str, options: &[(&str, bool)]) -> Result<()> {
+    match options.iter().find(|(_, is_set)| *is_set) {
+        Some((name, _)) => Err(Error::usage(format!("{name} has no effect {case}")).help("remove it")),
+        None => Ok(()),
+    }
+}
+
 /// What the user can do after the verdict.
 fn next_steps(judgement: &Judgement, run: &RunDir, plan: &Plan) -> NextSteps {
     NextSteps {
@@ -204,6 +219,7 @@ fn next_steps(judgement: &Judgement, run: &RunDir, plan: &Plan) -> NextSteps {
         run: Some(path_argument(run.path())),
         report: judgement.has_report.then(|| short_path(&run.report())),
         bug: plan.settings.bug.clone(),
+        left_out: plan.left_out.clone(),
     }
 }
 

@@ -36,6 +36,9 @@ pub(super) struct Nightly {
     /// Date of the night; the seeds depend on it [default: today, UTC]
     #[arg(long, value_name = "DATE")]
     night: Option<String>,
+    /// Keep the directories of all runs on real processes, and not only one example of each failure
+    #[arg(long)]
+    keep_runs: bool,
     #[command(flatten)]
     place: Place,
     /// TUN device, if the default one cannot be opened
@@ -89,6 +92,7 @@ pub(super) fn run(args: &Nightly) -> Result<ExitCode> {
         budget: args.budget,
         runs: args.runs,
         jobs: args.jobs.map(NonZeroUsize::get),
+        keeps_runs: args.keep_runs,
         directory: args.place.results.join("nightly").join(format!("{night}-{}", args.shard.label())),
         night,
         history: args.place.history(),
@@ -132,10 +136,5 @@ pub(super) fn duration(text: &str) -> std::result::Result<Duration, &'static str
 
 /// Parses `2/8`.
 fn shard(text: &str) -> std::result::Result<Shard, &'static str> {
-    let numbers =
-        text.split_once('/').and_then(|(number, of)| Some((number.parse().ok()?, of.parse().ok()?)));
-    match numbers {
-        Some((number, of)) if (1..=of).contains(&number) && of <= 10_000 => Ok(Shard { number, of }),
-        _ => Err("write the number of the part and the number of parts, such as 2/8"),
-    }
+    Shard::parse(text, "/").ok_or("write the number of the part and the number of parts, such as 2/8")
 }

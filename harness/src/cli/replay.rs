@@ -19,9 +19,9 @@ pub(super) struct Args {
     /// Run directory, such as results/latest or results/saved/stale-read
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Number of runs
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    times: u32,
+    /// Number of runs [default: 1]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    times: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     jobs: Option<u32>,
@@ -32,7 +32,7 @@ pub(super) struct Args {
     #[arg(long)]
     real: bool,
     /// Run the plan of a real run of raft-kv in the simulation; each repetition has other election timeouts and latencies
-    #[arg(long, conflicts_with = "real")]
+    #[arg(long, conflicts_with_all = ["real", "jobs", "keep_going"])]
     simulated: bool,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
@@ -55,13 +55,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         keep_going: args.keep_going,
     };
     let repetition = Repetition {
-        times: args.times,
+        times: args.times.unwrap_or(1),
         jobs: args.jobs.unwrap_or_else(default_jobs),
         as_planned: args.as_planned,
     };
     let mut plan = recorded.read_plan()?;
     if plan.simulation.is_some() && !args.real {
-        return simulated(&recorded, &plan);
+        return simulated(&recorded, &plan, args);
     }
     plan = plan.in_environment(args.simulated.then(simulation::Environment::default));
     if args.simulated {
@@ -69,17 +69,26 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     consent::admit(&mut plan, args.allow_programs)?;
     let mut replayed = replay(&recorded, plan, &runner, repetition)?;
-    let text = if args.json { format!("{}\n", replayed.to_json()) } else { replayed.to_text() };
-    let printed = super::print(&text);
+    let printed =
+        super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);
     super::conclude(replayed.verdict(), replayed.trouble.take().map_or(printed, Err))
 }
 
 /// Simulates a recorded run again and checks that it has the same events.
-fn simulated(recorded: &RunDir, plan: &Plan) -> Result<ExitCode> {
+fn simulated(recorded: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
+    let options = [
+        ("--times", args.times.is_some()),
+        ("--jobs", args.jobs.is_some()),
+        ("--as-planned", args.as_planned),
+        ("--keep-going", args.keep_going),
+    ];
+    super::refuse_unused("without --real, because a simulated run repeats exactly", &options)?;
     if !simulation::is_same(recorded, plan)? {
         let message = "the simulation differs from the saved run, because this version of harness simulates differently";
         return Err(Error::harness(message).help("use the version that saved the run; plan.json contains it"));
     }
-    let judgement = judge_run(recorded)?;
-    super::conclude(judgement.verdict, super::print("  the simulated run is identical, byte for byte\n"))
+    let verdict = judge_run(recorded)?.verdict;
+    let object = serde_json::json!({ "format": 1, "verdict": verdict, "times": 1, "reproduced": 1 });
+    let text = format!("  the simulated run is identical, byte for byte; it is {verdict}\n");
+    super::conclude(verdict, super::print_report(args.json, object, &text, &plan.left_out))
 }

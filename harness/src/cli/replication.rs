@@ -9,6 +9,7 @@ use systems::names;
 
 use super::place::Series;
 use crate::child::Runner;
+use crate::left_out::LeftOut;
 use crate::plan::plan;
 use crate::replication::{self, SCENARIOS, table};
 use crate::spec::RunSpec;
@@ -50,21 +51,21 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for scenario in args.scenario.as_deref().map_or(SCENARIOS.to_vec(), |only| vec![only]) {
         for mode in &modes {
             let spec = RunSpec { scenario: Some(scenario.to_owned()), ..mode.spec() };
-            let config = spec.resolve(&args.series.place.tun)?.config;
+            let config = spec.resolve(&args.series.place.tun)?;
             for seed in super::seeds(args.series.seed, args.runs)? {
                 plans.push((mode, plan(&config, seed)?));
             }
         }
     }
+    let mut left_out = LeftOut::default();
+    plans.iter().for_each(|(mode, plan)| left_out.add_part(&mode.name, [plan]));
     let results = args.series.place.results.join("replication");
     let runner = Runner { results, tun: args.series.place.tun.clone(), keep_going: true };
     let mut runs = Vec::new();
     let ended = replication::run(plans, args.series.jobs, &runner, &mut runs);
     let verdict =
         replication::verdict(&runs).max(if ended.is_ok() { Verdict::Valid } else { Verdict::Unknown });
-    let text = match args.series.json {
-        true => format!("{}\n", json!({"format": FORMAT, "verdict": verdict, "runs": runs})),
-        false => table::text(&modes, &runs),
-    };
-    super::conclude(verdict, ended.and(super::print(&text)))
+    let object = json!({"format": FORMAT, "verdict": verdict, "runs": runs});
+    let printed = super::print_report(args.series.json, object, &table::text(&modes, &runs), &left_out);
+    super::conclude(verdict, ended.and(printed))
 }

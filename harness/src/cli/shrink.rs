@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use systems::error::{Error, Result};
 
@@ -20,15 +20,15 @@ pub(super) struct Args {
     /// Directory of the failed run, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Maximum number of runs per candidate
-    #[arg(long, default_value_t = 6, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
-    tries: u32,
+    /// Maximum number of runs per candidate [default: 6]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    tries: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     jobs: Option<u32>,
-    /// Number of runs of the smallest plan at the end, to measure how often it fails
-    #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    confirmations: u32,
+    /// Number of runs of the smallest plan at the end, to measure how often it fails [default: 10]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    confirmations: Option<u32>,
     /// Time limit of the search, in seconds; run the same command again to continue it
     #[arg(long, default_value_t = 600, value_name = "S", value_parser = clap::value_parser!(u64).range(..=604_800))]
     budget: u64,
@@ -52,13 +52,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let directory = args.place.results.join("shrink").join(name);
     let runner = Runner { results: directory.join("runs"), tun: args.place.tun.clone(), keep_going: false };
     let effort = Effort {
-        tries: args.tries,
+        tries: args.tries.unwrap_or(6),
         jobs: args.jobs.unwrap_or_else(default_jobs),
-        confirmations: args.confirmations,
+        confirmations: args.confirmations.unwrap_or(10),
         budget: Duration::from_secs(args.budget),
     };
     let shrunk = shrink(&failed, &directory, &runner, effort)?;
-    let mut text = shrunk.to_text();
+    let mut text = shrunk.to_text() + &plan.left_out.to_text();
     let (program, plan) = (super::program(), super::path_argument(&shrunk.saved));
     let scenario = format!("{} {}", super::path_argument(&shrunk.scenario), shrunk.options);
     text.push_str(&format!("  {:<13}{program} test --scenario {scenario}\n", "run scenario"));
@@ -76,12 +76,27 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 
 /// Finds a smaller simulated run, and saves it as a run directory.
 fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
+    let options = [
+        ("--tries", args.tries.is_some()),
+        ("--jobs", args.jobs.is_some()),
+        ("--confirmations", args.confirmations.is_some()),
+    ];
+    super::refuse_unused("for a simulated run", &options)?;
     let Some(diagnosis) = judge_run(failed)?.diagnosis else {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));
     };
-    let smallest = simulation::shrink(plan, &diagnosis.checker);
+    let deadline = Instant::now() + Duration::from_secs(args.budget);
+    let smallest = simulation::shrink(plan, &diagnosis.checker, deadline);
+    let end = if Instant::now() < deadline {
+        "no smaller plan fails"
+    } else {
+        "reached the time limit; shrink the result to continue"
+    };
     let run = simulation::save_in(&args.place.results.join("shrink"), &smallest)?;
     let (program, run) = (super::program(), super::path_argument(run.path()));
-    super::print(&format!("  smallest  {}\n  explain   {program} explain {run}\n", smallest.summary()))?;
+    let (smallest, left_out) = (smallest.summary(), plan.left_out.to_text());
+    super::print(&format!(
+        "  smallest {smallest}\n  search   {end}\n{left_out}  explain  {program} explain {run}\n"
+    ))?;
     Ok(ExitCode::SUCCESS)
 }

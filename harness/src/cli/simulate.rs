@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use systems::error::{Error, Result};
 
 use crate::child::print_progress;
+use crate::left_out::LeftOut;
 use crate::report::Many;
 use crate::self_check::test_checkers;
 use crate::simulation::{Planner, SimulationSpec, save, simulate, simulate_with_files, sweep};
@@ -54,6 +55,7 @@ struct Run {
     hash: Option<Sha256>,
     duration: Duration,
     operations: usize,
+    left_out: LeftOut,
 }
 
 /// The results of all seeds.
@@ -67,6 +69,7 @@ struct Totals {
     duration: Duration,
     operations: usize,
     cpu: Duration,
+    left_out: LeftOut,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -90,7 +93,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     totals.cpu = cpu().saturating_sub(cpu_before);
     // The speed goes to standard error, so that the same seeds always give the same standard output.
     print_progress(&totals.speed());
-    let mut result = super::print(&if args.json { totals.to_json() } else { totals.to_text() });
+    let mut result = super::print_report(args.json, totals.to_json(), &totals.to_text(), &totals.left_out);
     let clearest = totals.failed.iter().min_by_key(|(_, findings)| distance_from_cause(findings));
     if let (Some(directory), Some((seed, _))) = (&args.write, clearest) {
         result = result.and(save(directory, &planner.plan(*seed)?).map(drop));
@@ -99,7 +102,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 }
 
 fn run_seed(planner: &Planner, seed: u64, args: &Args) -> Result<Run> {
-    let recording = if args.hash { simulate_with_files } else { simulate }(&planner.plan(seed)?)?;
+    let plan = planner.plan(seed)?;
+    let recording = if args.hash { simulate_with_files } else { simulate }(&plan)?;
     let observed =
         if seed - args.seed < BATCH { situations::observe(&recording.evidence) } else { Vec::new() };
     let findings = recording.judge().into_iter().filter(|finding| finding.verdict != Verdict::Valid);
@@ -111,11 +115,14 @@ fn run_seed(planner: &Planner, seed: u64, args: &Args) -> Result<Run> {
             .then(|| recording.files.iter().fold(Sha256::new(), |hash, (_, text)| hash.chain_update(text))),
         duration: recording.duration,
         operations: recording.evidence.history.operations().len(),
+        left_out: plan.left_out,
     })
 }
 
 impl Totals {
     fn add(&mut self, seed: u64, run: Run) {
+        self.left_out =
+            if self.runs == 0 { run.left_out } else { run.left_out.common(self.left_out.clone()) };
         self.runs += 1;
         self.duration += run.duration;
         self.operations += run.operations;
@@ -147,12 +154,12 @@ impl Totals {
         seeds
     }
 
-    fn to_json(&self) -> String {
+    fn to_json(&self) -> serde_json::Value {
         let checkers = self.by_checker().into_iter().map(|((checker, verdict), seeds)| json!({ "checker": checker, "verdict": verdict, "runs": seeds.len() }));
         let situations = SITUATIONS.iter().zip(&self.reached);
         let situations = situations
             .map(|(situation, runs)| json!({ "name": situation.name, "reached": *runs > 0, "runs": runs }));
-        let object = json!({
+        json!({
             "format": 1,
             "verdict": self.verdict(),
             "runs": self.runs,
@@ -162,8 +169,7 @@ impl Totals {
             "operations": self.operations,
             "virtual_s": self.duration.as_secs(),
             "hash": self.hash(),
-        });
-        format!("{object}\n")
+        })
     }
 
     fn to_text(&self) -> String {

@@ -1,6 +1,5 @@
 //! `harness test`: runs one plan and prints the verdict.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +18,7 @@ use crate::plan::{Plan, plan};
 use crate::report::{self, JudgedRun, Progress};
 use crate::run::{self, Options};
 use crate::run_dir::{Purpose, RunDir};
-use crate::spec::{Resolved, RunSpec};
+use crate::spec::RunSpec;
 use crate::stop::Stop;
 
 /// Heading of options in `--help`.
@@ -32,7 +31,7 @@ pub(super) struct Args {
     /// Number from which all random choices come; the same seed gives the same plan [default: a new one for each run]
     #[arg(long, value_name = "N")]
     pub(super) seed: Option<u64>,
-    /// Run this plan, from a run directory or edited by hand; options that describe a run are ignored
+    /// Run this plan, from a run directory or edited by hand, instead of one that options describe
     #[arg(long, value_name = "PLAN.json", help_heading = EXECUTION)]
     pub(super) plan: Option<PathBuf>,
     /// Allow this plan to start programs that you have not run before
@@ -43,13 +42,13 @@ pub(super) struct Args {
     keep_going: bool,
     /// Keep the captured packets of valid runs too
     #[arg(long, help_heading = EXECUTION)]
-    pcap: bool,
+    pub(super) pcap: bool,
     /// Print the complete specification of the run as TOML and exit
     #[arg(long, conflicts_with = "plan", help_heading = EXECUTION)]
     pub(super) print_spec: bool,
     /// Also print the result of every checker, and the situations that the run reached
     #[arg(long, help_heading = EXECUTION)]
-    verbose: bool,
+    pub(super) verbose: bool,
     /// Print the result as one JSON object on standard output
     #[arg(long, help_heading = EXECUTION)]
     pub(super) json: bool,
@@ -59,8 +58,13 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
-    let (mut plan, left_out) = match &args.plan {
+    let mut plan = match &args.plan {
         Some(path) => {
+            let options = args.spec.to_options();
+            super::refuse_unused(
+                "with --plan",
+                &[(&options, !options.is_empty()), ("--seed", args.seed.is_some())],
+            )?;
             let mut plan = Plan::read(path)?;
             if plan.simulation.is_some() {
                 return Err(Error::usage(format!("{}: this is the plan of a simulated run", path.display()))
@@ -72,16 +76,16 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
                 nemesis::disk::self_test().map_err(|error| Error::harness(&error).help(error.help()))?;
             }
             // The settings may have been edited, so derive the expectations that depend on them again.
-            (plan.in_environment(None), Vec::new())
+            plan.in_environment(None)
         }
         None => {
-            let Resolved { config, left_out } = args.spec.resolve(&args.place.tun)?;
+            let config = args.spec.resolve(&args.place.tun)?;
             if let Some(spec) = config.spec.as_ref().filter(|_| args.print_spec) {
                 return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
             }
             let plan = plan(&config, args.seed.unwrap_or_else(super::fresh_seed))?;
             consent::remember(&plan);
-            (plan, left_out)
+            plan
         }
     };
     // The program file may have changed since the plan was drawn.
@@ -112,9 +116,6 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     if rebuilt {
         progress.phase("warning", "the program file has changed since this plan was drawn");
-    }
-    for (nth, line) in by_reason(&left_out).iter().enumerate() {
-        progress.phase(if nth == 0 { "left out" } else { "" }, line);
     }
     if args.spec.swarm {
         progress.phase("swarm", &describe_settings(&plan));
@@ -189,13 +190,4 @@ pub(super) fn log_to(run: &RunDir) -> Result<()> {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(Arc::new(file)).init();
     Ok(())
-}
-
-/// Turns items of the form `name: reason` into one line per reason.
-fn by_reason(items: &[String]) -> Vec<String> {
-    let mut names = BTreeMap::<_, Vec<_>>::new();
-    for (name, reason) in items.iter().filter_map(|item| item.split_once(": ")) {
-        names.entry(reason).or_default().push(name);
-    }
-    names.iter().map(|(reason, names)| format!("{}: {reason}", names.join(", "))).collect()
 }

@@ -5,6 +5,8 @@
 //! The order of the two configurations alternates from pair to pair, so that changes in the load of the machine affect
 //! both equally. The report compares the two runs of each pair.
 //!
+//! By default, the comparison ends as soon as a sequential test shows a difference in one of the [`DECISIVE`] measures.
+//!
 //! Several pairs may run at the same time. Parallel runs slow each other down, but both runs of a pair are affected in
 //! the same way.
 
@@ -26,7 +28,8 @@ use crate::child::{
     ChildProcesses, FindingSummary, Runner, cancel_on_signals, print_progress, warn_not_written,
 };
 use crate::judge::read_evidence;
-use crate::plan::{Plan, plan};
+use crate::left_out::LeftOut;
+use crate::plan::{Plan, plan, plan_with};
 use crate::queue;
 use crate::run_dir::{RunDir, fresh_directory};
 use crate::spec::RunConfig;
@@ -34,6 +37,25 @@ use crate::statistics::{Estimate, differs, median};
 
 /// The version of the format of `compare.json`.
 const FORMAT: u32 = 1;
+
+/// The measures that are tested for a difference, with the words for an amount of each. Less is better. Each further measure
+/// would need more pairs.
+const DECISIVE: [(&str, &str); 5] = [
+    ("lost_writes", "lost write"),
+    ("term_rise", "new term"),
+    ("leader_changes", "leader change"),
+    ("leaderless_ms", "without a leader"),
+    ("write_gap_ms", "without writes"),
+];
+
+/// When a comparison ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    /// When a measure differs, or after the last seed.
+    Decided,
+    /// After the last seed.
+    LastSeed,
+}
 
 /// One of the two configurations.
 #[derive(Clone, Debug)]
@@ -57,6 +79,8 @@ pub(crate) struct Comparison {
     pairs: Vec<Pair>,
     /// The statistics of all measures, with one row per measure.
     rows: Vec<Row>,
+    /// What was requested, but is not part of the runs.
+    pub left_out: LeftOut,
     /// Path of the picture that shows the leaders over time in a typical pair.
     pub picture: PathBuf,
     /// Path of the JSON file with all values.
@@ -97,11 +121,11 @@ struct Row {
     higher: [usize; 2],
     /// Number of pairs in which both runs have a value for the measure.
     pairs: usize,
-    /// Whether the difference is statistically significant (sign test).
-    differs: bool,
+    /// Whether the pairs show a difference; `false` means undecided. `None` if the measure is not tested.
+    differs: Option<bool>,
 }
 
-/// Runs every seed with both configurations, with up to `jobs` pairs at the same time.
+/// Runs the seeds with both configurations, with up to `jobs` pairs at the same time.
 ///
 /// # Errors
 ///
@@ -110,28 +134,41 @@ pub(crate) fn compare(
     a: &Side,
     b: &Side,
     seeds: Range<u64>,
+    until: Until,
     jobs: NonZeroUsize,
     runner: Runner,
 ) -> Result<Comparison> {
     let directory = directory(&runner, a, b)?;
     let runner = Runner { results: directory.clone(), ..runner };
-    let plans = seeds.map(|seed| plans(a, b, seed)).collect::<Result<Vec<_>>>()?;
+    let plans = seeds.clone().map(|seed| plans(a, b, seed)).collect::<Result<Vec<_>>>()?;
     let count = plans.len();
-    let (mut pairs, mut first_error) = (Vec::new(), None);
+    let limit = if until == Until::Decided { format!("at most {count}") } else { count.to_string() };
+    let (mut pairs, mut first_error) = (Vec::<Pair>::new(), None);
     let children = Arc::new(ChildProcesses::default());
     cancel_on_signals(&children)?;
     queue::work_on(
-        plans,
+        plans.iter().collect(),
         jobs,
-        |nth, plans| run_pair(&runner, &children, nth, &plans),
+        |nth, plans| run_pair(&runner, &children, nth, plans),
         |_, pair| match pair {
             // Only pairs that have ended count.
             _ if children.is_cancelled() => ControlFlow::Break(()),
             Ok(pair) => {
-                pairs.push(pair);
-                let (done, pair) = (pairs.len(), pairs.last().expect("it was just added"));
-                print_progress(&format!("pair {done}/{count} · seed {} · {}", pair.seed, table::pair(pair)));
-                ControlFlow::Continue(())
+                print_progress(&format!(
+                    "pair {} of {limit} · seed {} · {}",
+                    pairs.len() + 1,
+                    pair.seed,
+                    table::pair(&pair)
+                ));
+                pairs.insert(pairs.partition_point(|other| other.seed < pair.seed), pair);
+                // The test takes the pairs in the order of their seeds, because the order in which they end depends on them.
+                let in_order =
+                    pairs.iter().zip(seeds.clone()).take_while(|(pair, seed)| pair.seed == *seed).count();
+                if until == Until::Decided && is_decided(&rows(&pairs[..in_order])) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
             }
             Err(error) => {
                 first_error.get_or_insert(error);
@@ -143,35 +180,49 @@ pub(crate) fn compare(
         return Err(error);
     }
     if children.is_cancelled() {
-        let interrupted = Error::harness(format!("interrupted after {} of {count} pairs", pairs.len()));
+        let interrupted = Error::harness(format!("interrupted after {} of {limit} pairs", pairs.len()));
         if pairs.is_empty() {
             return Err(interrupted);
         }
         print_progress(&interrupted.message);
     }
-    pairs.sort_by_key(|pair| pair.seed);
     let rows = rows(&pairs);
     let verdict =
         pairs.iter().flat_map(|pair| [pair.a.verdict, pair.b.verdict]).max().unwrap_or(Verdict::Unknown);
     let labels = [a.label.clone(), b.label.clone()];
     let picture = directory.join("compare.svg");
-    let about = describe(&a.config);
+    let ran = || plans.iter().filter(|[plan, _]| pairs.iter().any(|pair| pair.seed == plan.seed));
+    let mut left_out = LeftOut::default();
+    left_out.add_part("A", ran().map(|[a, _]| a));
+    left_out.add_part("B", ran().map(|[_, b]| b));
+    let mut about = match [a, b].map(|side| describe(&side.config)) {
+        [a, b] if a == b => a,
+        [a, b] => format!("{a} (A) against {b} (B)"),
+    };
+    if ran().any(|[a, b]| a.schedule != b.schedule) {
+        about.push_str(", with different schedules");
+    }
     let drawn = draw(&about, &labels, &pairs)?;
     warn_not_written(&picture, &drawn);
     let figures = directory.join("compare.json");
-    let comparison = Comparison { verdict, about, labels, pairs, rows, picture, figures, error: first_error };
+    let comparison =
+        Comparison { verdict, about, labels, pairs, rows, left_out, picture, figures, error: first_error };
     warn_not_written(&comparison.figures, &format!("{:#}\n", comparison.to_json()));
     Ok(comparison)
 }
 
 fn plans(a: &Side, b: &Side, seed: u64) -> Result<[Plan; 2]> {
     let plan_a = plan(&a.config, seed)?;
-    let mut plan_b = plan(&b.config, seed)?;
-    // If both configurations have the same faults, use the same fault schedule for both plans. Otherwise, a difference
-    // in another setting, such as the election timeout, would lead to different fault schedules.
-    if a.config.faults == b.config.faults {
-        plan_b.schedule = plan_a.schedule.clone();
-    }
+    // The duration of random faults depends on the election timeout. If nothing else makes the schedules differ, both sides
+    // get the same one, so that a difference comes from the timeout itself.
+    let inputs = |config: &RunConfig| {
+        let limits =
+            (config.nodes, config.time_limit_ms, config.max_concurrent_faults, config.allow_quorum_loss);
+        (config.faults.clone(), config.variety, limits, config.system.clone(), config.recovery_limit_ms)
+    };
+    let is_random = a.config.scenario.is_none() && b.config.scenario.is_none();
+    let is_shared = is_random && inputs(&a.config) == inputs(&b.config);
+    let plan_b = plan_with(&b.config, seed, is_shared.then_some(&plan_a.schedule))?;
     Ok([plan_a, plan_b])
 }
 
@@ -202,6 +253,8 @@ impl Comparison {
             "what": self.about,
             "a": self.labels[0],
             "b": self.labels[1],
+            "decided": is_decided(&self.rows),
+            "left_out": self.left_out,
             "measures": self.rows,
             "pairs": self.pairs.iter().map(|pair| json!({"seed": pair.seed, "a": run_to_json(&pair.a), "b": run_to_json(&pair.b)})).collect::<Vec<_>>(),
             "picture": self.picture,
@@ -244,6 +297,10 @@ fn run_plan(runner: &Runner, children: &ChildProcesses, plan: &Plan) -> Result<R
     Ok(RunResult { verdict: ran.verdict, run: ran.run.path().to_owned(), values, found: ran.found })
 }
 
+fn is_decided(rows: &[Row]) -> bool {
+    rows.iter().any(|row| row.differs == Some(true))
+}
+
 fn rows(pairs: &[Pair]) -> Vec<Row> {
     let values =
         |nth: usize| pairs.iter().filter_map(move |pair| Some((pair.a.values[nth]?, pair.b.values[nth]?)));
@@ -264,7 +321,10 @@ fn row(measure: &'static str, values: &[(f64, f64)]) -> Option<Row> {
         difference: median(&differences)?,
         higher: [higher(|difference| *difference < 0.0), higher(|difference| *difference > 0.0)],
         pairs: differences.len(),
-        differs: differs(&differences),
+        differs: DECISIVE
+            .iter()
+            .any(|(name, _)| *name == measure)
+            .then(|| differs(&differences, DECISIVE.len())),
     })
 }
 
@@ -284,10 +344,16 @@ fn typical(pairs: &[Pair]) -> &Pair {
     sorted[sorted.len() / 2]
 }
 
-/// Describes a configuration by its scenario, system and number of nodes, which are usually
-/// the same on both sides.
+/// Describes a configuration by its faults, system and number of nodes.
 fn describe(config: &RunConfig) -> String {
-    let scenario = config.scenario.as_ref().map_or("random faults", |scenario| scenario.name.as_str());
+    let scenario = match &config.scenario {
+        Some(scenario) => scenario.name.clone(),
+        None if config.faults.is_empty() => "no faults".to_owned(),
+        None => format!(
+            "random faults ({})",
+            config.spec.as_ref().and_then(|spec| spec.faults.as_deref()).unwrap_or_default()
+        ),
+    };
     format!("{scenario} on {}, {} nodes", config.system, config.nodes)
 }
 
@@ -302,4 +368,38 @@ fn draw(about: &str, labels: &[String; 2], pairs: &[Pair]) -> Result<String> {
     let of = if pairs.len() > 1 { format!(", a typical pair of {}", pairs.len()) } else { String::new() };
     let title = format!("{about}: leaders over time, seed {}{of}", pair.seed);
     Ok(leadership(&title, &panels))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::RunSpec;
+
+    fn plans_of(a: &str, b: &str) -> ([Plan; 2], Plan) {
+        let side = |settings: &str| {
+            let config = RunSpec::from_settings(settings).and_then(|spec| spec.resolve_on(None));
+            Side { label: String::new(), config: config.expect("these are options") }
+        };
+        (plans(&side(a), &side(b), 1).expect("they can run"), plan(&side(b).config, 1).expect("it can run"))
+    }
+
+    #[test]
+    fn a_side_that_changes_the_faults_runs_its_own_schedule() {
+        for (a, b) in [
+            ("scenario=first-node-cut-off", "scenario=highest-node-flaps"),
+            ("nodes=5", "nodes=3"),
+            ("time-limit=30", "time-limit=60"),
+            ("max-concurrent-faults=3", "max-concurrent-faults=1"),
+        ] {
+            let ([_, of_b], alone) = plans_of(a, b);
+            assert_eq!(of_b, alone, "{a} against {b}");
+        }
+    }
+
+    #[test]
+    fn sides_with_other_election_timeouts_share_the_schedule_and_its_expected_faults() {
+        let ([a, b], alone) = plans_of("faults=packets", "faults=packets,election-ms=500");
+        assert_ne!(alone.schedule, a.schedule);
+        assert_eq!((a.schedule, a.expectations.faults), (b.schedule, b.expectations.faults));
+    }
 }

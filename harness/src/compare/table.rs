@@ -3,10 +3,11 @@
 use std::fmt::Write;
 
 use checkers::Verdict;
+use checkers::finding::count;
 use checkers::measures::{MEASURES, find};
 
-use super::{Comparison, Pair, Row, RunResult};
-use crate::statistics::{Estimate, pairs_missing};
+use super::{Comparison, DECISIVE, Pair, Row, RunResult};
+use crate::statistics::Estimate;
 
 pub(super) fn text(comparison: &Comparison) -> String {
     let [a, b] = &comparison.labels;
@@ -28,7 +29,9 @@ pub(super) fn text(comparison: &Comparison) -> String {
             interval(row.difference),
             format!("{}/{}", row.higher[0], row.pairs),
             format!("{}/{}", row.higher[1], row.pairs),
-            if row.differs { "significant" } else { "not significant" }.to_owned(),
+            row.differs
+                .map_or("not tested", |differs| if differs { "significant" } else { "undecided" })
+                .to_owned(),
         ]
     }));
     let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
@@ -43,7 +46,7 @@ pub(super) fn text(comparison: &Comparison) -> String {
     let brackets = if pairs.len() < PAIRS_MIN {
         "the smallest and largest value in brackets (a confidence interval needs 6 pairs)"
     } else {
-        "their 95 % confidence intervals in brackets"
+        "their 95 % confidence intervals for a fixed number of pairs in brackets"
     };
     text.push_str(&format!("\n  Values are medians, with {brackets}.\n\n"));
     for row in &comparison.rows {
@@ -63,23 +66,18 @@ pub(super) fn text(comparison: &Comparison) -> String {
     text
 }
 
-/// The measures that matter to clients, with the words for an amount of each.
-const ANSWERS: [(&str, &str); 3] = [
-    ("leader_changes", "leader change"),
-    ("leaderless_ms", "without a leader"),
-    ("write_gap_ms", "without writes"),
-];
-
 /// The answer to the question which configuration is better, in one sentence.
 fn answer(comparison: &Comparison) -> String {
     let [a, b] = &comparison.labels;
-    let rows = ANSWERS
+    let rows = DECISIVE
         .iter()
         .filter_map(|(name, what)| Some((comparison.rows.iter().find(|row| row.measure == *name)?, *what)));
     let rows = rows.collect::<Vec<_>>();
-    // `higher` counts the pairs in which A or B had more of something that clients notice.
+    // `higher` counts the pairs in which A or B had more of something.
     let avoided = |better: usize| {
-        let rows = rows.iter().filter(|(row, _)| row.differs && row.higher[1 - better] > row.higher[better]);
+        let rows = rows
+            .iter()
+            .filter(|(row, _)| row.differs == Some(true) && row.higher[1 - better] > row.higher[better]);
         rows.collect::<Vec<_>>()
     };
     let sentence = |better: usize| {
@@ -88,24 +86,23 @@ fn answer(comparison: &Comparison) -> String {
         let all = avoided.iter().map(|(row, _)| row.pairs).max()?;
         let amounts = avoided.iter().map(|(row, what)| amount(row, what)).collect::<Vec<_>>();
         let label = &comparison.labels[better];
-        Some(format!("{label} avoided {} in {pairs} of {all} pairs", amounts.join(" and ")))
+        Some(format!("{label} avoided {} in {pairs} of {all} pairs", listed(&amounts)))
     };
     match (sentence(0), sentence(1)) {
         (Some(a), Some(b)) => format!("{a}, but {b}"),
         (Some(one), None) | (None, Some(one)) => one,
-        (None, None) => {
-            let open = rows.iter().filter(|(row, _)| row.higher != [0, 0]);
-            let missing =
-                open.filter_map(|(row, _)| pairs_missing(row.higher[0], row.higher[1], row.pairs)).min();
-            let more = missing.map(|more| {
-                let runs = comparison.pairs.len() + more;
-                format!(
-                    "; if the differences so far continue, {} will show one (--runs {runs})",
-                    count(more, "more pair")
-                )
-            });
-            format!("no significant difference between {a} and {b}{}", more.unwrap_or_default())
-        }
+        (None, None) => format!(
+            "undecided after {}: too few to show a difference between {a} and {b}",
+            count(comparison.pairs.len(), "pair")
+        ),
+    }
+}
+
+/// Formats `a, b and c`.
+fn listed(items: &[String]) -> String {
+    match items {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => items.concat(),
     }
 }
 
@@ -127,7 +124,7 @@ fn verdicts(all: impl Iterator<Item = Verdict>) -> String {
     counts.collect::<Vec<_>>().join(", ")
 }
 
-/// Minimum number of pairs with which the sign test can show a significant difference.
+/// Minimum number of pairs for a confidence interval of the median.
 const PAIRS_MIN: usize = 6;
 
 /// The result of a pair in one line, for the progress output.
@@ -158,11 +155,6 @@ fn number(value: f64) -> String {
     if value.fract() == 0.0 || value.abs() >= 100.0 { format!("{value:.0}") } else { format!("{value:.1}") }
 }
 
-/// Formats a number with its noun, for example `1 pair` or `20 pairs`.
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
@@ -189,6 +181,7 @@ mod tests {
             labels: ["pre-vote=off".to_owned(), "pre-vote=on".to_owned()],
             rows: rows(&pairs),
             pairs,
+            left_out: crate::left_out::LeftOut::default(),
             picture: PathBuf::new(),
             figures: PathBuf::new(),
             error: None,
@@ -197,17 +190,10 @@ mod tests {
 
     #[test]
     fn the_answer_claims_only_significant_differences() {
-        assert_eq!(answer_for(&[(2.0, 1.0); 6]), "pre-vote=on avoided 1 leader change in 6 of 6 pairs");
-        assert_eq!(answer_for(&[(0.0, 3.0); 7]), "pre-vote=off avoided 3 leader changes in 7 of 7 pairs");
-        assert_eq!(
-            answer_for(&[(2.0, 1.0); 4]),
-            "no significant difference between pre-vote=off and pre-vote=on; if the differences so far continue, \
-             2 more pairs will show one (--runs 6)"
-        );
-        assert_eq!(
-            answer_for(&[(1.0, 1.0); 20]),
-            "no significant difference between pre-vote=off and pre-vote=on"
-        );
+        assert_eq!(answer_for(&[(2.0, 1.0); 9]), "pre-vote=on avoided 1 leader change in 9 of 9 pairs");
+        assert_eq!(answer_for(&[(0.0, 3.0); 10]), "pre-vote=off avoided 3 leader changes in 10 of 10 pairs");
+        assert!(answer_for(&[(10.0, 0.0); 3]).starts_with("undecided after 3 pairs"));
+        assert!(answer_for(&[(1.0, 1.0); 20]).starts_with("undecided after 20 pairs"));
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub(crate) use published::Published;
 
 use crate::child::{FindingSummary, Runner};
 use crate::judge::read_evidence;
+use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::queue;
 use crate::report::Many;
@@ -144,6 +145,7 @@ struct Done {
     system: String,
     outcome: Outcome,
     tries: Vec<Tried>,
+    left_out: LeftOut,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,7 +210,13 @@ fn run_row(task: Task, runner: &Runner) -> Done {
         Ok(plans) => plans,
         Err(error) => {
             let system = row.run.cluster.system.clone().unwrap_or_default();
-            return Done { row, system, outcome: Outcome::NotRun(error.message), tries: Vec::new() };
+            return Done {
+                row,
+                system,
+                outcome: Outcome::NotRun(error.message),
+                tries: Vec::new(),
+                left_out: LeftOut::default(),
+            };
         }
     };
     let system = plans.first().map(Plan::system_label).unwrap_or_default();
@@ -238,7 +246,9 @@ fn run_row(task: Task, runner: &Runner) -> Done {
         }
     }
     let after_all_seeds = if row.expect.is_flaw() { Outcome::Missed } else { Outcome::AsExpected };
-    Done { row, system, outcome: outcome.unwrap_or(after_all_seeds), tries }
+    let mut left_out = LeftOut::default();
+    left_out.add_part(&row.name, plans.iter().take(tries.len().max(1)));
+    Done { row, system, outcome: outcome.unwrap_or(after_all_seeds), tries, left_out }
 }
 
 fn run_plan(runner: &Runner, plan: &Plan, expect: &Expect) -> Result<(Tried, Observed)> {
@@ -252,6 +262,13 @@ fn run_plan(runner: &Runner, plan: &Plan, expect: &Expect) -> Result<(Tried, Obs
 }
 
 impl Conformance {
+    /// What the runs of the rows have left out.
+    pub(crate) fn left_out(&self) -> LeftOut {
+        let mut left_out = LeftOut::default();
+        self.rows.iter().for_each(|done| left_out.extend(&done.left_out));
+        left_out
+    }
+
     /// The results as text: a table, and the details of rows whose result is not as expected.
     pub(crate) fn to_text(&self) -> String {
         table::text(self)

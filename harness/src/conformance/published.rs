@@ -44,7 +44,8 @@ impl Published {
 fn line(done: &Done, date: &str) -> String {
     let Done { row, outcome, .. } = done;
     // Error messages may contain characters that would end the cell or the row of the Markdown table.
-    let result = format!("{}: {}", table::outcome(outcome), table::result(done))
+    let left_out = done.left_out.lines().iter().map(|line| format!("; left out: {line}")).collect::<String>();
+    let result = format!("{}: {}{left_out}", table::outcome(outcome), table::result(done))
         .replace('|', "\\|")
         .replace('\n', " ");
     let (name, options) = (&row.name, row.run.to_options());

@@ -22,6 +22,7 @@ use systems::error::{Error, Result};
 
 use crate::child::{Runner, print_progress, warn_not_written};
 use crate::judge::read_evidence;
+use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::queue;
 use crate::run_dir::{RunDir, fresh_directory};
@@ -63,6 +64,7 @@ pub(crate) struct Case {
 #[derive(Clone, Debug, Serialize)]
 struct RunResult {
     seed: u64,
+    verdict: Verdict,
     run: PathBuf,
     /// Time without a leader.
     leaderless_ms: f64,
@@ -84,6 +86,8 @@ struct Done {
 /// The results of all systems with all scenarios.
 pub(crate) struct Elections {
     cases: Vec<Done>,
+    /// What was requested, but is not part of the runs.
+    pub left_out: LeftOut,
     /// Path of the picture, with one timeline per scenario and system.
     pub picture: PathBuf,
     /// Path of the JSON file with all values.
@@ -99,7 +103,12 @@ pub(crate) struct Elections {
 /// # Errors
 ///
 /// Fails if no run ends with a verdict.
-pub(crate) fn elections(cases: Vec<Case>, jobs: NonZeroUsize, runner: Runner) -> Result<Elections> {
+pub(crate) fn elections(
+    cases: Vec<Case>,
+    left_out: LeftOut,
+    jobs: NonZeroUsize,
+    runner: Runner,
+) -> Result<Elections> {
     let directory = fresh_directory(&runner.results.join("elections"), "elections")?;
     let runner = Runner { results: directory.clone(), ..runner };
     let mut cases = cases.into_iter().map(|case| Done { case, runs: Vec::new() }).collect::<Vec<_>>();
@@ -130,7 +139,7 @@ pub(crate) fn elections(cases: Vec<Case>, jobs: NonZeroUsize, runner: Runner) ->
     }
     let file = |name: &str| directory.join(name);
     let (picture, figures, markdown) = (file("elections.svg"), file("elections.json"), file("elections.md"));
-    let elections = Elections { cases, picture, figures, markdown, error: first_error };
+    let elections = Elections { cases, left_out, picture, figures, markdown, error: first_error };
     warn_not_written(&elections.picture, &elections.draw()?);
     warn_not_written(&elections.figures, &format!("{:#}\n", elections.to_json()));
     warn_not_written(&elections.markdown, &table::markdown(&elections));
@@ -152,6 +161,7 @@ fn run_plan(runner: &Runner, plan: &Plan) -> Result<RunResult> {
     let broken = ran.found.iter().filter(|finding| finding.verdict == Verdict::Invalid);
     Ok(RunResult {
         seed: plan.seed,
+        verdict: ran.verdict,
         run: ran.run.path().to_owned(),
         leaderless_ms: of("leaderless_ms")?,
         leader_changes: of("leader_changes")?,
@@ -202,7 +212,7 @@ impl Elections {
                 "runs": done.runs,
             })
         });
-        json!({ "format": FORMAT, "cases": cases.collect::<Vec<_>>(), "picture": self.picture })
+        json!({ "format": FORMAT, "cases": cases.collect::<Vec<_>>(), "picture": self.picture, "left_out": self.left_out })
     }
 
     /// The cases grouped by scenario, in the order of the command line.

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use checkers::Verdict;
 use checkers::finding::count;
 
 use super::{Case, Done, Elections, RunResult};
@@ -43,7 +44,11 @@ fn interval(estimate: Estimate, show: fn(f64) -> String) -> String {
 
 fn cells(done: &Done) -> [String; 6] {
     let whole = |number: f64| format!("{number:.0}");
-    let broken = done.broken();
+    let mut broken = done.broken();
+    // A run whose faults had no effect has fine measures too.
+    let unknown = done.runs.iter().filter(|run| run.verdict == Verdict::Unknown).count();
+    let remark = format!("{} UNKNOWN", count(unknown, "run"));
+    broken.extend((unknown > 0).then_some(remark.as_str()));
     [
         done.case.system.clone(),
         interval(done.median(|run| run.leaderless_ms), seconds),
@@ -88,5 +93,5 @@ pub(super) fn markdown(elections: &Elections) -> String {
                 .expect("writing to a string cannot fail");
         }
     }
-    text
+    text + &elections.left_out.to_markdown()
 }

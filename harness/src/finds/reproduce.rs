@@ -13,6 +13,7 @@ use systems::error::Result;
 use super::Find;
 use super::signature::Symptoms;
 use crate::child::Runner;
+use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::queue;
 use crate::report::Many;
@@ -123,6 +124,13 @@ impl Case {
         lines.extend(self.errors.iter().map(|error| format!("    error: {}", one_line(error))));
         lines
     }
+}
+
+/// What the plans of the cases leave out.
+pub(crate) fn left_out(cases: &[Case]) -> LeftOut {
+    let mut left_out = LeftOut::default();
+    cases.iter().for_each(|case| left_out.add_part(&case.label(), &case.plans));
+    left_out
 }
 
 /// Runs the plans of all cases, up to `jobs` at the same time.

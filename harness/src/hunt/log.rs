@@ -127,7 +127,7 @@ impl Log {
             (!names.is_empty()).then(|| format!("{kind:?}: {}", names.join(", ")))
         });
         section("Not covered", missing.collect());
-        lines.join("\n") + "\n"
+        lines.join("\n") + "\n" + &planner.base.left_out.to_markdown()
     }
 }
 

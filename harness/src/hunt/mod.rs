@@ -67,7 +67,8 @@ struct Hunt<'a> {
 ///
 /// Fails if the log cannot be written, or if several successive runs end without a verdict.
 pub(crate) fn run(planner: &Planner, options: &Options) -> Result<(String, u8)> {
-    claim(&options.directory, &planner.options())?;
+    let build = systems::program::sha256(Path::new("/proc/self/exe"))?;
+    claim(&options.directory, &format!("{}\nharness {build}\n", planner.options()))?;
     let path = options.directory.join("runs.jsonl");
     let mut log = Log::default();
     read_log(&path)?.into_iter().for_each(|record| log.add(record));
@@ -124,13 +125,17 @@ pub(crate) fn run(planner: &Planner, options: &Options) -> Result<(String, u8)> 
     result.map(|()| (log.summary(planner), log.exit_status()))
 }
 
-/// Creates the directory of a hunt. Refuses to continue a hunt that had other options.
+/// Creates the directory of a hunt. Refuses to continue a hunt that had other options or another build of the harness, which
+/// contains raft-kv.
 fn claim(directory: &Path, options: &str) -> Result<()> {
     fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
     let path = directory.join("options.txt");
     if path.exists() && file::read(&path)? != options {
-        return Err(Error::usage(format!("{}: this hunt began with other options", path.display()))
-            .help("choose another --seed, or the same options as before"));
+        return Err(Error::usage(format!(
+            "{}: this hunt began with other options, or with another build of the harness",
+            path.display()
+        ))
+        .help("choose another --seed"));
     }
     file::replace(&path, options.as_bytes()).map_err(|error| Error::io("write", &path, &error))
 }

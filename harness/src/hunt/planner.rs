@@ -48,7 +48,7 @@ impl Planner {
                 .help("remove the option, or use `harness nightly`"));
         }
         let defaults = RunSpec::from_settings("nodes=3,rate=100,faults=all")?;
-        let mut base = RunConfig { spec: None, ..given.over(&defaults).resolve(tun)?.config };
+        let mut base = RunConfig { spec: None, ..given.over(&defaults).resolve(tun)? };
         if given.recovery_limit.is_none() {
             base.recovery_limit_ms = base.recovery_limit_ms.max(RECOVERY_LIMIT_MS);
         }

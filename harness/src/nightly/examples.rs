@@ -1,17 +1,19 @@
 //! Keeps one small example of each failure. Examples of new failures are repeated, to measure how often they fail, and shrunk,
-//! as far as the budget allows. All other run directories are deleted.
+//! as far as the budget allows. An example contains the logs of the nodes around the failure.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::Verdict;
+use checkers::{Timeline, Verdict};
 use systems::error::{Error, Result};
 
 use super::Options;
 use super::record::{Failure, Group, Night, Outcome};
 use super::signature::directory_name;
 use crate::child::{Runner, default_jobs, print_progress};
+use crate::judge::{Judgement, judge_run, read_evidence};
+use crate::logs;
 use crate::replay::{Repetition, replay};
 use crate::run_dir::RunDir;
 use crate::saved;
@@ -24,8 +26,10 @@ pub(crate) const SHARE: f64 = 0.2;
 const SIMULATED_SHRINK_MIN: Duration = Duration::from_secs(60);
 /// Number of repetitions of an example.
 const REPETITIONS: u32 = 5;
+/// The file of an example that contains the smallest plan that still fails.
+const SMALLEST: &str = "smallest.json";
 
-/// Keeps an example of each group of failures, and deletes the directories of all runs. After Ctrl-C, no further example is
+/// Keeps an example of each group of failures, and deletes the directories of all runs unless they are to be kept. After Ctrl-C, no further example is
 /// repeated or shrunk.
 pub(super) fn keep(
     night: &mut Night,
@@ -37,6 +41,7 @@ pub(super) fn keep(
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<()> {
     let began = Instant::now();
+    let repetitions = Runner { results: options.directory.join("repetitions"), ..runner.clone() };
     let is_new = |group: &Group| {
         let known = earlier.iter().flat_map(|night| &night.failures);
         group.verdict == Verdict::Invalid
@@ -58,22 +63,48 @@ pub(super) fn keep(
             continue;
         };
         fs::create_dir_all(&place).map_err(|error| Error::io("create", &place, &error))?;
-        saved::copy(&RunDir::open(&example.run)?, &place)?;
+        copy_example(&RunDir::open(&example.run)?, &place)?;
         if is_new(group) && !is_cancelled() {
             let rest = budget.saturating_sub(began.elapsed()) / u32::try_from(new_groups.max(1)).unwrap_or(1);
             new_groups -= 1;
             // A failure of a repetition must not end the night: the example itself is worth more.
-            if let Err(error) = repeat(group, &example.run, &place, runner, rest, is_cancelled) {
+            if let Err(error) = repeat(group, &example.run, &place, &repetitions, rest, is_cancelled) {
                 print_progress(&format!("warning  {}: {}", group.signature, error.message));
             }
         }
         group.example = Some(name);
     }
-    let runs = options.directory.join("runs");
-    match fs::remove_dir_all(&runs) {
-        Err(error) if runs.exists() => Err(Error::io("remove", &runs, &error)),
-        Ok(()) | Err(_) => Ok(()),
+    let unneeded = [Some(&repetitions.results), (!options.keeps_runs).then_some(&runner.results)];
+    let mut unneeded = unneeded.into_iter().flatten().filter(|directory| directory.exists());
+    unneeded.try_for_each(|directory| {
+        fs::remove_dir_all(directory).map_err(|error| Error::io("remove", directory, &error))
+    })
+}
+
+/// Copies the files that are needed to judge a run, its logs around the failure, and its smallest plan.
+fn copy_example(run: &RunDir, place: &Path) -> Result<()> {
+    let (evidence, _) = read_evidence(run)?;
+    let Judgement { findings, diagnosis, .. } = judge_run(run)?;
+    let (_, until_ms) = Timeline::new(&evidence, &findings, &[], diagnosis.as_ref(), 1).focus;
+    let until_ns = evidence.history.header().origin_ns + (until_ms * 1e6) as u64;
+    let nodes = run.node_ids(&run.read_plan()?).into_iter().map(|node| run.node(node));
+    let logs = nodes.flat_map(|node| ["stdout.log", "stderr.log", "client.log"].map(|name| node.join(name)));
+    // A shard from an untrusted source could contain links to any file of the user.
+    let is_own = |file: &PathBuf| file.is_file() && file.canonicalize().is_ok_and(|real| real == *file);
+    let smallest = run.path().join(SMALLEST);
+    for from in logs.chain([run.log(), smallest.clone()]).filter(is_own) {
+        let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
+        let copied = fs::create_dir_all(to.parent().unwrap_or(place)).and_then(|()| {
+            if from == smallest {
+                fs::copy(&from, &to).map(drop)
+            } else {
+                logs::copy_around(&from, &to, until_ns)
+            }
+        });
+        copied.map_err(|error| Error::io("copy", &from, &error))?;
     }
+    // This comes last, because the report of the copy shows the logs.
+    saved::copy(run, place)
 }
 
 /// Repeats and shrinks a failure within the budget. The smallest plan is written to `place`.
@@ -93,7 +124,8 @@ pub(crate) fn repeat(
         if budget < SIMULATED_SHRINK_MIN {
             return Ok(());
         }
-        group.smallest = Some(simulation::shrink(&plan, &group.signature.checker).summary());
+        group.smallest =
+            Some(simulation::shrink(&plan, &group.signature.checker, Instant::now() + budget).summary());
         return Ok(());
     }
     let jobs = default_jobs();
@@ -111,7 +143,7 @@ pub(crate) fn repeat(
         let directory = runner.results.join("shrink").join(directory_name(&group.signature));
         let effort = Effort { tries: 4, jobs, confirmations: 1, budget: rest.saturating_sub(run_time) };
         let shrunk = shrink(&failed, &directory, runner, effort)?;
-        let smallest = place.join("smallest.json");
+        let smallest = place.join(SMALLEST);
         fs::copy(&shrunk.saved, &smallest).map_err(|error| Error::io("copy", &smallest, &error))?;
         group.smallest = Some(shrunk.plan.summary());
     }
@@ -129,7 +161,7 @@ pub(super) fn copy(directories: &[PathBuf], to: &Path) -> Result<()> {
                 continue;
             }
             fs::create_dir_all(&place).map_err(|error| Error::io("create", &place, &error))?;
-            saved::copy(&RunDir::open(&example)?, &place)?;
+            copy_example(&RunDir::open(&example)?, &place)?;
         }
     }
     Ok(())

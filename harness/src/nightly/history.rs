@@ -96,7 +96,7 @@ mod tests {
 
     /// A night with 20 runs of one entry, of which some failed with the same signature.
     fn night(day: u32, failures: u64) -> Night {
-        let mut night = Night::new(&format!("2026-12-{day:02}"), "1of1");
+        let mut night = Night::new(&format!("2026-12-{day:02}"), "1of1", "");
         night
             .entries
             .insert("crashes".to_owned(), Counts { runs: 20, invalid: failures, ..Counts::default() });
@@ -141,7 +141,7 @@ mod tests {
     fn the_order_of_shards_does_not_matter() {
         let shards = [night(1, 2), night(1, 0), night(1, 5)];
         let merge = |order: [usize; 3]| {
-            let mut merged = Night::new("2026-12-01", "all");
+            let mut merged = Night::new("2026-12-01", "all", "");
             order.into_iter().for_each(|nth| merged.merge(shards[nth].clone()));
             merged
         };

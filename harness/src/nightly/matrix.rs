@@ -17,6 +17,8 @@ pub(crate) const BUILT_IN: &str = include_str!("nightly.toml");
 /// The entries of a night.
 #[derive(Clone, Debug)]
 pub(crate) struct Matrix {
+    /// The SHA-256 of the file.
+    pub digest: String,
     /// The directory of saved failures that are checked again.
     pub saved: Option<PathBuf>,
     /// The entries, in the order of the file.
@@ -122,7 +124,7 @@ fn parse(text: &str, name: &str) -> Result<Matrix> {
     if entries.is_empty() {
         return Err(refuse("the file has no [[entries]]".to_owned()));
     }
-    Ok(Matrix { saved: raw.saved, entries })
+    Ok(Matrix { digest: systems::program::sha256_of(text.as_bytes()), saved: raw.saved, entries })
 }
 
 #[cfg(test)]

@@ -21,12 +21,14 @@ use std::time::{Duration, Instant};
 
 use checkers::Verdict;
 use systems::error::{Error, Result};
+use systems::file;
 
 use crate::child::{ChildProcesses, Runner, cancel_on_signals, print_progress};
+use crate::run_dir::fresh_directory;
 
 use history::State;
 pub(crate) use matrix::{BUILT_IN, Matrix, read};
-use record::{Night, Outcome, append_log, read_history, read_log};
+use record::{Counts, Night, Outcome, append_log, read_history, read_log};
 use work::{Unit, Worker};
 
 /// A part of a night, for one of several machines.
@@ -50,6 +52,8 @@ pub(crate) struct Options {
     pub runs: Option<u64>,
     /// Number of runs at the same time. `None`: as many as this machine can run without a lack of CPU time.
     pub jobs: Option<usize>,
+    /// Whether the directories of all runs on real processes are kept.
+    pub keeps_runs: bool,
     /// The directory of this night.
     pub directory: PathBuf,
     pub history: PathBuf,
@@ -103,9 +107,6 @@ struct Shared {
 pub(crate) fn run(options: &Options, fail_on: FailOn) -> Result<Finished> {
     let clock = Instant::now();
     let log = options.directory.join("runs.jsonl");
-    fs::create_dir_all(&options.directory)
-        .map_err(|error| Error::io("create", &options.directory, &error))?;
-    let done: Vec<Outcome> = read_log(&log)?;
     let earlier = read_history(&options.history)?;
     let earlier = earlier.into_iter().filter(|night| night.night < options.night).collect::<Vec<_>>();
     let runner =
@@ -113,11 +114,22 @@ pub(crate) fn run(options: &Options, fail_on: FailOn) -> Result<Finished> {
     let children = Arc::new(ChildProcesses::default());
     // All entries are checked before the first run, so that a mistake in the file ends the night at once. This
     // probes the machine, so it must come before the first thread.
-    let worker = Worker::new(&options.matrix.entries, &runner, &children, first_seed(&options.night)?)?;
+    let worker = Worker::new(
+        &options.matrix.entries,
+        &runner,
+        &children,
+        first_seed(&options.night)?,
+        options.keeps_runs,
+    )?;
+    claim(&options.directory, &format!("{}\n{}\n", options.matrix.digest, worker.digest()?))?;
+    let done: Vec<Outcome> = read_log(&log)?;
+    if !done.is_empty() {
+        print_progress(&format!("continuing this night after {} finished units", done.len()));
+    }
     cancel_on_signals(&children)?;
     let elapsed_before = done.iter().map(|outcome| outcome.ended_s).fold(0.0, f64::max);
     let elapsed = || elapsed_before + clock.elapsed().as_secs_f64();
-    let mut night = Night::new(&options.night, &options.shard.label());
+    let mut night = Night::new(&options.night, &options.shard.label(), &options.matrix.digest);
     if let Some(saved) = &options.matrix.saved {
         night.trouble.extend(work::check_saved(saved)?);
     }
@@ -179,37 +191,87 @@ pub(crate) fn run(options: &Options, fail_on: FailOn) -> Result<Finished> {
     finish(&options.directory, &options.history, &night, fail_on)
 }
 
-/// Combines the directories of several shards of one night. Each shard has written its part of the history; the parts are
-/// copied to `history`.
+/// Prepares the directory of a night. If it contains results of another `origin`, they say nothing about this one, so they
+/// are moved away.
+fn claim(directory: &Path, origin: &str) -> Result<()> {
+    let path = directory.join("origin.txt");
+    if directory.exists() && file::read(&path).ok().as_deref() != Some(origin) {
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        let place = fresh_directory(&directory.with_file_name("replaced"), &name)?;
+        fs::rename(directory, &place).map_err(|error| Error::io("move", directory, &error))?;
+        print_progress(&format!(
+            "the entries, a program or the harness have changed, so this night starts again; its earlier results are in {}",
+            place.display()
+        ));
+    }
+    fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
+    // If this night is interrupted, no report of an earlier end may stand for it.
+    for report in report::FILES.map(|name| directory.join(name)).iter().filter(|report| report.exists()) {
+        fs::remove_file(report).map_err(|error| Error::io("remove", report, &error))?;
+    }
+    file::replace(&path, origin.as_bytes()).map_err(|error| Error::io("write", &path, &error))
+}
+
+/// Combines the directories of the shards of one night, and copies their parts of the history to `history`. A shard that is
+/// missing or has not ended is trouble in the report.
 ///
 /// # Errors
 ///
-/// Fails if a directory contains no night, or if the directories belong to different nights.
+/// Fails if no shard has ended, if a shard is named twice, or if the shards belong to different nights.
 pub(crate) fn merge(
     directories: &[PathBuf],
     results: &Path,
     history: &Path,
     fail_on: FailOn,
 ) -> Result<Finished> {
-    let mut merged: Option<Night> = None;
-    for directory in directories {
-        let night: Night = report::read_night(directory)?;
-        if merged.as_ref().is_some_and(|merged| merged.night != night.night) {
-            return Err(Error::usage(format!(
-                "{}: this is the night of {}",
-                directory.display(),
-                night.night
-            ))
-            .help("merge only shards of the same night"));
-        }
-        night.write(history)?;
-        match &mut merged {
-            Some(merged) => merged.merge(night),
-            None => merged = Some(night),
+    let (ended, unfinished): (Vec<_>, Vec<_>) =
+        directories.iter().partition(|directory| directory.join("night.json").exists());
+    let mut shards = Vec::<(Shard, Night)>::new();
+    for directory in ended {
+        let night = report::read_night(directory)?;
+        let refuse = |reason: &str| {
+            Err(Error::usage(format!("{}: {reason}", directory.display()))
+                .help("name each shard of one night once"))
+        };
+        // The date and the label become names of files.
+        let Some(shard) = Shard::parse(&night.shard, "of").filter(|_| first_seed(&night.night).is_ok())
+        else {
+            return refuse(&format!("`{}` of the night `{}` is not a shard", night.shard, night.night));
+        };
+        match shards.first() {
+            Some((_, first)) if first.night != night.night => {
+                return refuse(&format!("this is the night of {}, not of {}", night.night, first.night));
+            }
+            Some((first, _)) if first.of != shard.of => {
+                return refuse(&format!("this is one of {} shards, not of {}", shard.of, first.of));
+            }
+            Some((_, first)) if (&first.matrix, &first.harness) != (&night.matrix, &night.harness) => {
+                return refuse("this shard ran other entries, or another version of the harness");
+            }
+            _ if shards.iter().any(|(known, _)| *known == shard) => {
+                return refuse(&format!("shard {} is named twice", night.shard));
+            }
+            _ => shards.push((shard, night)),
         }
     }
-    let mut merged = merged.ok_or_else(|| Error::usage("name the directories of the shards"))?;
-    "all".clone_into(&mut merged.shard);
+    let Some((Shard { of, .. }, first)) = shards.first().cloned() else {
+        return Err(Error::usage("none of these directories contains a night that has ended")
+            .help("name the directories of the shards; `harness nightly` continues an interrupted one"));
+    };
+    let mut merged = Night::new(&first.night, "all", &first.matrix);
+    let missing = (1..=of)
+        .map(|number| Shard { number, of })
+        .filter(|shard| shards.iter().all(|(known, _)| known != shard));
+    merged.trouble.extend(missing.map(|shard| format!("shard {} is missing", shard.label())));
+    merged.trouble.extend(
+        unfinished
+            .iter()
+            .map(|directory| format!("{} contains no night that has ended", directory.display())),
+    );
+    for (_, night) in shards {
+        night.write(history)?;
+        merged.merge(night);
+    }
     let directory = results.join("nightly").join(&merged.night);
     fs::create_dir_all(&directory).map_err(|error| Error::io("create", &directory, &error))?;
     examples::copy(directories, &directory)?;
@@ -238,15 +300,16 @@ fn size(directory: &Path) -> u64 {
     entries.map(of).sum()
 }
 
-/// 255 if the harness had trouble or missed a planted bug, 1 after a violation, 2 after an unknown result, otherwise 0.
-/// With [`FailOn::New`], only new failures count.
+/// 255 if the harness had trouble or missed a planted bug, 1 after a violation, 2 after an unknown result or if an entry
+/// has tested nothing, otherwise 0. With [`FailOn::New`], only new failures count.
 fn exit_status(night: &Night, rows: &[history::Row], fail_on: FailOn) -> u8 {
     if !night.trouble.is_empty() || !night.missed_bugs().is_empty() {
         return 255;
     }
     let seen = rows.iter().filter(|row| row.last == night.night);
     let counting = seen.filter(|row| fail_on == FailOn::Any || row.state == State::New);
-    match counting.map(|row| row.group.verdict).max() {
+    let untested = night.entries.values().filter_map(Counts::untested).map(|_| Verdict::Unknown);
+    match counting.map(|row| row.group.verdict).chain(untested).max() {
         Some(Verdict::Invalid) => 1,
         Some(Verdict::Unknown) => 2,
         Some(Verdict::Valid) | None => 0,
@@ -256,7 +319,8 @@ fn exit_status(night: &Night, rows: &[history::Row], fail_on: FailOn) -> u8 {
 /// The first seed of a night: its date, followed by six digits for the number of the unit.
 fn first_seed(night: &str) -> Result<u64> {
     let digits = night.replace('-', "");
-    let is_date = digits.len() == 8 && night.len() == 10;
+    let is_date =
+        night.split('-').map(str::len).eq([4, 2, 2]) && digits.bytes().all(|digit| digit.is_ascii_digit());
     let date = digits.parse::<u64>().ok().filter(|_| is_date);
     let date =
         date.ok_or_else(|| Error::usage(format!("--night {night}: write a date such as 2026-12-22")))?;
@@ -277,6 +341,13 @@ fn progress(outcome: &Outcome, elapsed: f64, options: &Options) -> String {
 }
 
 impl Shard {
+    /// Parses two numbers with a separator, such as `2/8` or `2of8`.
+    pub(crate) fn parse(text: &str, separator: &str) -> Option<Self> {
+        let (number, of) = text.split_once(separator)?;
+        let (number, of) = (number.parse().ok()?, of.parse().ok()?);
+        ((1..=of).contains(&number) && of <= 10_000).then_some(Self { number, of })
+    }
+
     /// For file names, for example `2of8`.
     pub(crate) fn label(self) -> String {
         format!("{}of{}", self.number, self.of)
@@ -357,5 +428,20 @@ impl Shared {
         self.longest[unit.entry] = self.longest[unit.entry].max(outcome.seconds);
         self.ended[unit.entry] |= outcome.trouble.is_some();
         self.outcomes.push(outcome);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_without_a_valid_or_invalid_run_is_not_green_even_if_no_failure_is_new() {
+        let status = |runs, unknown| {
+            let mut night = Night::new("2026-12-05", "1of1", "");
+            night.entries.insert("a".to_owned(), Counts { runs, unknown, ..Counts::default() });
+            exit_status(&night, &[], FailOn::New)
+        };
+        assert_eq!([status(0, 0), status(3, 3), status(3, 2)], [2, 2, 0]);
     }
 }

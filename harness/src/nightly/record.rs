@@ -6,11 +6,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use checkers::Verdict;
+use checkers::{CHECKERS, Evidence, Summary, Verdict};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::file;
+
+use crate::left_out::LeftOut;
+use crate::plan::Plan;
 
 /// The version of the format of the files in the history.
 const FORMAT: u32 = 1;
@@ -52,8 +55,45 @@ pub(crate) struct Failure {
     pub run: PathBuf,
 }
 
+/// What some runs have tested.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Tested {
+    /// The number of installed injections of each fault. A fault that was planned but never installed has the number 0.
+    pub faults: BTreeMap<String, u64>,
+    pub leader_changes: u64,
+    /// The number of runs in which each checker lacked its evidence.
+    pub not_checked: BTreeMap<String, u64>,
+    /// What all of the runs have left out. `None` if there is no run.
+    pub left_out: Option<LeftOut>,
+}
+
+impl Tested {
+    /// What one run has tested.
+    pub(crate) fn of(plan: &Plan, evidence: &mut Evidence) -> Self {
+        let summary = Summary::of(evidence);
+        let planned = plan.schedule.steps.iter().map(|step| (step.fault.clone(), 0));
+        let installed = summary.faults.into_iter().map(|fault| (fault.name, fault.installed));
+        let not_checked = checkers::finding::not_applicable(CHECKERS, evidence);
+        Self {
+            faults: planned.chain(installed).collect(),
+            leader_changes: summary.leader_changes,
+            not_checked: not_checked.into_iter().map(|checker| (checker.to_owned(), 1)).collect(),
+            left_out: Some(plan.left_out.clone()),
+        }
+    }
+
+    /// Adds what other runs have tested.
+    pub(crate) fn add(&mut self, other: Self) {
+        for (own, other) in [(&mut self.faults, other.faults), (&mut self.not_checked, other.not_checked)] {
+            other.into_iter().for_each(|(name, times)| *own.entry(name).or_default() += times);
+        }
+        self.leader_changes += other.leader_changes;
+        self.left_out = self.left_out.take().into_iter().chain(other.left_out).reduce(LeftOut::common);
+    }
+}
+
 /// The outcome of one unit of work: a run, or a batch of simulated runs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Outcome {
     pub entry: String,
     /// The number of the unit within its entry. `None` if the unit repeats a failure of an earlier night.
@@ -61,11 +101,16 @@ pub(crate) struct Outcome {
     pub seed: u64,
     /// Number of runs.
     pub runs: u64,
+    /// The directory of a run on real processes. It exists after the night only with `--keep-runs`.
+    pub run: Option<PathBuf>,
     /// Duration in seconds.
     pub seconds: f64,
     /// Time since the start of the night, in seconds, without interruptions.
     pub ended_s: f64,
     pub failures: Vec<Failure>,
+    pub tested: Tested,
+    /// The error of the first attempt, if the unit needed a second one.
+    pub first_error: Option<String>,
     /// Why the harness could not complete the unit.
     pub trouble: Option<String>,
 }
@@ -80,6 +125,20 @@ pub(crate) struct Counts {
     /// The planted bug that the entry must find.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
+    pub tested: Tested,
+    /// The errors after which a unit was attempted again.
+    pub first_errors: BTreeSet<String>,
+}
+
+impl Counts {
+    /// Why the entry has tested nothing, if none of its runs is valid or invalid.
+    pub(crate) fn untested(&self) -> Option<&'static str> {
+        match self.runs {
+            0 => Some("it had no run with a verdict"),
+            runs if runs == self.unknown => Some("all its runs are unknown"),
+            _ => None,
+        }
+    }
 }
 
 /// The failures of a night with the same signature.
@@ -129,6 +188,8 @@ pub(crate) struct Night {
     /// For example `2of8`.
     pub shard: String,
     pub harness: String,
+    /// The SHA-256 of the file that lists the entries.
+    pub matrix: String,
     pub entries: BTreeMap<String, Counts>,
     pub failures: Vec<Group>,
     /// What the harness could not do.
@@ -137,12 +198,13 @@ pub(crate) struct Night {
 
 impl Night {
     /// An empty night.
-    pub(crate) fn new(night: &str, shard: &str) -> Self {
+    pub(crate) fn new(night: &str, shard: &str, matrix: &str) -> Self {
         Self {
             format: FORMAT,
             night: night.to_owned(),
             shard: shard.to_owned(),
             harness: env!("CARGO_PKG_VERSION").to_owned(),
+            matrix: matrix.to_owned(),
             entries: BTreeMap::new(),
             failures: Vec::new(),
             trouble: Vec::new(),
@@ -156,6 +218,10 @@ impl Night {
     pub(crate) fn add(&mut self, outcome: &Outcome) {
         let counts = self.entries.entry(outcome.entry.clone()).or_default();
         counts.seconds += outcome.seconds;
+        counts.tested.add(outcome.tested.clone());
+        counts
+            .first_errors
+            .extend(outcome.first_error.iter().map(|error| format!("seed {}: {error}", outcome.seed)));
         let is_sample = outcome.number.is_some();
         counts.runs += if is_sample { outcome.runs } else { 0 };
         for failure in outcome.failures.iter().filter(|_| is_sample) {
@@ -182,6 +248,8 @@ impl Night {
             own.unknown += counts.unknown;
             own.seconds += counts.seconds;
             own.bug = own.bug.take().or(counts.bug);
+            own.tested.add(counts.tested);
+            own.first_errors.extend(counts.first_errors);
         }
         other.failures.into_iter().for_each(|group| add_group(&mut self.failures, group));
         self.trouble.extend(other.trouble);

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use checkers::Verdict;
-use checkers::finding::count;
 use checkers::plain::one_line;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
@@ -16,8 +15,10 @@ use systems::error::{Error, Result};
 use systems::file;
 
 use super::history::{Row, State, needed_to_be_gone};
-use super::record::{Counts, Night};
+use super::record::{Counts, Night, Tested};
+use crate::left_out::LeftOut;
 use crate::page::{STYLE, content_security_policy};
+use crate::report::counted;
 use crate::statistics::rate;
 
 const PAGE_STYLE: &str =
@@ -25,23 +26,20 @@ const PAGE_STYLE: &str =
 /// Number of nights in the trend.
 const NIGHTS_MAX: usize = 30;
 
+/// The files that only a night that has ended has.
+pub(super) const FILES: [&str; 4] = ["summary.md", "junit.xml", "index.html", "night.json"];
+
 /// Writes all reports into the directory of the last night. Returns the summary.
 pub(super) fn write(directory: &Path, nights: &[Night], rows: &[Row], status: u8) -> Result<String> {
     let night = nights.last().expect("there is at least the last night");
-    let store = |name: &str, text: &str| {
-        let path = directory.join(name);
-        file::replace(&path, text.as_bytes()).map_err(|error| Error::io("write", &path, &error))
-    };
     let summary = markdown(night, rows);
     let junit = junit(night, rows).to_string();
     let junit = junit.map_err(|error| Error::harness(format!("failed to write junit.xml: {error}")))?;
-    store(
-        "night.json",
-        &(serde_json::to_string_pretty(night).expect("a night has string keys only") + "\n"),
-    )?;
-    store("summary.md", &summary)?;
-    store("junit.xml", &junit)?;
-    store("index.html", &page(nights, rows, status))?;
+    let json = serde_json::to_string_pretty(night).expect("a night has string keys only") + "\n";
+    for (name, text) in FILES.into_iter().zip([&summary, &junit, &page(nights, rows, status), &json]) {
+        let path = directory.join(name);
+        file::replace(&path, text.as_bytes()).map_err(|error| Error::io("write", &path, &error))?;
+    }
     if let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY").map(PathBuf::from) {
         let appended = OpenOptions::new().create(true).append(true).open(&path);
         let appended = appended.and_then(|mut file| file.write_all(summary.as_bytes()));
@@ -68,6 +66,9 @@ fn headline(night: &Night, rows: &[Row]) -> String {
     };
     let gone = rows.iter().filter(|row| row.state == State::Gone && is_recent(row, night)).count();
     let failures = match (of(State::New), of(State::Known), gone) {
+        (new, known, gone) if !trouble(night).is_empty() => {
+            format!("INCOMPLETE; {new} new, {known} known, {gone} gone")
+        }
         (0, 0, 0) => "no failure".to_owned(),
         (new, known, gone) => format!("{new} new, {known} known, {gone} gone"),
     };
@@ -75,7 +76,7 @@ fn headline(night: &Night, rows: &[Row]) -> String {
         true if night.missed_bugs().is_empty() => "; self-test passed",
         _ => "",
     };
-    format!("{failures} in {}{self_test}", count(usize::try_from(runs).unwrap_or(usize::MAX), "run"))
+    format!("{failures} in {}{self_test}", counted(runs, "run"))
 }
 
 /// Whether the signature has become `gone` in this night: without the runs of this night, it would not be gone yet.
@@ -85,12 +86,47 @@ fn is_recent(row: &Row, night: &Night) -> bool {
     row.clean.saturating_sub(tonight.sum()) < needed_to_be_gone(row.failures, row.runs)
 }
 
-/// What the harness could not do, and the planted bugs that it missed.
+/// What the harness could not do, the planted bugs that it missed, and the entries that have tested nothing.
 fn trouble(night: &Night) -> Vec<String> {
     let missed = night.missed_bugs().into_iter();
     let missed = missed
         .map(|bug| format!("the planted bug {bug} was not found, so this night may miss other failures"));
-    night.trouble.iter().map(|text| one_line(text).into_owned()).chain(missed).collect()
+    let untested = night.entries.iter().filter_map(|(name, counts)| {
+        Some(format!("the entry {name} has tested nothing: {}", counts.untested()?))
+    });
+    night
+        .trouble
+        .iter()
+        .cloned()
+        .chain(missed)
+        .chain(untested)
+        .map(|text| one_line(&text).into_owned())
+        .collect()
+}
+
+/// What an entry has tested and what not, with one line per subject.
+fn details(counts: &Counts) -> Vec<String> {
+    let Tested { faults, leader_changes, not_checked, left_out } = &counts.tested;
+    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
+    let (installed, never): (Vec<_>, Vec<_>) = faults.iter().partition(|(_, times)| **times > 0);
+    let not_checked = not_checked.iter().map(|(name, runs)| format!("{name} ({})", counted(*runs, "run")));
+    let mut lines = vec![
+        format!(
+            "Installed faults: {}",
+            list(installed.iter().map(|(name, times)| format!("{name} {times}")).collect())
+        ),
+        format!("Leader changes: {leader_changes}"),
+        format!("Not checked: {}", list(not_checked.collect())),
+    ];
+    if !never.is_empty() {
+        lines.push(format!(
+            "Planned, but never installed: {}",
+            list(never.into_iter().map(|(name, _)| name.clone()).collect())
+        ));
+    }
+    lines.extend(left_out.iter().flat_map(LeftOut::lines).map(|line| format!("Left out: {line}")));
+    lines.extend(counts.first_errors.iter().map(|error| format!("Attempted twice: {error}")));
+    lines.iter().map(|line| one_line(line).into_owned()).collect()
 }
 
 /// The rows of the sections, without signatures that have been gone for longer.
@@ -138,6 +174,10 @@ fn markdown(night: &Night, rows: &[Row]) -> String {
         writeln!(text, "| {} | {runs} | {valid} | {invalid} | {unknown} |", cell(&name))
             .expect("writing to a string cannot fail");
     }
+    for (name, counts) in &night.entries {
+        text.push_str(&format!("\n### {}\n\n", cell(name)));
+        text.extend(details(counts).iter().map(|line| format!("- {}\n", cell(line))));
+    }
     text
 }
 
@@ -171,20 +211,21 @@ fn junit(night: &Night, rows: &[Row]) -> Report {
                 status.set_message(failed[0].signature.to_string()).set_description(texts);
                 status
             }
+            _ if counts.untested().is_some() => {
+                let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
+                status.set_message(counts.untested().unwrap_or_default()).set_description(texts);
+                status
+            }
             (None, Some(Verdict::Unknown)) => {
                 let mut status = TestCaseStatus::skipped();
                 status.set_message(texts);
-                status
-            }
-            _ if counts.runs == 0 => {
-                let mut status = TestCaseStatus::skipped();
-                status.set_message("no run fitted into the budget");
                 status
             }
             _ => TestCaseStatus::success(),
         };
         let mut case = TestCase::new(name.clone(), status);
         case.set_classname("nightly").set_time(Duration::from_secs_f64(counts.seconds));
+        case.set_system_out(details(counts).join("\n"));
         suite.add_test_case(case);
     }
     for trouble in &night.trouble {
@@ -228,6 +269,9 @@ fn page(nights: &[Night], rows: &[Row], status: u8) -> String {
                     @if !rows.is_empty() { section { h2 { (title) } (failures(&rows)) } }
                 }
                 section { h2 { "Entries" } (entries(night)) }
+                @for (name, counts) in &night.entries {
+                    section { h3 { (one_line(name)) } ul { @for line in details(counts) { li { (line) } } } }
+                }
                 section { h2 { "Nights" } (trend(nights)) }
                 p.note {
                     "A failure is gone after so many runs without it that this would be a coincidence in at most 5 % of all cases: "

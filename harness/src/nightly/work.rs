@@ -7,9 +7,10 @@ use checkers::{Budget, CHECKERS, Verdict};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use systems::error::{Error, Result};
+use systems::program;
 
 use super::matrix::{Entry, Work};
-use super::record::{Failure, Outcome};
+use super::record::{Outcome, Tested};
 use super::signature;
 use crate::child::{ChildProcesses, Runner};
 use crate::judge::read_evidence;
@@ -25,6 +26,8 @@ const BATCH: u64 = 50;
 const OVERHEAD_S: f64 = 5.0;
 /// The part of the CPU time that parallel runs may use. Runs have peaks.
 const CPU_SHARE: f64 = 0.7;
+
+const CONFIGURED: &str = "every entry of real runs has a configuration";
 
 /// A unit of work.
 pub(super) struct Unit {
@@ -45,6 +48,8 @@ pub(super) struct Worker<'a> {
     runner: &'a Runner,
     children: &'a ChildProcesses,
     first_seed: u64,
+    /// Whether the directories of valid runs are kept.
+    keeps_runs: bool,
 }
 
 impl<'a> Worker<'a> {
@@ -58,11 +63,12 @@ impl<'a> Worker<'a> {
         runner: &'a Runner,
         children: &'a ChildProcesses,
         first_seed: u64,
+        keeps_runs: bool,
     ) -> Result<Self> {
         let config = |entry: &Entry| match &entry.work {
             Work::Simulate(spec) => Planner::new((**spec).clone()).map(|_| None),
             Work::Run(spec) => {
-                let config = spec.resolve(&runner.tun)?.config;
+                let config = spec.resolve(&runner.tun)?;
                 // Drawing a plan finds mistakes that depend on the number of faults and the time limit.
                 plan(&config, first_seed).map(|_| Some(config))
             }
@@ -74,7 +80,21 @@ impl<'a> Worker<'a> {
             })
         };
         let configs = entries.iter().map(named).collect::<Result<_>>()?;
-        Ok(Self { entries, configs, runner, children, first_seed })
+        Ok(Self { entries, configs, runner, children, first_seed, keeps_runs })
+    }
+
+    /// A digest of what the results depend on apart from the file of the night: this build of the harness, and a plan of
+    /// each entry, which contains its scenario, its description and the hash of its program.
+    pub(super) fn digest(&self) -> Result<String> {
+        let mut text = program::sha256(Path::new("/proc/self/exe"))?;
+        for (entry, config) in self.entries.iter().zip(&self.configs) {
+            let plan = match (&entry.work, config) {
+                (Work::Simulate(spec), _) => Planner::new((**spec).clone())?.plan(self.first_seed)?,
+                (Work::Run(_), config) => plan(config.as_ref().expect(CONFIGURED), self.first_seed)?,
+            };
+            text += &serde_json::to_string(&plan).expect("a plan has only string keys");
+        }
+        Ok(program::sha256_of(text.as_bytes()))
     }
 
     /// The shortest possible duration of a unit, in seconds.
@@ -93,51 +113,45 @@ impl<'a> Worker<'a> {
         let entry = &self.entries[unit.entry];
         let attempt = || match (&entry.work, &self.configs[unit.entry]) {
             (Work::Simulate(spec), _) => self.simulate(spec, unit),
-            (Work::Run(_), Some(config)) => self.run(config, unit.seed),
-            (Work::Run(_), None) => unreachable!("every run has a configuration"),
+            (Work::Run(_), config) => self.run(config.as_ref().expect(CONFIGURED), unit.seed),
         };
-        let performed = attempt().or_else(|_| attempt());
-        let (runs, failures, trouble) = match performed {
-            Ok((runs, failures)) => (runs, failures, None),
-            Err(error) => (0, Vec::new(), Some(error.to_string())),
-        };
-        Outcome {
-            entry: entry.name.clone(),
-            number: unit.number,
-            seed: unit.seed,
-            runs,
-            seconds: 0.0,
-            ended_s: 0.0,
-            failures,
-            trouble,
-        }
+        let outcome = attempt().unwrap_or_else(|first| {
+            let second = attempt()
+                .unwrap_or_else(|error| Outcome { trouble: Some(error.to_string()), ..Outcome::default() });
+            Outcome { first_error: Some(first.to_string()), ..second }
+        });
+        Outcome { entry: entry.name.clone(), number: unit.number, seed: unit.seed, ..outcome }
     }
 
-    fn run(&self, config: &RunConfig, seed: u64) -> Result<(u64, Vec<Failure>)> {
+    fn run(&self, config: &RunConfig, seed: u64) -> Result<Outcome> {
         let plan = plan(config, seed)?;
         let ran = self.runner.run_child(self.children, &plan)?;
-        if ran.verdict == Verdict::Valid {
+        let tested = Tested::of(&plan, &mut read_evidence(&ran.run)?.0);
+        let failures = signature::failure(&ran.run, &plan.system_label(), seed)?.into_iter().collect();
+        let run = Some(ran.run.path().to_owned());
+        // An interrupted run does not count, and is performed again when the night continues.
+        if (ran.verdict == Verdict::Valid && !self.keeps_runs) || self.children.is_cancelled() {
             ran.run.remove()?;
-            return Ok((1, Vec::new()));
         }
-        Ok((1, signature::failure(&ran.run, &plan.system_label(), seed)?.into_iter().collect()))
+        Ok(Outcome { runs: 1, run, failures, tested, ..Outcome::default() })
     }
 
-    fn simulate(&self, spec: &SimulationSpec, unit: &Unit) -> Result<(u64, Vec<Failure>)> {
+    fn simulate(&self, spec: &SimulationSpec, unit: &Unit) -> Result<Outcome> {
         // A repeated failure is a single seed.
-        let seeds = if unit.number.is_some() { BATCH } else { 1 };
-        let mut failures = Vec::new();
+        let mut outcome =
+            Outcome { runs: if unit.number.is_some() { BATCH } else { 1 }, ..Outcome::default() };
         let planner = Planner::new(spec.clone())?;
-        for seed in unit.seed..unit.seed + seeds {
+        for seed in unit.seed..unit.seed + outcome.runs {
             let plan = planner.plan(seed)?;
-            let recording = simulate(&plan)?;
+            let mut recording = simulate(&plan)?;
+            outcome.tested.add(Tested::of(&plan, &mut recording.evidence));
             if checkers::verdict(&recording.judge()) == Verdict::Valid {
                 continue;
             }
             let run = save_in(&self.runner.results.join("simulated"), &plan)?;
-            failures.extend(signature::failure(&run, "raft-kv (simulated)", seed)?);
+            outcome.failures.extend(signature::failure(&run, "raft-kv (simulated)", seed)?);
         }
-        Ok((seeds, failures))
+        Ok(outcome)
     }
 }
 

@@ -57,6 +57,7 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
         "leader_changes": judgement.summary.leader_changes,
         "terms": judgement.summary.terms,
         "faults": judgement.summary.faults,
+        "left_out": run.map(|run| &run.plan.left_out),
         "situations": judgement.situations.iter().map(situation).collect::<Vec<_>>(),
         "skipped_checkers": judgement.left_out,
         "majority_service_not_judged": judgement.service_not_judged,

@@ -7,6 +7,7 @@ use checkers::{Finding, Verdict};
 
 use super::counted;
 use crate::judge::Judgement;
+use crate::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
@@ -26,6 +27,8 @@ pub struct NextSteps {
     pub report: Option<String>,
     /// The name of the bug that was planted in the nodes of the run.
     pub bug: Option<String>,
+    /// What was requested, but is not part of the run.
+    pub left_out: LeftOut,
 }
 
 /// Formats the outcome of a run as lines of text. With `verbose`, the text also lists every checker and the situations
@@ -42,6 +45,7 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
         line(&mut text, "model", judged_as);
     }
     line(&mut text, "ran", &run_summary(judgement));
+    text.push_str(&next.left_out.to_text());
     // A valid run can have lost updates, which the user must see.
     let is_restoration =
         |finding: &&Finding| finding.checker == "restoration" && judgement.verdict == Verdict::Valid;

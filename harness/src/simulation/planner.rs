@@ -15,6 +15,7 @@ use systems::error::Result;
 
 use super::openings::Opening;
 use super::{Environment, check_plan, check_system, dense};
+use crate::left_out::{Kind, LeftOut};
 use crate::plan::{Plan, plan};
 use crate::spec::{RunConfig, RunSpec, Variety};
 
@@ -63,8 +64,16 @@ impl Planner {
     /// Returns a usage error that names the invalid option.
     pub fn new(spec: SimulationSpec) -> Result<Self> {
         spec.run.cluster.system.as_deref().map(check_system).transpose()?;
-        let config =
-            RunConfig { spec: None, draws_operation_timeout: false, ..spec.run.resolve_on(None)?.config };
+        let mut config =
+            RunConfig { spec: None, draws_operation_timeout: false, ..spec.run.resolve_on(None)? };
+        if spec.run.faults.is_none() && spec.run.scenario.is_none() {
+            spec.run.leave_out_fault_options(
+                &mut config.left_out,
+                "without --faults, the simulation draws its own schedule",
+            );
+        } else if spec.skewed_clocks {
+            config.left_out.add(Kind::Option, "--skewed-clocks", "--faults or --scenario selects the faults");
+        }
         let planner = Self { spec, config };
         check_plan(&planner.plan(1)?).map(|()| planner)
     }
@@ -76,6 +85,11 @@ impl Planner {
     /// Returns a usage error that names the invalid option.
     pub fn from_words(options: &str) -> Result<Self> {
         Self::new(SimulationSpec { run: RunSpec::from_words(options)?, skewed_clocks: false })
+    }
+
+    /// What was requested, but is not part of any plan.
+    pub fn left_out(&self) -> &LeftOut {
+        &self.config.left_out
     }
 
     /// Draws the plan of a seed. The plan does not depend on the planted bug.

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Instant;
 
 use checkers::Verdict;
 use systems::error::{Error, Result};
@@ -54,8 +55,8 @@ pub fn is_same(run: &RunDir, plan: &Plan) -> Result<bool> {
 }
 
 /// Returns the smallest plan that was found in which `checker` still finds the first violation. A smaller plan has fewer
-/// faults, nodes, clients or operations, or ends earlier.
-pub fn shrink(plan: &Plan, checker: &str) -> Plan {
+/// faults, nodes, clients or operations, or ends earlier. No further plan is tried after the deadline.
+pub fn shrink(plan: &Plan, checker: &str, deadline: Instant) -> Plan {
     let fails = |plan: &Plan| {
         let findings = simulate(plan).map(|recording| recording.judge()).unwrap_or_default();
         findings
@@ -67,7 +68,9 @@ pub fn shrink(plan: &Plan, checker: &str) -> Plan {
         sweep(0..TRIES, |nth| Some(plan.interleaving(nth)).filter(fails)).into_values().flatten().next()
     };
     let mut smallest = plan.clone();
-    while let Some(plan) = smaller(&smallest).into_iter().find_map(failing) {
+    while let Some(plan) =
+        smaller(&smallest).into_iter().take_while(|_| Instant::now() < deadline).find_map(failing)
+    {
         smallest = plan;
     }
     smallest

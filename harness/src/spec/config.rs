@@ -6,6 +6,7 @@ use systems::program::Program;
 use systems::{DescriptionFile, Settings, TIMEOUT_MAX_MS};
 
 use super::RunSpec;
+use crate::left_out::LeftOut;
 use crate::scenario::Scenario;
 use checkers::Consistency;
 use nemesis::faults::selection::Choice;
@@ -79,6 +80,8 @@ pub struct RunConfig {
     pub consistency: Consistency,
     /// The settings of the nodes.
     pub settings: Settings,
+    /// What was requested, but is not part of this configuration.
+    pub left_out: LeftOut,
     /// The complete specification, if the configuration was resolved from a specification.
     pub spec: Option<Box<RunSpec>>,
 }
@@ -136,6 +139,7 @@ impl RunConfig {
             scenario: None,
             consistency: Consistency::default(),
             settings,
+            left_out: LeftOut::default(),
             spec: None,
         }
     }
@@ -217,6 +221,7 @@ mod tests {
             scenario: None,
             consistency: Consistency::default(),
             settings: Settings::default(),
+            left_out: LeftOut::default(),
             spec: None,
         }
     }

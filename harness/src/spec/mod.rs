@@ -19,6 +19,7 @@ use systems::program::Program;
 use systems::{Reads, Settings, System, fetch, names, shell};
 
 use crate::faults;
+use crate::left_out::{Kind, LeftOut};
 use crate::scenario::{self, Scenario};
 use crate::workload::{self, Load};
 
@@ -328,14 +329,6 @@ impl ClusterSpec {
     }
 }
 
-/// The result of [`RunSpec::resolve`].
-pub struct Resolved {
-    /// The configuration from which a plan is drawn.
-    pub config: RunConfig,
-    /// Requested faults and situations that this machine or system does not support, with the reasons.
-    pub left_out: Vec<String>,
-}
-
 impl RunSpec {
     /// Parses options in the format of `compare` and `elections`, for example `pre-vote=off,param.w=2`.
     ///
@@ -470,12 +463,12 @@ impl RunSpec {
     /// # Errors
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
-    pub fn resolve(&self, tun: &Path) -> Result<Resolved> {
+    pub fn resolve(&self, tun: &Path) -> Result<RunConfig> {
         self.resolve_on(Some(tun))
     }
 
     /// Like [`resolve`](Self::resolve). `tun` is `None` for the simulation, which needs nothing from the machine.
-    pub(crate) fn resolve_on(&self, tun: Option<&Path>) -> Result<Resolved> {
+    pub(crate) fn resolve_on(&self, tun: Option<&Path>) -> Result<RunConfig> {
         let (system, program) = self.cluster.system()?;
         let facts = system.facts();
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
@@ -528,10 +521,17 @@ impl RunSpec {
         };
         let (mut required_situations, unrecorded) =
             situations.into_iter().partition::<Vec<_>, _>(is_recorded);
-        let unrecorded = unrecorded
-            .iter()
-            .map(|name| format!("{name}: {} does not record the necessary events", system.name()));
-        let left_out = chosen.left_out.into_iter().chain(unrecorded).collect();
+        let mut left_out = chosen.left_out;
+        for name in &unrecorded {
+            left_out.add(
+                Kind::Situation,
+                name,
+                format!("{} does not record the necessary events", system.name()),
+            );
+        }
+        if scenario.is_some() {
+            self.leave_out_fault_options(&mut left_out, "a scenario has its own schedule");
+        }
         required_situations.extend(
             spec.require_situation
                 .iter()
@@ -569,10 +569,24 @@ impl RunSpec {
             scenario,
             consistency,
             settings,
+            left_out,
             spec: Some(Box::new(spec)),
         };
         config.check()?;
-        Ok(Resolved { config, left_out })
+        Ok(config)
+    }
+
+    /// Records the options that shape a random schedule, for a run whose schedule does not depend on them.
+    pub(crate) fn leave_out_fault_options(&self, left_out: &mut LeftOut, reason: &str) {
+        let has_limit = self.max_concurrent_faults.is_some_and(|limit| limit != MAX_CONCURRENT_FAULTS);
+        let options = [
+            ("--max-concurrent-faults", has_limit),
+            ("--allow-quorum-loss", self.allow_quorum_loss),
+            ("--swarm", self.swarm),
+        ];
+        for (name, _) in options.into_iter().filter(|(_, is_set)| *is_set) {
+            left_out.add(Kind::Option, name, reason);
+        }
     }
 
     /// The program of the other version, if the specification has one.

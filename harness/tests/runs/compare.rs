@@ -15,7 +15,8 @@ fn parallel_pairs_are_reported_in_the_order_of_their_seeds() {
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
     let object = object(&output);
-    assert_eq!(object["what"], "random faults on raft-kv, 3 nodes");
+    assert_eq!(object["what"], "no faults on raft-kv, 3 nodes");
+    assert_eq!(object["decided"], false, "three pairs decide nothing");
     let pairs = object["pairs"].as_array().expect("a list");
     let seeds = pairs.iter().map(|pair| pair["seed"].as_u64().expect("a number")).collect::<Vec<_>>();
     assert_eq!(seeds, [5, 6, 7]);

@@ -83,6 +83,79 @@ fn shards_and_interrupted_nights_have_the_result_of_a_whole_night() {
     assert_eq!(result(&scratch.path().join("merged/nightly/2026-12-05")), expected);
 }
 
+/// A file with one small entry, whose runs are valid.
+fn write_entry(scratch: &Path, fault: &str) {
+    let text = format!(
+        "[[entries]]\nname = 'a'\nsimulate = {{ faults = '{fault}', nodes = 3, time-limit = 5, rate = 10 }}"
+    );
+    fs::write(scratch.join("nightly.toml"), text).expect("the directory is ours");
+}
+
+#[track_caller]
+fn assert_ends(output: &Output, status: i32, text: &str) {
+    assert!(output.status.code() == Some(status) && shown(output).contains(text), "{}", shown(output));
+}
+
+#[test]
+fn a_missing_repeated_foreign_or_unfinished_shard_is_never_green() {
+    let scratch = Scratch::new("nightly-shards");
+    let scratch = scratch.path();
+    write_entry(scratch, "kill");
+    for shard in ["1/2", "2/2"] {
+        assert_ends(&night(scratch, &["--shard", shard]), 0, "no failure");
+    }
+    let [first, second] = ["results/nightly/2026-12-05-1of2", "results/nightly/2026-12-05-2of2"];
+    let merge = |shards: &[&str]| harness(scratch, &[&["merge", "--results", "merged"], shards].concat());
+    assert_ends(&merge(&[first, second]), 0, "no failure in 150 runs");
+    assert_ends(&merge(&[first]), 255, "shard 2of2 is missing");
+    assert!(
+        fs::read_to_string(scratch.join("merged/nightly/2026-12-05/junit.xml"))
+            .is_ok_and(|xml| xml.contains("<error"))
+    );
+    assert_ends(&merge(&[first, second, first]), 254, "named twice");
+
+    let file = scratch.join(second).join("night.json");
+    let original: Json =
+        serde_json::from_str(&fs::read_to_string(&file).expect("it has ended")).expect("it is JSON");
+    for (field, value, reason) in [
+        ("night", "../../../x", "is not a shard"),
+        ("shard", "../../x", "is not a shard"),
+        ("night", "2026-12-06", "the night of 2026-12-06"),
+        ("shard", "2of3", "one of 3 shards"),
+        ("matrix", "0", "other entries"),
+    ] {
+        let mut foreign = original.clone();
+        foreign[field] = value.into();
+        fs::write(&file, foreign.to_string()).expect("the file is ours");
+        assert_ends(&merge(&[first, second]), 254, reason);
+    }
+    fs::remove_file(&file).expect("the file is ours");
+    assert_ends(&merge(&[first, second]), 255, "no night that has ended");
+}
+
+#[test]
+fn a_night_with_other_entries_starts_again() {
+    let scratch = Scratch::new("nightly-again");
+    for fault in ["kill", "pause"] {
+        write_entry(scratch.path(), fault);
+        assert_ends(&night(scratch.path(), &[]), 0, &format!("Installed faults: {fault} "));
+    }
+    assert!(scratch.path().join("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
+}
+
+#[test]
+fn an_entry_without_a_run_is_not_green() {
+    let scratch = Scratch::new("nightly-no-run");
+    let long = "[[entries]]\nname = 'long'\nrun = { time-limit = 600 }";
+    let broken = "[[entries]]\nname = 'broken'\nrun = { time-limit = 20 }";
+    fs::write(scratch.path().join("nightly.toml"), format!("{long}\n{broken}"))
+        .expect("the directory is ours");
+    let output = harness(scratch.path(), &["nightly", "--budget", "1m", "--tun", "/nonexistent/tun"]);
+    for text in ["INCOMPLETE", "the entry long has tested nothing", "Attempted twice: seed"] {
+        assert_ends(&output, 255, text);
+    }
+}
+
 #[test]
 fn a_mistake_in_the_file_ends_the_night_at_once() {
     let scratch = Scratch::new("nightly-mistake");

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::time::{Duration, Instant};
 
 use checkers::situations::{self, Observed};
 use checkers::{Finding, Verdict};
@@ -158,8 +159,41 @@ fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_file
 fn a_failure_shrinks_to_its_fault() {
     let failing =
         (1..100).map(|seed| plan("--bug forget-vote", seed)).find(|plan| !findings(plan).is_empty());
-    let smallest = shrink(&failing.expect("most seeds restart a node"), "durable-votes");
+    let failing = failing.expect("most seeds restart a node");
+    assert_eq!(shrink(&failing, "durable-votes", Instant::now()), failing, "the budget is used up");
+    let smallest = shrink(&failing, "durable-votes", Instant::now() + Duration::from_secs(3600));
     assert_eq!((smallest.schedule.steps.len(), &*findings(&smallest)[0].checker), (1, "durable-votes"));
+}
+
+#[test]
+fn an_option_without_effect_is_refused_or_named() {
+    let scratch = Scratch::new("unused-options");
+    let options = "--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30";
+    let run = save_in(scratch.path(), &plan(options, 1)).expect("writable").path().display().to_string();
+    let call = |args: &[&str]| harness(scratch.path(), args).output().expect("the harness starts");
+    assert_eq!(object(&call(&["replay", &run, "--json"]))["verdict"], "invalid");
+    let refused: [&[&str]; 5] = [
+        &["replay", &run, "--times", "5"],
+        &["shrink", &run, "--tries", "5"],
+        &["test", "--plan", "plan.json", "--nodes", "3"],
+        &["bugs", "--simulate", "--runs", "3"],
+        &["compare", "--a", "nodes=3", "--b", "nodes=5", "--pcap"],
+    ];
+    for output in refused.map(call) {
+        assert!(
+            output.status.code() == Some(254) && shown(&output).contains("has no effect"),
+            "{}",
+            shown(&output)
+        );
+    }
+    for (options, name) in [
+        ("--allow-quorum-loss", "--allow-quorum-loss: "),
+        ("--scenario half-split --max-concurrent-faults 3", "--max-concurrent-faults: "),
+        ("--faults partitions --nodes 3", "needs a cluster of at least"),
+    ] {
+        let left_out = plan(options, 1).left_out.to_text();
+        assert!(left_out.contains(name), "{options}: {left_out}");
+    }
 }
 
 #[test]

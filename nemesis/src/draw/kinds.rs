@@ -104,7 +104,7 @@ pub(super) fn grouped(spec: &ScheduleSpec<'_>) -> Result<Vec<Kind>, DrawError> {
 }
 
 impl Candidate {
-    fn new(
+    pub(super) fn new(
         Choice { fault, target, params, .. }: &Choice,
         spec: &ScheduleSpec<'_>,
     ) -> Result<Self, DrawError> {

@@ -1,0 +1,121 @@
+//! What the user requested, but a run does not contain, and why.
+//!
+//! The code that leaves something out records it in the configuration or in the plan, and the plan is saved with the run.
+//! So every report can name it, also a year later. All reports use the text of [`LeftOut::lines`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use checkers::plain::one_line;
+use serde::{Deserialize, Serialize};
+
+use crate::plan::Plan;
+
+/// Everything that was left out of a run, or of a series of runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftOut(BTreeSet<Item>);
+
+/// What kind of thing was left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A system under test.
+    System,
+    /// An option that has no effect.
+    Option,
+    /// A fault that is not injected.
+    Fault,
+    /// A situation that the run need not reach.
+    Situation,
+    /// A bound on a measure that is not checked.
+    Bound,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Item {
+    /// The part of a series to which the item belongs, such as a side of a comparison.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    of: Option<String>,
+    kind: Kind,
+    name: String,
+    reason: String,
+}
+
+impl LeftOut {
+    /// Records that something was left out.
+    pub fn add(&mut self, kind: Kind, name: &str, reason: impl Into<String>) {
+        self.0.insert(Item { of: None, kind, name: name.to_owned(), reason: reason.into() });
+    }
+
+    /// Adds everything that `other` contains.
+    pub fn extend(&mut self, other: &Self) {
+        self.0.extend(other.0.iter().cloned());
+    }
+
+    /// Adds what all plans of the part `label` of a series leave out.
+    pub fn add_part<'a>(&mut self, label: &str, plans: impl IntoIterator<Item = &'a Plan>) {
+        let common = plans.into_iter().map(|plan| plan.left_out.clone()).reduce(Self::common);
+        let items = common.into_iter().flat_map(|common| common.0);
+        self.0.extend(items.map(|item| Item { of: Some(label.to_owned()), ..item }));
+    }
+
+    /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.
+    #[must_use]
+    pub fn common(self, other: Self) -> Self {
+        let names =
+            |of: &Self| of.0.iter().map(|item| (item.kind, item.name.clone())).collect::<BTreeSet<_>>();
+        let both = &names(&self) & &names(&other);
+        Self(
+            self.0
+                .into_iter()
+                .chain(other.0)
+                .filter(|item| both.contains(&(item.kind, item.name.clone())))
+                .collect(),
+        )
+    }
+
+    /// Whether nothing was left out.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// One line per reason, such as `compact, lose-majority: the reason`.
+    pub fn lines(&self) -> Vec<String> {
+        let mut names = BTreeMap::<_, Vec<&str>>::new();
+        for item in &self.0 {
+            names.entry((&item.of, item.kind, &item.reason)).or_default().push(&item.name);
+        }
+        let lines = names.into_iter().map(|((of, _, reason), names)| {
+            let of = of.as_ref().map(|of| format!("({of}) ")).unwrap_or_default();
+            one_line(&format!("{of}{}: {reason}", names.join(", "))).into_owned()
+        });
+        lines.collect()
+    }
+
+    /// The lines with their label, for the terminal.
+    pub fn to_text(&self) -> String {
+        self.lines().iter().map(|line| format!("  left out {line}\n")).collect()
+    }
+
+    /// The lines as a paragraph each, for Markdown.
+    pub fn to_markdown(&self) -> String {
+        self.lines().iter().map(|line| format!("\nLeft out: {}\n", line.replace('<', "&lt;"))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(items: &[(&str, &str)]) -> LeftOut {
+        let mut left_out = LeftOut::default();
+        items.iter().for_each(|(name, reason)| left_out.add(Kind::Fault, name, *reason));
+        left_out
+    }
+
+    #[test]
+    fn a_series_leaves_out_only_what_every_run_leaves_out() {
+        let one = faults(&[("delay", "not drawn"), ("loss", "not drawn"), ("ring", "too few nodes")]);
+        let other = faults(&[("loss", "not drawn"), ("ring", "not drawn")]);
+        assert_eq!(one.common(other).lines(), ["loss, ring: not drawn", "ring: too few nodes"]);
+    }
+}
