@@ -18,6 +18,7 @@ mod etcd;
 mod hostile;
 mod hunt;
 mod index;
+mod main_job;
 #[cfg(debug_assertions)]
 mod mutants;
 mod nightly;

@@ -109,20 +109,6 @@ fn correct_raft_is_valid_under_faults_and_check_finds_the_same_again() {
 }
 
 #[test]
-fn a_swarm_run_with_all_faults_is_valid_and_reports_omitted_faults() {
-    let scratch = Scratch::new("swarm");
-    let args = ["test", "--seed=2", "--faults=all", "--swarm", "--time-limit=15", "--rate=100", "--json"];
-    let output = harness(scratch.path(), &args).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(stderr.contains("swarm") && stderr.contains("heartbeat"), "{stderr}");
-    assert!(
-        stderr.contains("left out") && stderr.contains("wipe: "),
-        "omitted faults are reported: {stderr}"
-    );
-}
-
-#[test]
 fn a_run_without_a_required_situation_is_unknown_and_reports_it() {
     let scratch = Scratch::new("aim");
     let args = [

@@ -1,24 +1,8 @@
-//! Tests scenarios on real processes: the returning leader, and a scenario that does not reach its required situations.
+//! Tests a scenario that does not reach its required situations, on real processes.
 
 use std::fs;
 
 use crate::common::{Scratch, harness, object, shown};
-
-#[test]
-fn a_returning_leader_steps_down() {
-    let scratch = Scratch::new("returning");
-    let args = ["test", "--scenario", "returning-leader", "--seed", "3", "--json"];
-    let output = harness(scratch.path(), &args).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-    let object = object(&output);
-    let deaf = object["faults"].as_array().expect("a list").iter().find(|f| f["name"] == "partition-deaf");
-    assert_eq!(deaf.expect("the links were restored in one direction first")["installed"], 1);
-    let reached = |name: &str| {
-        let situations = object["situations"].as_array().expect("a list");
-        situations.iter().any(|known| known["name"] == name && known["reached"] == true)
-    };
-    assert!(reached("isolated-leader-returns") && reached("leader-stepped-down"), "{object}");
-}
 
 #[test]
 fn a_scenario_that_misses_its_situations_is_unknown() {
