@@ -22,7 +22,7 @@ fn main() -> ExitCode {
                 continue;
             }
         };
-        let judged = judge(&recording, &Question::default());
+        let judged = judge(&recording, &Question::default()).expect("the default question fits every model");
         println!("{path}: {}, judged as {}", judged.verdict(), judged.judged_as);
         for finding in judged.findings.iter().filter(|finding| finding.verdict != Verdict::Valid) {
             println!("  {}", finding.summary);

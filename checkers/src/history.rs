@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub use effect::{Backup, FaultEffect};
 pub(crate) use elements::elements;
 pub use import::Format;
-pub(crate) use operation::{EventIndex, Initial, Recorded};
+pub(crate) use operation::{EventIndex, Recorded};
 pub use operation::{History, Operation};
 pub use recording::Recording;
 pub(crate) use recording::{Moment, Outcome as RecordedOutcome, RecordedOperation};

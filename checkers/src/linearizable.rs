@@ -121,7 +121,7 @@ enum KeyResult {
 }
 
 fn judge_key(history: &History, key: &str, operations: &[&Operation], budget: Budget) -> KeyResult {
-    let initial = Register { value: history.initial(key) };
+    let initial = Register { value: history.initial() };
     match judge(&initial, &objects::calls(operations), budget) {
         Judgement::Linearizable => KeyResult::Linearizable,
         Judgement::NotLinearizable(core) => {

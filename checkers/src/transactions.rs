@@ -37,6 +37,7 @@ mod transaction;
 
 use crate::finding::{Budget, Finding, Verdict, count};
 use crate::history::Recording;
+use crate::judge::InitialValue;
 
 pub use append::Append;
 pub use boundary::Boundary;
@@ -48,8 +49,8 @@ use transaction::Transactions;
 const NAME: &str = "transactions";
 
 /// Checks whether the transactions of a recording satisfy a consistency level. `initial` is the value of every register
-/// at the beginning, if it is known.
-pub fn check(recording: &Recording, level: Level, initial: Option<&str>, budget: Budget) -> Finding {
+/// at the beginning; `None` for nil.
+pub fn check(recording: &Recording, level: Level, initial: Option<&InitialValue>, budget: Budget) -> Finding {
     let transactions = match recorded::transactions(recording, initial) {
         Ok(transactions) => transactions,
         Err(problem) => return Finding::named(NAME, Verdict::Unknown, problem),
@@ -68,7 +69,7 @@ const NOTHING_COMMITTED: &str = "no transaction succeeded, so there is nothing t
 
 /// Determines which levels the transactions of a recording satisfy. Returns `None` if the recording contains other
 /// operations.
-pub fn boundary(recording: &Recording, initial: Option<&str>, budget: Budget) -> Option<Boundary> {
+pub fn boundary(recording: &Recording, initial: Option<&InitialValue>, budget: Budget) -> Option<Boundary> {
     recorded::transactions(recording, initial).ok().map(|transactions| Boundary::of(&transactions, budget))
 }
 

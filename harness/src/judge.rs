@@ -252,7 +252,7 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
         }
         Recorded::Other(recording) => {
             let Judged { evidence, findings, values, judged_as, reported, levels, .. } =
-                checkers::judge::judge(&recording, question);
+                checkers::judge::judge(&recording, question).map_err(Error::usage)?;
             let mut judgement = judgement(&evidence, findings, warnings);
             // Many tools record no times, so all events seem to happen at the beginning.
             if let Some(diagnosis) = &mut judgement.diagnosis {
@@ -265,6 +265,15 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
             ))
         }
     }
+}
+
+/// Returns the judgement of a check that a limit ended before it had a result.
+pub(crate) fn unfinished(limit: Finding) -> Judgement {
+    let header =
+        checkers::history::Header { origin_ns: 0, system: String::new(), workload: String::new(), seed: 0 };
+    let history = History::new(header, Vec::new()).expect("a history without events is well-formed");
+    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
+    judgement(&evidence, vec![limit], Vec::new())
 }
 
 /// Reads the first file of a source that can be read.

@@ -2,6 +2,9 @@
 //!
 //! The checkers themselves limit only their work, so that a verdict does not depend on the speed of the machine. With a
 //! limit from outside, the work is unlimited, and the same history can be undecided on a slower machine.
+//!
+//! At a limit, the searches get a signal, so that they can still report the violations that they have found. Readers and
+//! other steps do not look at this signal. So if the check continues, the caller must end the process.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,13 +29,26 @@ static STOP: AtomicBool = AtomicBool::new(false);
 /// The time between two comparisons with the limits.
 const INTERVAL: Duration = Duration::from_millis(20);
 
+/// The time that a check has for its report after the signal.
+const GRACE: Duration = Duration::from_millis(500);
+
 /// The memory that one key may use if only the time is limited, in bytes.
 const KEY_BYTES: u64 = 8 << 30;
 
 impl Limits {
-    /// Runs a check within these limits. Also returns the limit that ended the check, as the user wrote it.
-    pub(crate) fn run<T>(&self, check: impl FnOnce(Budget) -> T) -> (T, Option<String>) {
-        if self.time.is_none() && self.memory.is_none() {
+    /// Returns whether there is a limit.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.time.is_some() || self.memory.is_some()
+    }
+
+    /// Runs a check within these limits. Also returns the limit that ended the check, as the user wrote it. If the check
+    /// does not end at a limit, another thread calls `exit` with the limit.
+    pub(crate) fn run<T>(
+        &self,
+        check: impl FnOnce(Budget) -> T,
+        exit: impl FnOnce(&str) + Send,
+    ) -> (T, Option<String>) {
+        if !self.is_limited() {
             return (check(Budget::default()), None);
         }
         STOP.store(false, Ordering::Relaxed);
@@ -40,7 +56,7 @@ impl Limits {
         let budget = Budget { configurations: u64::MAX, bytes, stop: Some(Stop(&STOP)) };
         let finished = AtomicBool::new(false);
         thread::scope(|scope| {
-            let watching = scope.spawn(|| self.watch(&finished));
+            let watching = scope.spawn(|| self.watch(&finished, exit));
             // A panic of the check must end the other thread too.
             let finish = Finish(&finished);
             let result = check(budget);
@@ -49,22 +65,31 @@ impl Limits {
         })
     }
 
-    /// Waits until the check has finished or a limit is reached.
-    fn watch(&self, finished: &AtomicBool) -> Option<String> {
+    /// Waits until the check has finished. Returns the limit that was reached.
+    fn watch(&self, finished: &AtomicBool, exit: impl FnOnce(&str)) -> Option<String> {
         let started = Instant::now();
+        let mut reached: Option<(String, Instant)> = None;
         while !finished.load(Ordering::Relaxed) {
-            let is_late = self.time.filter(|limit| started.elapsed() >= *limit);
-            let is_large = self.memory.filter(|limit| memory().is_some_and(|used| used >= *limit));
-            let reached = is_late
-                .map(|limit| format!("--max-time {}s", limit.as_secs()))
-                .or(is_large.map(|limit| format!("--max-memory {}M", limit >> 20)));
-            if reached.is_some() {
-                STOP.store(true, Ordering::Relaxed);
-                return reached;
+            let used = memory().unwrap_or(0);
+            if let Some((limit, since)) = &reached {
+                if since.elapsed() >= GRACE
+                    || self.memory.is_some_and(|limit| used >= limit.saturating_add(limit / 10))
+                {
+                    exit(limit);
+                    break;
+                }
+            } else {
+                let late = self.time.filter(|limit| started.elapsed() >= *limit);
+                let large = self.memory.filter(|limit| used >= *limit);
+                reached = late
+                    .map(|limit| format!("--max-time {}s", limit.as_secs()))
+                    .or(large.map(|limit| format!("--max-memory {}M", limit >> 20)))
+                    .map(|limit| (limit, Instant::now()));
+                STOP.store(reached.is_some(), Ordering::Relaxed);
             }
             thread::sleep(INTERVAL);
         }
-        None
+        reached.map(|(limit, _)| limit)
     }
 }
 
@@ -128,12 +153,16 @@ mod tests {
             signal.load(Ordering::Relaxed)
         };
         let limits = Limits { time: Some(Duration::from_secs(1)), memory: None };
-        let (stopped, reached) = limits.run(wait_for_signal);
+        let (stopped, reached) = limits.run(wait_for_signal, |_| ());
         assert_eq!((stopped, reached.as_deref()), (true, Some("--max-time 1s")));
-        assert_eq!(limits.run(|_| 7), (7, None));
+        assert_eq!(limits.run(|_| 7, |_| ()), (7, None));
         let limits = Limits { time: None, memory: Some(1 << 20) };
-        let (stopped, reached) = limits.run(wait_for_signal);
+        let (stopped, reached) = limits.run(wait_for_signal, |_| ());
         assert_eq!((stopped, reached.as_deref()), (true, Some("--max-memory 1M")));
+        // This check ignores the signal.
+        let (exit, exited) = std::sync::mpsc::channel();
+        let (limit, _) = limits.run(|_| exited.recv(), move |limit| drop(exit.send(limit.to_owned())));
+        assert_eq!(limit.as_deref(), Ok("--max-memory 1M"));
     }
 
     #[test]

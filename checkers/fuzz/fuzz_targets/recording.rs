@@ -11,7 +11,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     let Ok(recording) = Recording::read(&[("history".to_owned(), bytes.to_vec())]) else { return };
     let budget = Budget { configurations: 10_000, ..Budget::default() };
-    judge(&recording, &Question { budget, ..Question::default() });
+    judge(&recording, &Question { budget, ..Question::default() }).expect("the default question fits every model");
     let again = Recording::parse(&recording.to_edn(), "export").expect("our export can be read");
     assert_eq!(again.len(), recording.len());
 });

@@ -20,12 +20,36 @@ pub(crate) enum Edn {
     Keyword(String),
     /// A symbol, a boolean, a character or a fraction, as text.
     Symbol(String),
-    /// A vector, a list or a set.
+    /// A vector, a list or a set. The elements of a set are sorted, so that equal sets are equal forms.
     Sequence(Vec<Edn>),
     Map(Vec<(Edn, Edn)>),
 }
 
 impl Edn {
+    /// Creates a set.
+    pub(crate) fn set(mut elements: Vec<Edn>) -> Edn {
+        for element in elements.iter_mut().filter(|element| matches!(element, Edn::Map(_) | Edn::Sequence(_)))
+        {
+            *element = element.with_sorted_maps();
+        }
+        elements.sort_unstable();
+        Edn::Sequence(elements)
+    }
+
+    /// Returns a copy in which the entries of all maps are sorted, so that equal maps are equal forms.
+    pub(crate) fn with_sorted_maps(&self) -> Edn {
+        match self {
+            Edn::Sequence(forms) => Edn::Sequence(forms.iter().map(Edn::with_sorted_maps).collect()),
+            Edn::Map(entries) => {
+                let sorted = |(key, value): &(Edn, Edn)| (key.with_sorted_maps(), value.with_sorted_maps());
+                let mut entries: Vec<_> = entries.iter().map(sorted).collect();
+                entries.sort_unstable();
+                Edn::Map(entries)
+            }
+            Edn::Nil | Edn::Integer(_) | Edn::Text(_) | Edn::Keyword(_) | Edn::Symbol(_) => self.clone(),
+        }
+    }
+
     /// Returns the value that a map contains for a name. The key can be a keyword, a string or a symbol, because JSON has
     /// only strings.
     pub(crate) fn get(&self, name: &str) -> Option<&Edn> {
@@ -224,7 +248,7 @@ impl<'a> Reader<'a> {
             '\\' => self.character(),
             '#' if self.rest.starts_with("#{") => {
                 self.advance();
-                self.sequence('}', depth).map(Edn::Sequence)
+                self.sequence('}', depth).map(Edn::set)
             }
             // Infinity and numbers that are not a number: `##Inf`, `##NaN`.
             '#' if self.rest.starts_with("##") => {

@@ -124,7 +124,8 @@ impl<'a> Decoder<'a> {
             0xed | 0xee => Edn::Sequence(self.list(None, depth)?),
             0xc0 => self.fields("map", 1, depth)?,
             // A set, a regular expression, a URI or a date (in milliseconds since 1970).
-            0xc1 | 0xc4 | 0xc5 | 0xc8 => self.fields("", 1, depth)?,
+            0xc1 => self.fields("set", 1, depth)?,
+            0xc4 | 0xc5 | 0xc8 => self.fields("", 1, depth)?,
             0xc3 => self.fields("uuid", 1, depth)?,
             0xc6 => self.fields("bigint", 1, depth)?,
             0xc7 => self.fields("bigdec", 2, depth)?,
@@ -293,6 +294,9 @@ fn untagged(tag: &str, mut fields: Vec<Edn>) -> Edn {
         ("sym", [namespace, Edn::Text(name)]) => Edn::Symbol(qualified(namespace, name)),
         // The writer writes an empty set as nil.
         ("persistent-hash-set" | "persistent-sorted-set", [Edn::Nil]) => Edn::Sequence(Vec::new()),
+        ("set" | "persistent-hash-set" | "persistent-sorted-set", [Edn::Sequence(elements)]) => {
+            Edn::set(std::mem::take(elements))
+        }
         ("record", [_class, map]) => std::mem::replace(map, Edn::Nil),
         ("jepsen.history.Op", [index, time, kind, process, function, value, extra]) => {
             let names =

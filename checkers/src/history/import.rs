@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::edn::{Edn, Notation};
+use super::edn::{Edn, Notation, Reader};
 use super::etcd::is_etcd_report;
 use super::rows::{self, Row};
 use super::{History, Recording, jepsen_file};
@@ -32,8 +32,11 @@ impl Format {
         // The first key of an object is a string in JSON, and nearly always a keyword in EDN.
         let object = start.strip_prefix('[').unwrap_or(start).trim_start().strip_prefix('{');
         if object.is_some_and(|object| object.trim_start().starts_with('"')) {
-            let has_header = start.starts_with('{') && first_line.contains("\"kind\"");
+            let has_header =
+                start.starts_with('{') && first_line.contains("\"kind\"") && !first_line.contains("\"type\"");
             if has_header { Format::JsonLines } else { Format::Json }
+        } else if begins_with_map(start) {
+            Format::Edn
         } else if !start.starts_with(['{', '[', '(', '#', ';']) && text.lines().any(rows::is_log_line)
             || text
                 .lines()
@@ -45,6 +48,13 @@ impl Format {
             Format::Edn
         }
     }
+}
+
+/// Returns whether a text begins with a map, or with a vector or list of maps.
+fn begins_with_map(text: &str) -> bool {
+    let mut reader = Reader::new(text, Notation::Edn);
+    // The second call skips the tag of the first map.
+    reader.open().and_then(|_| reader.open()).and_then(|_| reader.accept('{')) == Ok(true)
 }
 
 /// The number of lines in which a log must contain an event if it starts like EDN. The lines of some logs start with a

@@ -4,8 +4,6 @@
 //! operations. All other events are stored as they were recorded. [`History::recorded`] returns all events in the order
 //! of recording.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::{Completion, Event, Header, MicroOp, NodeId, Op, Phase, ProcessId, Reply, Time, Value};
 use crate::event_ref::EventRef;
 use crate::hash::FastMap;
@@ -28,7 +26,7 @@ pub struct History {
     events: Events,
     /// The line of each event in the file. `None` if the header is line 1 and each following line contains one event.
     lines: Option<Vec<usize>>,
-    initial: Initial,
+    initial: Option<Value>,
 }
 
 /// The events of a history. Each event is consistent with the events before it.
@@ -41,15 +39,6 @@ pub(super) struct Events {
     /// The events that do not belong to an operation: faults, deaths and phases.
     incidents: Vec<(EventIndex, Event)>,
     last_time: Time,
-}
-
-/// The values of registers at the beginning of a history.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Initial {
-    /// Every register has this value.
-    Same(Option<Value>),
-    /// These registers have a value; all others have none.
-    OfKeys(BTreeMap<String, Value>),
 }
 
 /// An event of a history, with the operation that the event belongs to, if any.
@@ -131,18 +120,17 @@ impl History {
             let line = line_of(EventIndex(index), lines.as_deref());
             paired.add(event).map_err(|inconsistency| inconsistency.at(name, line))?;
         }
-        let initial = Initial::Same(None);
-        Ok(History { name: name.to_owned(), header, events: paired.events, lines, initial })
+        Ok(History { name: name.to_owned(), header, events: paired.events, lines, initial: None })
     }
 
     /// Creates a history from the events of a file in the format of harness. In this format, each line after the header
     /// contains one event.
     pub(super) fn paired(name: String, header: Header, paired: Pairing) -> History {
-        History { name, header, events: paired.events, lines: None, initial: Initial::Same(None) }
+        History { name, header, events: paired.events, lines: None, initial: None }
     }
 
     /// Sets the values of registers at the beginning.
-    pub(crate) fn beginning_with(self, initial: Initial) -> History {
+    pub(crate) fn beginning_with(self, initial: Option<Value>) -> History {
         History { initial, ..self }
     }
 
@@ -157,27 +145,9 @@ impl History {
         }
     }
 
-    /// Returns the value of a register at the beginning.
-    pub(crate) fn initial(&self, key: &str) -> Option<Value> {
-        match &self.initial {
-            Initial::Same(value) => *value,
-            Initial::OfKeys(values) => values.get(key).copied(),
-        }
-    }
-
-    /// Describes the values of registers at the beginning: `nil`, `0`, or `different values, as the reads show`.
-    pub(crate) fn shown_initial(&self) -> String {
-        match &self.initial {
-            Initial::Same(value) => crate::model::show(*value),
-            Initial::OfKeys(values) => {
-                let different: BTreeSet<Value> = values.values().copied().collect();
-                match (different.len(), different.first()) {
-                    (1, Some(value)) => format!("{value}, as the reads show"),
-                    (0, _) => "nil".to_owned(),
-                    _ => "different values, as the reads show".to_owned(),
-                }
-            }
-        }
+    /// Returns the value of every register at the beginning.
+    pub(crate) fn initial(&self) -> Option<Value> {
+        self.initial
     }
 
     /// Returns the name of the file, relative to the run directory.

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::Time;
 use super::edn::{Edn, Notation, Reader};
-use super::rows::{Client, Kind, Row};
+use super::rows::{Client, Kind, Row, Stamp};
 use crate::event_ref::EventRef;
 use crate::json::Warning;
 
@@ -25,6 +25,8 @@ pub struct Recording {
     /// The operations, in the order of their invocations.
     pub(crate) operations: Vec<RecordedOperation>,
     pub(crate) warnings: Vec<Warning>,
+    /// The first line that contradicts other lines, and the contradiction. Such a recording cannot be judged.
+    pub(crate) contradiction: Option<(usize, String)>,
     /// The results of Jepsen's own checkers.
     pub(crate) results: Option<Edn>,
     /// The workload, if the harness exported the history.
@@ -79,6 +81,16 @@ impl RecordedOperation {
     /// Returns the value of the completion, if the operation took effect.
     pub(crate) fn reply(&self) -> Option<&Edn> {
         if let Outcome::Ok(value) = &self.outcome { Some(value) } else { None }
+    }
+
+    /// Returns the steps of a transaction, with the results if it took effect. Returns `None` for another operation.
+    pub(crate) fn steps(&self) -> Option<&[Edn]> {
+        steps(self.reply().unwrap_or(&self.request))
+    }
+
+    /// Returns whether the operation is a read of one object.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.function.as_str(), "read" | "get" | "r")
     }
 
     pub(crate) fn failed(&self) -> bool {
@@ -164,42 +176,67 @@ impl Recording {
 
     /// Pairs invocations with completions.
     pub(crate) fn of_rows(name: &str, mut rows: Vec<Row>, mut warnings: Vec<Warning>) -> Recording {
-        sort(&mut rows);
+        rows.retain(|row| row.client != Client::Nemesis);
+        let disorder = sort(&mut rows);
         let mut pairing = Pairing::new(&rows);
         let mut latest: Option<Time> = None;
         for row in rows {
             let after = latest.map_or(0, |latest| latest + 1);
-            let time = row.time.map_or(after, |time| time.max(after));
+            let time = row.time.as_ref().and_then(Stamp::nanoseconds).map_or(after, |time| time.max(after));
             latest = Some(time);
             let moment = Moment { time, line: row.line };
-            match (&row.client, row.kind) {
-                (Client::Nemesis, _) => {}
-                (_, Kind::Invoke) => pairing.invoke(row, moment),
-                (_, Kind::Ok | Kind::Fail | Kind::Info) => pairing.complete(row, moment),
+            match row.kind {
+                Kind::Invoke => pairing.invoke(row, moment),
+                Kind::Ok | Kind::Fail | Kind::Info => pairing.complete(row, moment),
             }
         }
-        let Pairing { mut operations, notes, .. } = pairing;
+        let Pairing { mut operations, notes, mismatch, .. } = pairing;
         operations.sort_by_key(|operation| operation.invoked);
-        split_keys(&mut operations);
+        let other_key = split_keys(&mut operations);
+        let contradiction = disorder.or(mismatch).or(other_key);
         let warning = |(line, text)| Warning { file: name.to_owned(), line, text };
         warnings.extend(notes.into_iter().flatten().map(warning));
-        let files = Vec::new();
-        Recording { name: name.to_owned(), files, operations, warnings, results: None, workload: None }
+        Recording { name: name.to_owned(), operations, warnings, contradiction, ..Recording::default() }
     }
 }
 
 /// Sorts the rows if their order in the file is not the order of the events. Rows with an index are sorted by index. Some
 /// tools write an invocation only together with its completion. These rows have no index, but times that are not in
-/// order, and are sorted by time.
-fn sort(rows: &mut [Row]) {
+/// order, and are sorted by time. Returns the first line that is out of order if the rows cannot be sorted.
+fn sort(rows: &mut [Row]) -> Option<(usize, String)> {
     if rows.iter().all(|row| row.index.is_some()) {
         rows.sort_by_key(|row| row.index);
-    } else if rows.iter().all(|row| row.index.is_none() && row.time.is_some()) {
-        // At equal times, operations are concurrent, so their invocations come first.
-        if !rows.is_sorted_by_key(|row| row.time) {
-            rows.sort_by_key(|row| (row.time, row.kind != Kind::Invoke));
-        }
+        return None;
     }
+    let early = if rows.iter().any(|row| row.index.is_some()) {
+        first_decrease(rows, |row| row.index.as_ref())
+    } else {
+        let early = first_decrease(rows, |row| row.time.as_ref());
+        if early.is_some() && rows.iter().all(|row| matches!(row.time, Some(Stamp::Number(..)))) {
+            // At equal times, operations are concurrent, so their invocations come first.
+            rows.sort_by_key(|row| (row.time.clone(), row.kind != Kind::Invoke));
+            return None;
+        }
+        early
+    };
+    let problem = "this event is out of order, and the events cannot be sorted, because not all of them have a number as \
+                   their index or time";
+    early.map(|line| (line, problem.to_owned()))
+}
+
+/// Returns the line of the first row whose field is less than that of the last row before it that has the field.
+fn first_decrease<T: Ord>(rows: &[Row], field: impl Fn(&Row) -> Option<&T>) -> Option<usize> {
+    let fields = || rows.iter().filter_map(|row| Some((field(row)?, row.line)));
+    fields().zip(fields().skip(1)).find(|(before, after)| after.0 < before.0).map(|(_, after)| after.1)
+}
+
+/// Describes a completion that does not belong to its invocation.
+fn mismatch(operation: &RecordedOperation, what: &str) -> (usize, String) {
+    let line = operation.completed.unwrap_or(operation.invoked).line;
+    (
+        line,
+        format!("this completion has another {what} than its invocation in line {}", operation.invoked.line),
+    )
 }
 
 /// The state of the client processes while the rows are read.
@@ -215,6 +252,8 @@ struct Pairing {
     next_process: u32,
     /// The first occurrence of each kind of [`Note`], as line and text.
     notes: [Option<(usize, String)>; 3],
+    /// The first completion that does not belong to its invocation.
+    mismatch: Option<(usize, String)>,
 }
 
 /// A peculiarity of a file that is reported once.
@@ -239,6 +278,7 @@ impl Pairing {
             used: rows.iter().filter_map(number).collect(),
             next_process: 0,
             notes: [None, None, None],
+            mismatch: None,
         }
     }
 
@@ -325,6 +365,11 @@ impl Pairing {
         let operation = &mut self.operations[open];
         operation.completed = Some(completed);
         operation.is_final |= row.is_final;
+        if row.function.is_some_and(|function| function != operation.function) {
+            self.mismatch.get_or_insert_with(|| mismatch(operation, "operation"));
+        } else if row.key.is_some() && row.key != operation.key {
+            self.mismatch.get_or_insert_with(|| mismatch(operation, "key"));
+        }
         operation.outcome = match row.kind {
             Kind::Ok | Kind::Invoke => Outcome::Ok(row.value),
             Kind::Fail | Kind::Info => {
@@ -354,11 +399,14 @@ impl Pairing {
     }
 
     /// Adds an operation whose invocation was not recorded. The operation began after the previous operation of its
-    /// process. An operation without a known effect is ignored.
+    /// process. A failed operation had no effect and is ignored.
     fn complete_without_invocation(&mut self, row: Row, completed: Moment) {
-        if row.kind != Kind::Ok {
+        // Like the nemesis, other parts of a test have a keyword as their name and only report what they did.
+        let is_report = row.kind == Kind::Info && matches!(row.client, Client::Named(Edn::Keyword(_)));
+        if row.kind == Kind::Fail || is_report {
             return;
         }
+        let is_ok = row.kind == Kind::Ok;
         self.note(Note::NeverInvoked, completed.line, || {
             "this completion has no invocation; the operation counts as invoked just after the previous operation of its \
              process"
@@ -372,7 +420,7 @@ impl Pairing {
                     Some(&(_, Some(_))) => self.new_process(),
                     None => self.first_process(client),
                 };
-                self.clients.insert(client.clone(), (process, None));
+                self.clients.insert(client.clone(), (process, (!is_ok).then_some(self.operations.len())));
                 process
             }
             Client::Unnamed | Client::Nemesis => self.new_process(),
@@ -384,7 +432,7 @@ impl Pairing {
             function: row.function.unwrap_or_else(|| function_of(&row.value)),
             key: row.key,
             request: row.value.clone(),
-            outcome: Outcome::Ok(row.value),
+            outcome: if is_ok { Outcome::Ok(row.value) } else { Outcome::Unknown(row.error) },
             partial: None,
             invoked: invoked.unwrap_or(Moment { time: 0, line: completed.line }),
             completed: Some(completed),
@@ -394,19 +442,17 @@ impl Pairing {
 }
 
 /// Separates keys from values. In histories of `jepsen.independent`, each value has the form `[key value]`. Without keys,
-/// only the value of a compare-and-set is a pair of single values, and the value of a read is nil.
+/// the value of a read is nil, and only a compare-and-set and a transaction with two steps are pairs.
 ///
 /// Tests of stores with versions record each value as `[version value]`, and the version of a request is nil. The
 /// versions are left out.
-fn split_keys(operations: &mut [RecordedOperation]) {
-    let is_single = |value: &Edn| !matches!(value, Edn::Sequence(_) | Edn::Map(_));
-    let has_key = |operation: &RecordedOperation| {
-        let Some((key, value)) = operation.request.pair() else { return false };
+///
+/// Returns the first completion that has another key than its invocation.
+fn split_keys(operations: &mut [RecordedOperation]) -> Option<(usize, String)> {
+    fn key(operation: &RecordedOperation) -> Option<&Edn> {
+        let (key, value) = operation.request.pair()?;
         let is_swap = matches!(operation.function.as_str(), "cas" | "compare-and-set");
-        operation.key.is_none() && is_single(key) && !(is_swap && is_single(value))
-    };
-    if operations.is_empty() || !operations.iter().all(has_key) {
-        return;
+        (steps(&operation.request).is_none() && (!is_swap || value.pair().is_some())).then_some(key)
     }
     let split = |value: &mut Edn| match std::mem::replace(value, Edn::Nil) {
         Edn::Sequence(mut pair) if pair.len() == 2 => {
@@ -418,22 +464,38 @@ fn split_keys(operations: &mut [RecordedOperation]) {
             None
         }
     };
-    let split_all = |operations: &mut [RecordedOperation]| {
+    let mut other_key = None;
+    let mut split_all = |operations: &mut [RecordedOperation]| {
         for operation in operations {
-            let first = split(&mut operation.request);
-            operation.key = operation.key.take().or(first.filter(|key| *key != Edn::Nil));
-            if let Outcome::Ok(reply) = &mut operation.outcome {
-                split(reply);
+            let key = split(&mut operation.request).filter(|key| *key != Edn::Nil);
+            let of_reply = match &mut operation.outcome {
+                Outcome::Ok(reply) => split(reply),
+                Outcome::Fail(_) | Outcome::Unknown(_) => {
+                    operation.partial.as_mut().and_then(split).and(None)
+                }
+            };
+            if key.is_some() && of_reply.is_some() && key != of_reply {
+                other_key.get_or_insert_with(|| mismatch(operation, "key"));
             }
+            operation.key = operation.key.take().or(key);
         }
     };
-    split_all(operations);
-    let has_version = |operation: &RecordedOperation| {
-        operation.request.pair().is_some_and(|(version, _)| *version == Edn::Nil)
-    };
-    if operations.iter().all(has_version) {
+    if operations.iter().all(|operation| operation.key.is_none() && key(operation).is_some()) {
         split_all(operations);
+        if operations.iter().all(|operation| key(operation) == Some(&Edn::Nil)) {
+            split_all(operations);
+        }
     }
+    other_key
+}
+
+/// Returns the steps of a value such as `[[:r x nil] [:w x 1]]`. Returns `None` if the value is not a transaction.
+fn steps(value: &Edn) -> Option<&[Edn]> {
+    let is_step = |step: &Edn| {
+        let name = step.elements().and_then(<[Edn]>::first).and_then(Edn::word);
+        matches!(name, Some("r" | "read" | "w" | "write" | "append" | "send" | "poll"))
+    };
+    value.elements().filter(|steps| !steps.is_empty() && steps.iter().all(is_step))
 }
 
 /// Returns the name of an operation whose name was not recorded. Elle accepts transactions without a name.

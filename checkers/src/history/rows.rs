@@ -21,10 +21,40 @@ pub(crate) struct Row {
     pub(crate) error: Option<Edn>,
     /// The key of the object, if the row has a separate field for the key.
     pub(crate) key: Option<Edn>,
-    /// The time in nanoseconds.
-    pub(crate) time: Option<u64>,
+    pub(crate) time: Option<Stamp>,
     /// Whether the event is marked as a part of the final reads.
     pub(crate) is_final: bool,
+}
+
+/// The time that a tool recorded for an event.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stamp {
+    /// A number of nanoseconds, and its fraction in units of 2⁻⁶⁴. A tool that writes fractions uses another unit, but
+    /// only the order of the times affects a verdict.
+    Number(i128, u64),
+    /// A date, or another form whose order is not certain.
+    Other(String),
+}
+
+impl Stamp {
+    fn of(form: &Edn) -> Option<Stamp> {
+        let number = form.word().and_then(|word| word.trim_end_matches('M').parse::<f64>().ok());
+        Some(match (form, number) {
+            (Edn::Nil, _) => return None,
+            (Edn::Integer(time), _) => Stamp::Number(*time, 0),
+            (_, Some(time)) => {
+                Stamp::Number(time.floor() as i128, ((time - time.floor()) * 2_f64.powi(64)) as u64)
+            }
+            (_, None) => Stamp::Other(form.to_string()),
+        })
+    }
+
+    /// Converts the time to a time of the history. In Jepsen's histories, a few events of the setup have negative times. A
+    /// time that is too large cannot be a number of nanoseconds.
+    pub(crate) fn nanoseconds(&self) -> Option<u64> {
+        let &Stamp::Number(time, _) = self else { return None };
+        u64::try_from(time.max(0)).ok().filter(|time| *time <= u64::MAX / 2)
+    }
 }
 
 /// The origin of an event.
@@ -34,7 +64,7 @@ pub(crate) enum Client {
     Named(Edn),
     /// A client process whose number was not recorded.
     Unnamed,
-    /// The nemesis, or another part of the test.
+    /// The nemesis.
     Nemesis,
 }
 
@@ -146,15 +176,15 @@ pub(crate) fn row_of_map(file: &str, line: usize, form: &Edn) -> Result<Row, Mal
                 })?;
                 has_kind = true;
             }
-            (Some("value"), value) => row.value = value.clone(),
+            (Some("value"), value) => row.value = value.with_sorted_maps(),
             (Some("process"), process) => row.client = client(process),
             (Some("f"), function) => row.function = function.word().map(str::to_owned),
             (Some("index"), Edn::Integer(index)) => row.index = Some(*index),
-            (Some("time"), Edn::Integer(time)) => row.time = nanoseconds(*time),
+            (Some("time"), time) => row.time = Stamp::of(time),
             (Some("error" | "exception"), error) if *error != Edn::Nil => {
                 row.error.get_or_insert_with(|| error.clone());
             }
-            (Some("key"), key) if *key != Edn::Nil => row.key = Some(key.clone()),
+            (Some("key"), key) if *key != Edn::Nil => row.key = Some(key.with_sorted_maps()),
             (Some("final?" | "final"), mark) => row.is_final = mark.word() == Some("true"),
             _ => {}
         }
@@ -162,18 +192,11 @@ pub(crate) fn row_of_map(file: &str, line: usize, form: &Edn) -> Result<Row, Mal
     if has_kind { Ok(row) } else { Err(malformed(file, line, ":type", "missing")) }
 }
 
-/// Converts a time to a time of the history. In Jepsen's histories, a few events of the setup have negative times. A time
-/// that is too large cannot be a number of nanoseconds and is ignored.
-fn nanoseconds(time: i128) -> Option<u64> {
-    u64::try_from(time.max(0)).ok().filter(|time| *time <= u64::MAX / 2)
-}
-
 fn client(process: &Edn) -> Client {
     match process {
         Edn::Nil => Client::Unnamed,
         // The name of the nemesis is a keyword in EDN, and a string in JSON.
-        Edn::Keyword(_) => Client::Nemesis,
-        Edn::Text(name) if name == "nemesis" => Client::Nemesis,
+        name if name.word() == Some("nemesis") => Client::Nemesis,
         other => Client::Named(other.clone()),
     }
 }
@@ -201,8 +224,9 @@ fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
             let function = words.next()?.strip_prefix(':')?;
             return Some(LogEvent { process, kind, function, rest: words.rest });
         }
-        // Only a number or a keyword is a process. Other text before a type belongs to a message.
-        let is_process = word.starts_with(':') || word.parse::<i64>().is_ok();
+        // Only a number or a keyword is a process. Other text before a type belongs to a message, or to a map.
+        let is_process =
+            (word.starts_with(':') && !matches!(word, ":type" | ":value")) || word.parse::<i64>().is_ok();
         before = is_process.then_some(word);
     }
     None
@@ -231,8 +255,15 @@ pub(super) fn from_log(text: &str, file: &str) -> Result<(Vec<Row>, Vec<Warning>
     let mut rows = Vec::new();
     let mut lines = text.lines().enumerate().peekable();
     while let Some((index, line)) = lines.next() {
-        let Some(event) = event_of_log(line) else { continue };
-        match row_of_log(file, index + 1, &event) {
+        let row = match event_of_log(line) {
+            Some(event) => row_of_log(file, index + 1, &event),
+            None if begins_like_event(line) => {
+                let problem = "expected :invoke, :ok, :fail or :info, and then the operation as a keyword";
+                Err(malformed(file, index + 1, ":type", problem))
+            }
+            None => continue,
+        };
+        match row {
             Ok(row) => rows.push(row),
             Err(_) if lines.peek().is_none() && !text.ends_with('\n') => {
                 return Ok((rows, vec![Warning::cut_short(file, index + 1)]));
@@ -243,10 +274,17 @@ pub(super) fn from_log(text: &str, file: &str) -> Result<(Vec<Row>, Vec<Warning>
     Ok((rows, Vec::new()))
 }
 
+/// Returns whether a line has a number and a keyword in its first columns, as the line of an event has.
+fn begins_like_event(line: &str) -> bool {
+    line.split_once("\t:").is_some_and(|(before, _)| {
+        before.split_whitespace().next_back().is_some_and(|process| process.parse::<u32>().is_ok())
+    })
+}
+
 fn row_of_log(file: &str, line: usize, event: &LogEvent<'_>) -> Result<Row, Malformed> {
     let mut reader = Reader::new(event.rest, Notation::Edn);
     let value = match reader.next_form() {
-        Ok(form) => form.map_or(Edn::Nil, |(_, form)| form),
+        Ok(form) => form.map_or(Edn::Nil, |(_, form)| form.with_sorted_maps()),
         Err(error) => return Err(malformed(file, line, ":value", format!("not EDN: {}", error.problem))),
     };
     // In a log line, the error follows the value as free text, or it replaces the value.
@@ -258,7 +296,7 @@ fn row_of_log(file: &str, line: usize, event: &LogEvent<'_>) -> Result<Row, Malf
     };
     let client = match event.process.parse() {
         Ok(number) => Client::Named(Edn::Integer(number)),
-        Err(_) => Client::Nemesis,
+        Err(_) => client(&Edn::Keyword(event.process.trim_start_matches(':').to_owned())),
     };
     let function = Some(event.function.to_owned());
     let kind = event.kind;

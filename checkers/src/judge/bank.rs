@@ -1,15 +1,16 @@
 //! Judges bank accounts: transfers move money between accounts, so the total of all balances never changes.
 //!
 //! A read returns all balances at one moment: as a map from accounts to balances, or as a list of balances. The expected
-//! total is the one of the question, or the first one that several reads returned. An account without a row counts as empty,
-//! because some tests delete empty accounts. A row without a balance is an anomaly.
+//! total is the one of the question. Without it, the reads are compared with each other, and can all be wrong in the same
+//! way. An account without a row counts as empty, because some tests delete empty accounts. A row without a balance is an
+//! anomaly.
 //!
 //! The clients of these tests do not overdraw accounts. So a negative balance shows that two transfers did not see each
 //! other, unless the question allows negative balances.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::report::{Report, by_key, initial, integer, phrase};
+use super::report::{Report, by_key, integer, phrase};
 use super::{ModelName, Question};
 use crate::finding::{Finding, count};
 use crate::history::edn::Edn;
@@ -39,8 +40,8 @@ struct Read<'a> {
 /// Checks one group of accounts. Returns the number of reads.
 fn check_bank(operations: &[&RecordedOperation], question: &Question, report: &mut Report<'_>) -> usize {
     let mut reads: Vec<Read<'_>> = Vec::new();
-    for &operation in operations.iter().filter(|operation| operation.function == "read") {
-        let Some(reply) = operation.reply().filter(|reply| **reply != Edn::Nil) else { continue };
+    'reads: for &operation in operations.iter().filter(|operation| operation.function == "read") {
+        let Some(reply) = operation.reply() else { continue };
         let Some(balances) = balances(reply) else {
             let line = operation.invoked.line;
             report.undecided(format!(
@@ -58,8 +59,9 @@ fn check_bank(operations: &[&RecordedOperation], question: &Question, report: &m
         let mut read = Read { operation, total: 0, negative: None };
         for (account, balance) in balances {
             let Some(amount) = integer(balance) else {
-                report.undecided(format!("the balance {} is not an integer", balance.shown()));
-                continue;
+                let line = operation.invoked.line;
+                report.undecided(format!("line {line}: the balance {} is not an integer", balance.shown()));
+                continue 'reads;
             };
             read.total += amount;
             if amount < 0 {
@@ -68,16 +70,15 @@ fn check_bank(operations: &[&RecordedOperation], question: &Question, report: &m
         }
         reads.push(read);
     }
-    let expected = match initial(question) {
-        Some(given) if integer(&given).is_none() => {
-            report.undecided(format!("the initial total {} is not an integer", given.shown()));
-            return reads.len();
-        }
-        Some(given) => integer(&given),
-        None => first_total(&reads),
-    };
-    if let Some(expected) = expected {
+    let given = question.initial().and_then(integer);
+    if let Some(expected) = given.or_else(|| first_total(&reads)) {
         check_totals(&reads, expected, operations, report);
+        if given.is_none() && expected != 0 {
+            report.undecided(format!(
+                "all reads returned the total {expected}, but no operation deposited it; if the accounts began with this total, \
+                 use --initial {expected}"
+            ));
+        }
     }
     if !question.allows_negative_balances {
         check_negative(&reads, report);
@@ -184,13 +185,12 @@ mod tests {
 
     #[test]
     fn all_reads_have_the_same_total() {
-        has_verdict(MODEL, &format!("{READ}0 invoke read | 0 ok read {{0 3, 1 7}}"), Verdict::Valid);
-        has_verdict(MODEL, &format!("{READ}0 invoke read | 0 ok read {{0 10}}"), Verdict::Valid);
-        has_verdict(
-            MODEL,
-            "0 invoke read | 0 ok read [3 4] | 0 invoke read | 0 ok read [4 3]",
-            Verdict::Valid,
-        );
+        let question = Question { initial: "10".parse().ok(), ..Question::default() };
+        for balances in ["{0 3, 1 7}", "{0 10}", "[4 6]"] {
+            let text = format!("{READ}0 invoke read | 0 ok read {balances}");
+            assert_eq!(judged_with(MODEL, &text, &question).verdict, Verdict::Valid);
+            assert!(judged(MODEL, &text).summary.ends_with("use --initial 10"));
+        }
         has_verdict(MODEL, "0 invoke transfer {:from 0, :to 1, :amount 3}", Verdict::Unknown);
         has_verdict(MODEL, "0 invoke read | 0 ok read {0 1.5}", Verdict::Unknown);
         violates(
@@ -215,7 +215,7 @@ mod tests {
         violates(MODEL, negative, "negative balance: p0's read returned the balance -1 of account 1");
         let verdict = |initial: &str| {
             let question = Question {
-                initial: Some(initial.to_owned()),
+                initial: initial.parse().ok(),
                 allows_negative_balances: true,
                 ..Question::default()
             };

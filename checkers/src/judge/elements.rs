@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::report::{Report, phrase};
 use crate::history::edn::Edn;
-use crate::history::{RecordedOperation, Time};
+use crate::history::{RecordedOperation, Recording, Time};
 
 /// An element of a set.
 pub(super) struct Element<'a> {
@@ -19,8 +19,6 @@ pub(super) struct Element<'a> {
     first_seen: Option<&'a RecordedOperation>,
     /// The read that returned the element and was invoked last.
     pub(super) last_seen: Option<&'a RecordedOperation>,
-    /// The number of reads that returned the element.
-    reads: usize,
     /// Whether the element was in the set before its first addition.
     pub(super) is_initial: bool,
 }
@@ -58,37 +56,28 @@ pub(super) struct Elements<'a> {
     pub(super) elements: Vec<Element<'a>>,
     /// The completed reads, in the order of their invocations.
     pub(super) reads: Vec<Read<'a>>,
-    /// Whether the question contains the initial elements.
-    knows_initial: bool,
 }
 
 impl<'a> Elements<'a> {
-    /// Interprets the operations of one set. `initial` contains the initial elements, if they are known. Fails with a
-    /// reason if the set does not only grow.
+    /// Interprets the operations of one set. `initial` contains the initial elements, and `has_results` is the result of
+    /// [`has_results`]. Fails with a reason if a read did not return a set.
     pub(super) fn of(
         operations: &[&'a RecordedOperation],
         initial: Option<&'a Edn>,
+        has_results: bool,
     ) -> Result<Elements<'a>, String> {
         let mut positions = HashMap::new();
-        let mut set = Elements { elements: Vec::new(), reads: Vec::new(), knows_initial: initial.is_some() };
+        let mut set = Elements { elements: Vec::new(), reads: Vec::new() };
         for value in initial.and_then(Edn::elements).unwrap_or_default() {
             let position = set.position(&mut positions, value);
             set.elements[position].is_initial = true;
         }
-        // A tool that records no results writes nil for every read. Otherwise, nil is an empty set.
-        let has_results = operations.iter().any(|read| is_read(read) && read.reply() != Some(&Edn::Nil));
         for &operation in operations {
             match (operation.function.as_str(), operation.reply()) {
                 // In tests named "comments", clients write elements instead of adding them.
                 ("add" | "broadcast" | "write", _) => {
                     let position = set.position(&mut positions, &operation.request);
                     set.elements[position].add(operation);
-                }
-                ("remove" | "delete" | "pop" | "clear", _) if !operation.failed() => {
-                    let (function, line) = (&operation.function, operation.invoked.line);
-                    return Err(format!(
-                        "line {line}: `{function}` is not an operation of a set that only grows"
-                    ));
                 }
                 ("read" | "get", Some(reply)) if has_results => {
                     let Some(values) = reply.elements().or((*reply == Edn::Nil).then_some(&[])) else {
@@ -116,7 +105,6 @@ impl<'a> Elements<'a> {
                 failed: None,
                 first_seen: None,
                 last_seen: None,
-                reads: 0,
                 is_initial: false,
             });
             self.elements.len() - 1
@@ -129,7 +117,6 @@ impl<'a> Elements<'a> {
         seen.dedup();
         for &position in &seen {
             let element = &mut self.elements[position];
-            element.reads += 1;
             element.last_seen = Some(operation);
             if element.first_seen.is_none_or(|first| operation.completed < first.completed) {
                 element.first_seen = Some(operation);
@@ -139,10 +126,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Reports elements that occur twice in one read, and elements that no addition explains.
-    ///
-    /// If the initial elements are not known, an element that every read returned can have been in the set from the
-    /// beginning, if the first of these reads began before an addition had returned. If the recording has no additions at all, the reads can only be compared with each other.
-    pub(super) fn check_origins(&mut self, report: &mut Report<'_>) {
+    pub(super) fn check_origins(&self, report: &mut Report<'_>) {
         for read in &self.reads {
             if let Some(repeated) = read.repeated {
                 let value = self.elements[repeated].value.shown();
@@ -151,19 +135,11 @@ impl<'a> Elements<'a> {
                 });
             }
         }
-        let has_additions = self.elements.iter().any(|e| e.attempt.is_some() || e.failed.is_some());
-        let first_added = self.elements.iter().filter_map(|element| element.attempt?.returned()).min();
-        for element in &mut self.elements {
+        for element in &self.elements {
             let Some(read) = element.first_seen else { continue };
-            let precedes = |addition: &RecordedOperation| Some(addition.invoked) < read.completed;
-            if element.is_initial || element.attempt.is_some_and(precedes) || !has_additions {
-                continue;
-            }
-            let is_in_all = element.reads == self.reads.len() && !element.failed.is_some_and(precedes);
-            // A read that began later does not show what was in the set at the beginning.
-            let is_early = first_added.is_none_or(|added| read.invoked.time <= added);
-            if is_in_all && is_early && !self.knows_initial {
-                element.is_initial = true;
+            if element.is_initial
+                || element.attempt.is_some_and(|addition| Some(addition.invoked) < read.completed)
+            {
                 continue;
             }
             let value = element.value.shown();
@@ -231,6 +207,9 @@ impl<'a> Element<'a> {
     }
 }
 
-fn is_read(operation: &RecordedOperation) -> bool {
-    matches!(operation.function.as_str(), "read" | "get") && operation.reply().is_some()
+/// Returns whether the recording contains the results of reads. A tool that records no results writes nil for every read.
+/// Otherwise, nil is an empty set.
+pub(super) fn has_results(recording: &Recording) -> bool {
+    let reads = recording.operations.iter().filter(|operation| operation.is_read());
+    reads.filter_map(RecordedOperation::reply).any(|reply| *reply != Edn::Nil)
 }

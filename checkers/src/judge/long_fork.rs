@@ -8,8 +8,8 @@
 //! read 2   x = nil, y = 1
 //! ```
 //!
-//! The reads need not return the same keys. A contradiction of more than two reads is found too. The recording need not
-//! contain the writes.
+//! The reads need not return the same keys. A contradiction of more than two reads is found too. A recording without
+//! writes can show a long fork, but it is never valid, because its values have no source.
 
 use std::collections::HashMap;
 
@@ -23,22 +23,19 @@ use crate::history::{RecordedOperation, Recording};
 /// A key, with the key that the tool recorded separately.
 type Key<'a> = (Option<&'a Edn>, &'a Edn);
 
-/// What the recording shows about one key.
-#[derive(Default)]
-struct Seen<'a> {
-    write: Option<(&'a Edn, &'a RecordedOperation)>,
-    value: Option<(&'a Edn, &'a RecordedOperation)>,
-}
-
 pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     let mut report = Report::new(recording);
-    let mut keys: HashMap<Key<'_>, Seen<'_>> = HashMap::new();
+    let mut writes: HashMap<Key<'_>, (&Edn, &RecordedOperation)> = HashMap::new();
     let mut reads: Vec<(&RecordedOperation, Vec<(Key<'_>, &Edn)>)> = Vec::new();
     for operation in &recording.operations {
-        let steps = steps(operation);
+        let Some(steps) = steps(operation) else {
+            let line = operation.invoked.line;
+            report
+                .undecided(format!("line {line}: a transaction of this model must only read or only write"));
+            continue;
+        };
         for &(_, key, value) in steps.iter().filter(|(function, ..)| is_write(function)) {
-            let seen = keys.entry(key).or_default();
-            if seen.write.replace((value, operation)).is_some() {
+            if writes.insert(key, (value, operation)).is_some() {
                 let (key, line) = (key.1.shown(), operation.invoked.line);
                 let summary = format!(
                     "line {line}: key {key} is written more than once, which this model does not support"
@@ -46,30 +43,22 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
                 return Finding::named(ModelName::LongFork.name(), Verdict::Unknown, summary);
             }
         }
-        let is_read =
-            !steps.is_empty() && steps.iter().all(|(function, ..)| matches!(*function, "r" | "read"));
-        if operation.reply().is_some() && is_read {
+        if operation.reply().is_some() && steps.iter().any(|(function, ..)| !is_write(function)) {
             reads.push((operation, steps.into_iter().map(|(_, key, value)| (key, value)).collect()));
         }
     }
     for &(operation, ref values) in &reads {
         for &(key, value) in values.iter().filter(|(_, value)| **value != Edn::Nil) {
-            let seen = keys.entry(key).or_default();
-            let (first, reader) = *seen.value.get_or_insert((value, operation));
-            match seen.write {
-                Some((written, write)) if written != value => {
-                    report.anomaly("value from nowhere", &[write, operation], || {
-                        let (read, value, key) = (phrase(operation), value.shown(), key.1.shown());
-                        format!("{read} returned {key} = {value}, but the only write of {key} has the value {}", written.shown())
-                    });
-                }
-                None if first != value => report.undecided(format!(
-                    "lines {} and {}: the reads returned different values of key {}, which must be written only once",
-                    reader.invoked.line,
-                    operation.invoked.line,
-                    key.1.shown()
-                )),
-                _ => {}
+            let write = writes.get(&key);
+            if writes.is_empty() {
+                report
+                    .undecided("the history contains no writes, so the values of the reads cannot be judged");
+            } else if write.is_none_or(|(written, _)| *written != value) {
+                let proof: Vec<_> = write.map(|(_, write)| *write).into_iter().chain([operation]).collect();
+                report.anomaly("value from nowhere", &proof, || {
+                    let (read, value, key) = (phrase(operation), value.shown(), key.1.shown());
+                    format!("{read} returned {key} = {value}, which no operation wrote")
+                });
             }
         }
     }
@@ -78,21 +67,26 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     }
     check_order(&reads, &mut report);
     report.checked("reads", reads.len());
-    report.checked("keys", keys.len());
+    report.checked("writes", writes.len());
     report.finding(
         ModelName::LongFork,
         format!("all reads agree about the order of the writes ({})", count(reads.len(), "read")),
     )
 }
 
-/// Returns the steps of a transaction: the function, the key and the value. A failed transaction has no steps.
-fn steps(operation: &RecordedOperation) -> Vec<(&str, Key<'_>, &Edn)> {
-    let steps = operation.reply().unwrap_or(&operation.request).elements().unwrap_or_default();
-    let steps = steps.iter().filter_map(|step| match step.elements()? {
+/// Returns the steps of a transaction: the function, the key and the value. A failed transaction has no steps. Returns
+/// `None` unless all steps are reads or all steps are writes.
+fn steps(operation: &RecordedOperation) -> Option<Vec<(&str, Key<'_>, &Edn)>> {
+    if operation.failed() {
+        return Some(Vec::new());
+    }
+    let steps = operation.steps()?.iter().map(|step| match step.elements()? {
         [function, key, value] => Some((function.word()?, (operation.key.as_ref(), key), value)),
         _ => None,
     });
-    if operation.failed() { Vec::new() } else { steps.collect() }
+    let steps: Vec<_> = steps.collect::<Option<_>>()?;
+    let reads = steps.iter().all(|(function, ..)| matches!(*function, "r" | "read"));
+    (reads || steps.iter().all(|(function, ..)| is_write(function))).then_some(steps)
 }
 
 fn is_write(function: &str) -> bool {
@@ -155,7 +149,7 @@ mod tests {
         has_verdict(MODEL, write, Verdict::Unknown);
         has_verdict(MODEL, &format!("{write}{write}{first}"), Verdict::Unknown);
         let fork = "long fork: p1's read saw key 1 without key 2, and p2's read saw key 2 without key 1";
-        violates(MODEL, &format!("{write}{first}{second}"), fork);
+        violates(MODEL, &format!("{write}0 invoke write [[:w 2 8]] | {first}{second}"), fork);
         violates(MODEL, &format!("{first}{second}"), fork);
         violates(
             MODEL,
@@ -170,7 +164,7 @@ mod tests {
             let value = format!("[[:r {seen} 1] [:r {missed} nil]]");
             format!("{process} invoke read {value} | {process} ok read {value} |")
         };
-        has_verdict(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 1, 3)), Verdict::Valid);
+        has_verdict(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 1, 3)), Verdict::Unknown);
         violates(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 3, 1)), "3 reads contradict each other");
     }
 }

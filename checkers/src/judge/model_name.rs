@@ -110,7 +110,9 @@ impl ModelName {
         if recording.workload.as_deref() == Some("queue") {
             return ModelName::FifoQueue;
         }
-        if let Some(steps) = steps(recording) {
+        let steps = recording.operations.iter().filter_map(RecordedOperation::steps).flatten();
+        let steps: Vec<&[Edn]> = steps.filter_map(Edn::elements).collect();
+        if !steps.is_empty() {
             return of_transactions(&steps);
         }
         let functions: BTreeSet<&str> =
@@ -118,6 +120,13 @@ impl ModelName {
         let has = |names: &[&str]| names.iter().any(|name| functions.contains(name));
         let replies = || recording.operations.iter().filter_map(RecordedOperation::reply);
         let reads_collections = || replies().any(|reply| reply.elements().is_some());
+        let only_reads = functions.iter().all(|function| matches!(*function, "read" | "get"));
+        let writes_collections = || {
+            recording
+                .operations
+                .iter()
+                .any(|write| write.function == "write" && write.request.elements().is_some())
+        };
         if has(&["transfer"]) {
             ModelName::Bank
         } else if has(&["generate"]) {
@@ -143,42 +152,65 @@ impl ModelName {
                 (true, false) => ModelName::Set,
                 (false, _) => ModelName::Counter,
             }
-        } else if has(&["inc", "increment"]) {
+        } else if has(&["inc", "increment", "dec", "decrement", "subtract"]) {
             if reads_collections() { ModelName::Monotonic } else { ModelName::Counter }
-        } else if !has(&["cas", "delete", "get", "put"]) && reads_collections() {
+        } else if !has(&["cas", "delete", "get", "put"]) && reads_collections() && !writes_collections() {
             ModelName::Set
-        } else if !has(&["write"]) && replies().any(|reply| matches!(reply, Edn::Map(_))) {
+        } else if only_reads && replies().any(|reply| matches!(reply, Edn::Map(_))) {
             ModelName::Bank
+        } else if only_reads && replies().next().is_some() && replies().all(|reply| *reply == Edn::Integer(0))
+        {
+            ModelName::Counter
         } else {
             ModelName::Register
         }
     }
-}
 
-/// Returns the steps of all transactions, with their names. Returns `None` if an operation is not a transaction. In some
-/// histories, the operations are named `read` and `write`, but their values are still transactions.
-pub(super) fn steps(recording: &Recording) -> Option<Vec<(&str, &Edn)>> {
-    let mut steps = Vec::new();
-    for operation in &recording.operations {
-        let transaction = operation.reply().unwrap_or(&operation.request).elements()?;
-        for step in transaction {
-            let parts = step.elements()?;
-            let name = parts.first()?.word()?;
-            steps.push((name, parts.get(2).unwrap_or(&Edn::Nil)));
-        }
+    /// Returns whether the model judges operations with this name.
+    pub(super) fn knows(self, function: &str) -> bool {
+        let functions: &[&str] = match self {
+            ModelName::Register => &["read", "get", "write", "put", "cas", "compare-and-set", "delete"],
+            ModelName::Registers | ModelName::ListAppend => {
+                &["txn", "r", "read", "get", "w", "write", "put", "append"]
+            }
+            ModelName::LongFork => &["txn", "read", "write"],
+            ModelName::Counter => &["read", "get", "add", "inc", "increment", "dec", "decrement", "subtract"],
+            ModelName::Set | ModelName::SetFull => &["read", "get", "add", "broadcast", "write"],
+            ModelName::FifoQueue | ModelName::UnorderedQueue | ModelName::TotalQueue => {
+                &["enqueue", "dequeue", "drain"]
+            }
+            ModelName::Lock => &["acquire", "lock", "release", "unlock"],
+            ModelName::Election => &["campaign", "resign"],
+            ModelName::Bank => &["read", "transfer"],
+            ModelName::Monotonic => &["read", "get", "read-at", "inc", "increment", "add", "write"],
+            ModelName::UniqueIds => &["generate"],
+            // The last two operations restart a client and print the state of the servers.
+            ModelName::Log => {
+                &["txn", "send", "poll", "assign", "subscribe", "crash", "debug-topic-partitions"]
+            }
+            // The type of a request is a part of its value, and the model reports values that it cannot read.
+            ModelName::Etcd => return true,
+        };
+        functions.contains(&function)
     }
-    (!steps.is_empty()).then_some(steps)
+
+    /// Returns whether the operations of the model can be transactions, whatever their names.
+    pub(super) fn has_transactions(self) -> bool {
+        matches!(self, ModelName::Registers | ModelName::ListAppend | ModelName::LongFork)
+    }
 }
 
-fn of_transactions(steps: &[(&str, &Edn)]) -> ModelName {
-    let has = |names: &[&str]| steps.iter().any(|(name, _)| names.contains(name));
+fn of_transactions(steps: &[&[Edn]]) -> ModelName {
+    let has = |names: &[&str]| {
+        steps.iter().filter_map(|step| step.first()?.word()).any(|name| names.contains(&name))
+    };
     if has(&["append"]) {
         ModelName::ListAppend
     } else if has(&["send", "poll"]) {
         ModelName::Log
     } else if has(&["w", "write"]) {
         ModelName::Registers
-    } else if steps.iter().any(|(_, value)| value.elements().is_some()) {
+    } else if steps.iter().any(|step| step.get(2).and_then(Edn::elements).is_some()) {
         ModelName::ListAppend
     } else {
         // Reads without any write: only the agreement between the reads can be judged.

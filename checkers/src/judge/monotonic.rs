@@ -31,12 +31,21 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
         // A reply that only repeats the request shows no value of the database.
         let mut plain = replies(|reply| integer(reply).is_some());
         plain.retain(|operation| operation.reply() != Some(&operation.request));
+        values += plain.len();
+        // A read of nil shows that the value did not exist yet.
+        plain.extend(replies(|reply| *reply == Edn::Nil).into_iter().filter(|operation| operation.is_read()));
+        plain.sort_by_key(|operation| operation.invoked);
+        if let Some(operation) = replies(|reply| !has_known_shape(reply)).first() {
+            let (line, reply) =
+                (operation.invoked.line, operation.reply().map(Edn::shown).unwrap_or_default());
+            report.undecided(format!("line {line}: the result {reply} is not a value that can increase"));
+        }
         let (maps, stamped, rows) = (
             replies(|reply| matches!(reply, Edn::Map(_)) && reply.get("sts").is_none()),
             replies(|reply| rows::stamped(reply).is_some()),
             replies(|reply| rows::rows(reply).is_some()),
         );
-        values += plain.len() + maps.len() + stamped.len() + rows.len();
+        values += maps.len() + stamped.len() + rows.len();
         check_real_time(&plain, &mut report);
         keys::check(&maps, &mut report);
         rows::check_stamped(&stamped, &mut report);
@@ -48,6 +57,17 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     report.checked("values", values);
     report
         .finding(ModelName::Monotonic, format!("the values never decrease ({})", count(values, "operation")))
+}
+
+/// Returns whether a reply has one of the shapes that the model judges.
+fn has_known_shape(reply: &Edn) -> bool {
+    let is_plain = |value: &Edn| *value == Edn::Nil || integer(value).is_some();
+    let is_map = matches!(reply, Edn::Map(entries) if entries.iter().all(|(_, value)| is_plain(value)));
+    is_plain(reply)
+        || is_map
+        || rows::stamped(reply).is_some()
+        || rows::row(reply).is_some()
+        || rows::rows(reply).is_some()
 }
 
 /// Checks that no operation returned less than an operation that had returned before it began. `operations` must be in the
@@ -80,7 +100,7 @@ fn decreased(
     report: &mut Report<'_>,
 ) {
     report.anomaly("decreasing value", &[first, second], || {
-        let (from, to) = (from.unwrap_or_default(), to.unwrap_or_default());
+        let [from, to] = [from, to].map(|value| value.map_or(Edn::Nil, Edn::Integer));
         format!("{} returned {to}, but {} had returned {from} before", phrase(second), phrase(first))
     });
 }
@@ -139,6 +159,7 @@ mod tests {
             ("{:val 2, :sts 8} {:val 1, :sts 9}", "value 1 has a later timestamp than value 2"),
             ("{:val 1, :sts 8} {:val 1, :sts 9}", "duplicate row"),
             ("{:val 2, :sts 9}", "lost row"),
+            ("", "lost row"),
         ] {
             violates(MODEL, &format!("{add}1 ok read [{rows}]"), summary);
         }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::ModelName;
 use super::strings::Pieces;
-use crate::history::edn::{Edn, Notation, Reader};
+use crate::history::edn::Edn;
 use crate::history::{
-    Completion, Event, Header, History, Initial, MicroOp, Moment, Op, ProcessId, RecordedOperation,
-    RecordedOutcome as Outcome, Recording, Reply, Time, Value,
+    Completion, Event, Header, History, MicroOp, Moment, Op, ProcessId, RecordedOperation,
+    RecordedOutcome as Outcome, Recording, Reply, Value,
 };
 
 /// The key of the only object in a history without keys.
@@ -23,9 +23,10 @@ pub(crate) const NOT_SWAPPED: &str = "not-swapped";
 pub(crate) const DEPOSED: &str = "deposed";
 
 /// Converts a recording to a history. An operation that the model does not support becomes an [`Op::Other`].
-/// `initial` is the value of every register at the beginning, if it is known.
-pub(crate) fn history(recording: &Recording, model: ModelName, initial: Option<&str>) -> (History, Values) {
-    let mut values = Values::default();
+/// `initial` is the value of every register at the beginning; `None` for nil.
+pub(crate) fn history(recording: &Recording, model: ModelName, initial: Option<&Edn>) -> (History, Values) {
+    let mut values =
+        Values { has_nil: model == ModelName::Register && requests_nil(recording), ..Values::default() };
     let pieces = Pieces::of(recording);
     let mut events: Vec<(Moment, Event)> = Vec::new();
     for operation in &recording.operations {
@@ -54,14 +55,19 @@ pub(crate) fn history(recording: &Recording, model: ModelName, initial: Option<&
     let header = Header { origin_ns: 0, system: "unknown".to_owned(), workload, seed: 0 };
     let history = History::imported(recording.name(), header, events, lines);
     let history = history.expect("the operations of a recording are paired and sorted");
-    let initial = match initial.and_then(|text| Reader::new(text, Notation::Edn).next_form().ok().flatten()) {
-        Some((_, value)) => Initial::Same((value != Edn::Nil).then(|| values.number(&value))),
-        // The registers of the harness have no value at the beginning.
-        None if recording.workload.is_some() => Initial::Same(None),
-        None => initially(&history),
-    };
-    let history = history.beginning_with(initial);
-    (history, values)
+    (history.beginning_with(values.held(initial.unwrap_or(&Edn::Nil))), values)
+}
+
+/// Returns whether clients write nil or expect it in a compare-and-set. If they write only nil, the tool did not record the
+/// values.
+fn requests_nil(recording: &Recording) -> bool {
+    let values = recording.operations.iter().filter_map(|operation| match operation.function.as_str() {
+        "write" | "put" => Some([&operation.request; 2]),
+        "cas" | "compare-and-set" => operation.request.pair().map(<[&Edn; 2]>::from),
+        _ => None,
+    });
+    let mut values = values.flatten();
+    values.clone().any(|value| *value == Edn::Nil) && values.any(|value| *value != Edn::Nil)
 }
 
 /// Returns the name of a workload whose object has the given model.
@@ -82,62 +88,6 @@ fn workload(model: ModelName) -> &'static str {
         | ModelName::Log
         | ModelName::Etcd => "register",
     }
-}
-
-/// Derives the initial value of each register: the only value that was read before a write of it began. If there are several
-/// such values, or if a read returned nil, the register began without a value, and the read of such a value is a violation.
-/// If clients write each value only once, the initial value is not one of them.
-fn initially(history: &History) -> Initial {
-    /// The operations on one register.
-    #[derive(Default)]
-    struct Seen {
-        /// The number of writes of each value, and the time when the first of them began.
-        written: BTreeMap<Value, (usize, Time)>,
-        /// The times at which the first operation that needed each value was invoked and returned.
-        needed: BTreeMap<Value, (Time, Time)>,
-        /// The time at which the first write returned. Later operations cannot see the initial value.
-        overwritten: Option<Time>,
-        began_empty: bool,
-    }
-    let mut registers: BTreeMap<&str, Seen> = BTreeMap::new();
-    for operation in history.operations() {
-        let Some(key) = operation.op.key() else { continue };
-        let seen = registers.entry(key).or_default();
-        if let Op::Write { value, .. } | Op::Cas { to: value, .. } = operation.op {
-            seen.written.entry(value).or_insert((0, operation.invoked_at)).0 += 1;
-        }
-        let needed = match (&operation.op, operation.reply()) {
-            (&Op::Cas { from, .. }, Some(Reply::Swapped)) => Some(from),
-            (Op::Read { .. }, Some(&Reply::Read { value })) => {
-                seen.began_empty |= value.is_none();
-                value
-            }
-            (Op::Delete { .. }, _) => {
-                seen.began_empty = true;
-                None
-            }
-            _ => None,
-        };
-        let Some((returned, reply)) = operation.completed_at.zip(operation.reply()) else { continue };
-        if matches!(reply, Reply::Write | Reply::Swapped) {
-            seen.overwritten = Some(seen.overwritten.map_or(returned, |first| first.min(returned)));
-        }
-        if let Some(value) = needed {
-            let first = seen.needed.entry(value).or_insert((operation.invoked_at, returned));
-            first.1 = first.1.min(returned);
-        }
-    }
-    let initial = |seen: &Seen| {
-        let repeats = seen.written.values().any(|(writes, _)| *writes > 1);
-        let mut early = seen.needed.iter().filter(|(value, (invoked, returned))| {
-            seen.written.get(value).is_none_or(|(_, began)| repeats && began > returned)
-                && seen.overwritten.is_none_or(|first| *invoked <= first)
-        });
-        let only = early.next().filter(|_| early.next().is_none() && !seen.began_empty);
-        only.map(|(value, _)| *value)
-    };
-    let values = registers.iter().filter_map(|(key, seen)| Some(((*key).to_owned(), initial(seen)?)));
-    Initial::OfKeys(values.collect())
 }
 
 fn other(operation: &RecordedOperation) -> Op {
@@ -196,7 +146,10 @@ impl Interpreter<'_> {
             (ModelName::Register | ModelName::ListAppend, "write" | "put") => {
                 Op::Write { key, value: self.number(request)? }
             }
-            (ModelName::Register, "delete") => Op::Delete { key },
+            (ModelName::Register, "delete") => match self.number(&Edn::Nil) {
+                Some(value) => Op::Write { key, value },
+                None => Op::Delete { key },
+            },
             (ModelName::ListAppend, "txn") => Op::Txn { ops: self.steps(request, false)? },
             (ModelName::ListAppend, "append") => Op::Append { key, value: self.number(request)? },
             (ModelName::Set | ModelName::SetFull, "add" | "write" | "broadcast")
@@ -224,7 +177,7 @@ impl Interpreter<'_> {
             // expected value.
             Outcome::Fail(error) => match (op, error.as_ref().and_then(Edn::pair)) {
                 (Op::Cas { .. }, Some((mark, seen))) if mark.word() == Some(NOT_SWAPPED) => {
-                    Completion::Ok(Reply::NotSwapped { seen: self.held(seen)? })
+                    Completion::Ok(Reply::NotSwapped { seen: self.number(seen) })
                 }
                 (Op::Cas { .. }, None) if error.as_ref().and_then(Edn::word) == Some(NOT_SWAPPED) => {
                     Completion::Ok(Reply::Mismatch)
@@ -239,8 +192,8 @@ impl Interpreter<'_> {
         let has_elements = matches!(self.model, ModelName::ListAppend | ModelName::Set | ModelName::SetFull);
         Some(match op {
             Op::Read { .. } if has_elements => Reply::ReadList { values: self.read_elements(reply)? },
-            Op::Read { .. } => Reply::Read { value: self.held(reply)? },
-            Op::Dequeue { .. } => Reply::Dequeue { value: self.held(reply)? },
+            Op::Read { .. } => Reply::Read { value: self.number(reply) },
+            Op::Dequeue { .. } => Reply::Dequeue { value: self.number(reply) },
             Op::Campaign { .. } => Reply::Elected { token: self.number(reply)? },
             Op::Resign { .. } if reply.word() == Some(DEPOSED) => Reply::Deposed,
             Op::Resign { .. } => Reply::Resigned,
@@ -287,13 +240,8 @@ impl Interpreter<'_> {
         }
     }
 
-    fn held(&mut self, form: &Edn) -> Option<Option<Value>> {
-        if *form == Edn::Nil { Some(None) } else { self.number(form).map(Some) }
-    }
-
-    /// Converts a value to a number. Returns `None` for nil.
     fn number(&mut self, form: &Edn) -> Option<Value> {
-        (*form != Edn::Nil).then(|| self.values.number(form))
+        self.values.held(form)
     }
 }
 
@@ -303,6 +251,8 @@ pub struct Values {
     numbers: HashMap<String, Value>,
     /// The values as text, in the order of their numbers.
     texts: Vec<String>,
+    /// Whether nil has a number like any other value, because the requests of a history can contain only numbers.
+    has_nil: bool,
 }
 
 const OTHERS_FROM: Value = 1 << 63;
@@ -310,6 +260,11 @@ const OTHERS_FROM: Value = 1 << 63;
 const STEP: Value = 2;
 
 impl Values {
+    /// Converts a value to a number. Returns `None` for nil, unless nil has a number.
+    fn held(&mut self, form: &Edn) -> Option<Value> {
+        (self.has_nil || *form != Edn::Nil).then(|| self.number(form))
+    }
+
     fn number(&mut self, form: &Edn) -> Value {
         if let &Edn::Integer(number) = form
             && let Ok(number) = Value::try_from(number)

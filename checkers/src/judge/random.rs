@@ -1,6 +1,6 @@
 //! Random small histories. The tests compare the fast checks of the models with the general search on these histories.
 
-use super::{MODELS, ModelName, Question, check_model};
+use super::{InitialValue, MODELS, ModelName, Question, check_model};
 use crate::finding::{Budget, Verdict};
 use crate::history::edn::Edn;
 use crate::history::{Moment, RecordedOperation, RecordedOutcome as Outcome, Recording};
@@ -154,7 +154,8 @@ fn compare(
     let (mut valid, mut invalid) = (0, 0);
     for seed in 0..cases() {
         let recording = history(&mut Dice(seed), start, &request);
-        let question = Question { initial: initial.map(str::to_owned), ..Question::default() };
+        let question =
+            Question { initial: initial.and_then(|text| text.parse().ok()), ..Question::default() };
         let finding = check_model(model, &recording, &question).expect("the model has a judge");
         let calls =
             recording.operations.iter().filter(|operation| !operation.failed()).map(|operation| Call {
@@ -247,7 +248,7 @@ fn no_value_causes_a_panic() {
                 *reply = value(dice, 3);
             }
         }
-        let initial = (dice.below(2) == 0).then(|| value(dice, 2).to_string());
+        let initial = (dice.below(2) == 0).then(|| InitialValue(value(dice, 2)));
         let question = Question { initial, ..Question::default() };
         for &(model, ..) in MODELS {
             check_model(model, &recording, &question);

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ModelName, Question};
+use super::ModelName;
 use crate::event_ref::EventRef;
 use crate::finding::{ANOMALIES_MAX, Anomaly, Finding, Verdict, count, seconds};
-use crate::history::edn::{Edn, Notation, Reader};
+use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, RecordedOutcome as Outcome, Recording};
 
 /// The maximum number of operations that an anomaly lists.
@@ -145,13 +145,6 @@ const INTEGER_MAX: u128 = 1 << 90;
 pub(super) fn integer(form: &Edn) -> Option<i128> {
     let &Edn::Integer(number) = form else { return None };
     (number.unsigned_abs() <= INTEGER_MAX).then_some(number)
-}
-
-/// Returns the initial state that the user has given.
-pub(super) fn initial(question: &Question) -> Option<Edn> {
-    let text = question.initial.as_deref()?;
-    let form = Reader::new(text, Notation::Edn).next_form().ok().flatten();
-    Some(form.map_or_else(|| Edn::Text(text.to_owned()), |(_, form)| form))
 }
 
 #[cfg(test)]

@@ -17,21 +17,20 @@
 //! These rules are sufficient because the reads, in the order of their sizes, divide the additions into groups. The rules
 //! state that no operation of a group returned before an operation of an earlier group began.
 //!
-//! An addition with an unknown outcome may take effect at any later time or never. A failed addition had no effect. If the
-//! initial elements are not known, elements without an addition that every read returned count as initial elements.
+//! An addition with an unknown outcome may take effect at any later time or never. A failed addition had no effect.
 
-use super::elements::{Elements, Read};
-use super::report::{Report, and_more, by_key, initial, phrase};
+use super::elements::{Elements, Read, has_results};
+use super::report::{Report, and_more, by_key, phrase};
 use super::{ModelName, Question};
 use crate::finding::{Finding, count};
 use crate::history::Recording;
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
-    let initial = initial(question);
+    let has_results = has_results(recording);
     let mut report = Report::new(recording);
     let (mut elements, mut reads, mut initial_elements) = (0, 0, 0);
     for operations in by_key(recording).into_values() {
-        let mut set = match Elements::of(&operations, initial.as_ref()) {
+        let set = match Elements::of(&operations, question.initial(), has_results) {
             Ok(set) => set,
             Err(reason) => {
                 report.undecided(reason);
@@ -165,7 +164,6 @@ mod tests {
             has_verdict(ModelName::Set, &format!("{ADD_1}{valid}"), Verdict::Valid);
         }
         has_verdict(ModelName::Set, "0 invoke read | 0 invoke add 1 | 0 ok read nil", Verdict::Unknown);
-        has_verdict(ModelName::Set, "0 invoke add 1 | 0 invoke remove 1", Verdict::Unknown);
     }
 
     #[test]
@@ -207,10 +205,13 @@ mod tests {
         let text =
             "0 invoke add 1 | 1 invoke read | 1 ok read [7] | 0 ok add 1 | 1 invoke read | 1 ok read [7 1]";
         let verdict = |initial: Option<&str>| {
-            let question = Question { initial: initial.map(str::to_owned), ..Question::default() };
+            let question = Question {
+                initial: initial.map(|text| text.parse().expect("a value")),
+                ..Question::default()
+            };
             judged_with(ModelName::Set, text, &question).verdict
         };
-        assert_eq!(verdict(None), Verdict::Valid);
+        assert_eq!(verdict(None), Verdict::Invalid);
         assert_eq!(verdict(Some("[7]")), Verdict::Valid);
         assert_eq!(verdict(Some("[]")), Verdict::Invalid);
         assert_eq!(verdict(Some("[7 8]")), Verdict::Invalid);

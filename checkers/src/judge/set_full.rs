@@ -15,20 +15,20 @@
 //! Lost elements, elements that no operation added, and elements that occur twice in one read are violations. The rules
 //! agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no operation added.
 
-use super::elements::{Elements, Read};
-use super::report::{Report, and_more, by_key, initial, phrase};
+use super::elements::{Elements, Read, has_results};
+use super::report::{Report, and_more, by_key, phrase};
 use super::{ModelName, Question};
 use crate::finding::{Finding, count, seconds};
 use crate::history::edn::Edn;
 use crate::history::{Recording, Time};
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
-    let initial = initial(question);
+    let has_results = has_results(recording);
     let mut report = Report::new(recording);
     let (mut reads, mut additions) = (0, 0);
     let mut delays: Vec<(Time, &Edn)> = Vec::new();
     for operations in by_key(recording).into_values() {
-        let mut set = match Elements::of(&operations, initial.as_ref()) {
+        let set = match Elements::of(&operations, question.initial(), has_results) {
             Ok(set) => set,
             Err(reason) => {
                 report.undecided(reason);
@@ -38,7 +38,13 @@ pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
         reads += set.reads.len();
         additions += set.elements.iter().filter(|element| element.attempt.is_some()).count();
         set.check_origins(&mut report);
-        check_lost(&set, &mut report);
+        if !operations.iter().any(|operation| operation.is_final)
+            || set.reads.iter().any(|read| read.operation.is_final)
+        {
+            check_lost(&set, &mut report);
+        } else {
+            report.undecided("no final read returned, and other reads may lack elements");
+        }
         delays.extend(delays_of_stable(&set));
     }
     if reads == 0 {
@@ -147,7 +153,7 @@ mod tests {
 
     #[test]
     fn without_reads_or_additions_there_is_nothing_to_check() {
-        for text in [ADD, FULL, "0 invoke add 0 | 1 invoke read | 1 ok read []", ""] {
+        for text in [ADD, EMPTY, "0 invoke add 0 | 1 invoke read | 1 ok read []", ""] {
             has_verdict(MODEL, text, Verdict::Unknown);
         }
     }

@@ -18,9 +18,11 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
                 users.entry(id).or_default().push(operation);
             }
         }
-        // A tool that records no results writes nil for every identifier.
-        if users.keys().all(|id| **id == Edn::Nil) {
-            continue;
+        if let Some(operations) = users.remove(&Edn::Nil) {
+            report.undecided(format!(
+                "line {}: the operation returned no identifier",
+                operations[0].invoked.line
+            ));
         }
         generated += users.values().map(Vec::len).sum::<usize>();
         for (id, operations) in users.into_iter().filter(|(_, operations)| operations.len() > 1) {

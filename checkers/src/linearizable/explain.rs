@@ -39,7 +39,7 @@ pub(super) fn explain(
     operations: &[&Operation],
     core: &[Call<Register>],
 ) -> Anomaly {
-    let explanation = Explanation { history, key, operations, core, initial: history.initial(key) };
+    let explanation = Explanation { history, key, operations, core, initial: history.initial() };
     let Argument { title, headline, reasons } = explanation
         .unwritten_value()
         .or_else(|| explanation.lost_update())

@@ -7,7 +7,6 @@ use super::observed::Observed;
 use super::rules::Rules;
 use super::search::{Searched, search};
 use super::transaction::Transactions;
-use super::work;
 use crate::finding::Budget;
 
 /// The strongest levels that a history satisfies, and the weakest levels that it refutes.
@@ -53,11 +52,14 @@ impl Boundary {
 
 /// Returns whether the transactions satisfy a level; `None` if this is not known.
 fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget) -> Option<bool> {
+    if budget.is_stopped() {
+        return None;
+    }
     let observed = Observed::of(transactions, level.isolation);
     if !observed.anomalies.is_empty() {
         return Some(false);
     }
-    match search(transactions, &observed, Rules::of(level), &mut work(budget, transactions)) {
+    match search(transactions, &observed, Rules::of(level), budget) {
         Searched::Allowed => observed.repeated.is_empty().then_some(true),
         Searched::Forbidden(_) => Some(false),
         Searched::OutOfBudget => None,

@@ -91,12 +91,13 @@ fn single_operations_are_transactions_with_one_step() {
 }
 
 #[test]
-fn the_initial_value_is_given_or_derived() {
+fn registers_begin_with_nil_or_the_given_value() {
     let zero = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 1]")], &[(0, "[:r a 1]")]]);
-    assert_eq!(judge(&zero, "strict-serializable").verdict, Verdict::Valid);
+    assert_eq!(judge(&zero, "strict-serializable").verdict, Verdict::Invalid);
     let written_later = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 0]")]]);
     assert_eq!(judge(&written_later, "strict-serializable").verdict, Verdict::Invalid);
-    let given = check(&written_later, Level::STRICT_SERIALIZABLE, Some("0"), Budget::default());
+    let given =
+        check(&written_later, Level::STRICT_SERIALIZABLE, "0".parse().ok().as_ref(), Budget::default());
     assert_eq!(given.verdict, Verdict::Valid);
     let two = recording(&[&[(0, "[:r a 5]")], &[(0, "[:r a 6]")]]);
     assert!(judge(&two, "read-committed").summary.starts_with("value from nowhere"));
@@ -167,6 +168,6 @@ fn unusual_histories_are_judged() {
         for level in Level::all() {
             check(&recording, level, None, Budget::default());
         }
-        boundary(&recording, Some("("), Budget::default());
+        boundary(&recording, None, Budget::default());
     }
 }

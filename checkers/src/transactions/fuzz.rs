@@ -10,6 +10,7 @@ use super::oracle;
 use super::rules::{RealTime, Rules, Sees, Sessions};
 use super::search::{Searched, search};
 use super::transaction::{Outcome, Step, Transaction, Transactions, Value};
+use crate::finding::Budget;
 use crate::history::Moment;
 use crate::history::edn::Edn;
 
@@ -128,7 +129,7 @@ fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
 
 /// Returns whether the checker allows the history. Panics if the checker cannot decide.
 fn is_allowed(transactions: &Transactions, observed: &Observed, rules: Rules) -> bool {
-    let decided = search(transactions, observed, rules, &mut 10_000_000);
+    let decided = search(transactions, observed, rules, Budget::default());
     assert!(!matches!(decided, Searched::OutOfBudget), "undecided: {}", shown(transactions));
     observed.anomalies.is_empty() && matches!(decided, Searched::Allowed)
 }

@@ -5,18 +5,22 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::transaction::{Outcome, Step, Transaction, Transactions, Value};
-use crate::history::edn::{Edn, Notation, Reader};
-use crate::history::{RecordedOperation, RecordedOutcome, Recording, Time};
+use super::transaction::{Outcome, Step, Transaction, Transactions};
+use crate::history::edn::Edn;
+use crate::history::{RecordedOperation, RecordedOutcome, Recording};
+use crate::judge::InitialValue;
 
-/// Returns all transactions of a recording. `initial` is the value of every register at the beginning, if it is known.
+/// Returns all transactions of a recording. `initial` is the value of every register at the beginning; `None` for nil.
 ///
 /// # Errors
 ///
 /// Fails if an operation is not a transaction over lists and registers. The error contains its line.
-pub(super) fn transactions(recording: &Recording, initial: Option<&str>) -> Result<Transactions, String> {
+pub(super) fn transactions(
+    recording: &Recording,
+    initial: Option<&InitialValue>,
+) -> Result<Transactions, String> {
     let mut found = Transactions { file: recording.name().to_owned(), ..Transactions::default() };
-    let mut keys: HashMap<&Edn, usize> = HashMap::new();
+    let mut keys: HashMap<RawKey<'_>, usize> = HashMap::new();
     let mut all = Vec::new();
     for operation in &recording.operations {
         let steps = steps(operation).ok_or_else(|| {
@@ -31,10 +35,12 @@ pub(super) fn transactions(recording: &Recording, initial: Option<&str>) -> Resu
     }
     for step in all.iter().flatten() {
         keys.entry(step.key).or_insert_with(|| {
+            let name = |key: &Edn| key.word().map_or_else(|| key.shown(), str::to_owned);
             found.keys.push(match step.key {
                 // The only object of a history without keys.
-                Edn::Nil => "x".to_owned(),
-                key => key.word().map_or_else(|| key.shown(), str::to_owned),
+                (None, None) => "x".to_owned(),
+                (Some(key), None) | (None, Some(key)) => name(key),
+                (Some(outer), Some(inner)) => format!("{}/{}", name(outer), name(inner)),
             });
             found.keys.len() - 1
         });
@@ -47,8 +53,15 @@ pub(super) fn transactions(recording: &Recording, initial: Option<&str>) -> Resu
     })?;
     for (operation, steps) in recording.operations.iter().zip(&all) {
         let has_results = operation.reply().is_some();
+        let is_list =
+            |step: &&RawStep<'_>| step.action == Action::Read && kinds[keys[&step.key]] == Kind::List;
+        let mut lists = steps.iter().filter(is_list).map(|step| step.value).filter(|_| has_results);
+        if let Some(other) = lists.find(|list| **list != Edn::Nil && list.elements().is_none()) {
+            let line = operation.invoked.line;
+            return Err(format!("line {line}: a read returned {}, which is not a list", other.shown()));
+        }
         let mut step = |step: &RawStep<'_>| {
-            let key = keys[step.key];
+            let key = keys[&step.key];
             match (step.action, kinds[key]) {
                 (Action::Append, _) => Step::Append { key, value: found.values.number(step.value) },
                 (Action::Write, _) => Step::Write { key, value: found.values.number(step.value) },
@@ -71,41 +84,8 @@ pub(super) fn transactions(recording: &Recording, initial: Option<&str>) -> Resu
                     were written"
             .to_owned());
     }
-    found.initial = match initial {
-        Some(text) => Some(initial_value(text, &mut found)),
-        None => common_initial_value(&found),
-    };
+    found.initial = initial.map(|initial| found.values.number(&initial.0));
     Ok(found)
-}
-
-/// Returns the initial value of all registers if the reads show it: the only value that a transaction read before any write
-/// of it began. This holds only if clients write the same values repeatedly, because otherwise the initial value is never
-/// written.
-fn common_initial_value(transactions: &Transactions) -> Option<Value> {
-    let mut written: HashMap<(usize, Value), (usize, Time)> = HashMap::new();
-    for transaction in &transactions.list {
-        for step in &transaction.steps {
-            if let &Step::Write { key, value } = step {
-                written.entry((key, value)).or_insert((0, transaction.invoked.time)).0 += 1;
-            }
-        }
-    }
-    if written.values().all(|(writes, _)| *writes == 1) {
-        return None;
-    }
-    let mut early = HashSet::new();
-    for transaction in &transactions.list {
-        for step in &transaction.steps {
-            let (&Step::Read { key, value: Some(value) }, Some(end)) = (step, transaction.completed) else {
-                continue;
-            };
-            if written.get(&(key, value)).is_none_or(|(_, began)| *began > end.time) {
-                early.insert(value);
-            }
-        }
-    }
-    let only = early.iter().next().copied();
-    only.filter(|value| early.len() == 1 && *value != Value::NIL)
 }
 
 /// The minimum number of different values that reads must have returned before the file counts as incomplete. With fewer
@@ -138,23 +118,26 @@ fn transaction(operation: &RecordedOperation, steps: Vec<Step>) -> Transaction {
     }
 }
 
-fn initial_value(text: &str, transactions: &mut Transactions) -> Value {
-    let form = Reader::new(text, Notation::Edn).next_form().ok().flatten();
-    let form = form.map_or_else(|| Edn::Text(text.to_owned()), |(_, form)| form);
-    transactions.values.number(&form)
-}
+/// The key of the operation, as in `jepsen.independent`, and the key of the step.
+type RawKey<'a> = (Option<&'a Edn>, Option<&'a Edn>);
 
 /// A step whose value is not yet interpreted.
 struct RawStep<'a> {
     action: Action,
-    key: &'a Edn,
+    key: RawKey<'a>,
     value: &'a Edn,
 }
 
 impl<'a> RawStep<'a> {
-    fn of(form: &'a Edn) -> Option<RawStep<'a>> {
-        let [name, key, value @ ..] = form.elements()? else { return None };
-        Some(RawStep { action: Action::of(name.word()?)?, key, value: value.first().unwrap_or(&Edn::Nil) })
+    fn of(form: &'a Edn, outer: Option<&'a Edn>) -> Option<RawStep<'a>> {
+        let [name, key, rest @ ..] = form.elements()? else { return None };
+        let action = Action::of(name.word()?)?;
+        let value = match rest {
+            [value] => value,
+            [] if action == Action::Read => &Edn::Nil,
+            _ => return None,
+        };
+        Some(RawStep { action, key: (outer, Some(key)), value })
     }
 }
 
@@ -169,8 +152,8 @@ impl Action {
     fn of(name: &str) -> Option<Action> {
         match name {
             "append" => Some(Action::Append),
-            "w" | "write" => Some(Action::Write),
-            "r" | "read" => Some(Action::Read),
+            "w" | "write" | "put" => Some(Action::Write),
+            "r" | "read" | "get" => Some(Action::Read),
             _ => None,
         }
     }
@@ -179,14 +162,16 @@ impl Action {
 /// Returns the steps of an operation; `None` if the operation is not a transaction.
 fn steps(operation: &RecordedOperation) -> Option<Vec<RawStep<'_>>> {
     let value = operation.reply().unwrap_or(&operation.request);
-    let steps = value.elements().and_then(|steps| steps.iter().map(RawStep::of).collect::<Option<Vec<_>>>());
+    let steps = value.elements().and_then(|steps| {
+        steps.iter().map(|step| RawStep::of(step, operation.key.as_ref())).collect::<Option<Vec<_>>>()
+    });
     let is_single = Action::of(&operation.function);
     match (steps, is_single) {
         (Some(steps), action) if !steps.is_empty() || action.is_none() => Some(steps),
         // Some clients do not return the value of an append or a write.
         (_, Some(action)) => {
             let value = if action == Action::Read { value } else { &operation.request };
-            Some(vec![RawStep { action, key: operation.key.as_ref().unwrap_or(&Edn::Nil), value }])
+            Some(vec![RawStep { action, key: (None, operation.key.as_ref()), value }])
         }
         (_, None) => None,
     }
@@ -200,11 +185,11 @@ enum Kind {
 
 /// Returns whether each key is a list or a register. A key is a list if transactions append to it, or if no transaction
 /// writes to it and a read returned a sequence. Returns a key that is both as an error.
-fn kinds(transactions: &[Vec<RawStep<'_>>], keys: &HashMap<&Edn, usize>) -> Result<Vec<Kind>, usize> {
+fn kinds(transactions: &[Vec<RawStep<'_>>], keys: &HashMap<RawKey<'_>, usize>) -> Result<Vec<Kind>, usize> {
     let (mut appended, mut written, mut sequence) =
         (vec![false; keys.len()], vec![false; keys.len()], vec![false; keys.len()]);
     for step in transactions.iter().flatten() {
-        let key = keys[step.key];
+        let key = keys[&step.key];
         match step.action {
             Action::Append => appended[key] = true,
             Action::Write => written[key] = true,

@@ -34,9 +34,8 @@ impl Report {
     pub(super) fn of(transactions: &Transactions, level: Level, budget: Budget) -> Report {
         let observed = Observed::of(transactions, level.isolation);
         let explainer = Explainer { transactions, observed: &observed };
-        let mut work = work(budget, transactions);
         let searched = if observed.anomalies.is_empty() {
-            search(transactions, &observed, Rules::of(level), &mut work)
+            search(transactions, &observed, Rules::of(level), budget)
         } else {
             Searched::Forbidden(Vec::new())
         };
@@ -56,10 +55,8 @@ impl Report {
             }
             Searched::OutOfBudget => {
                 report.verdict = Verdict::Unknown;
-                report.unknown = format!(
-                    "the budget of {} configurations was used up before an order of the writes was found",
-                    budget.configurations
-                );
+                "the search reached its limit before it found an order of the writes"
+                    .clone_into(&mut report.unknown);
             }
             Searched::Forbidden(cases) => {
                 report.verdict = Verdict::Invalid;

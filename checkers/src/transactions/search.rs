@@ -13,6 +13,8 @@ use super::rules::{RealTime, Rules, Sees};
 use super::schedule;
 use super::solver::{Literal, Solver};
 use super::transaction::Transactions;
+use super::work;
+use crate::finding::Budget;
 
 /// The result of a search.
 #[derive(Debug)]
@@ -38,8 +40,9 @@ pub(super) fn search(
     transactions: &Transactions,
     observed: &Observed,
     rules: Rules,
-    work: &mut u64,
+    budget: Budget,
 ) -> Searched {
+    let work = &mut work(budget, transactions);
     // Most histories also satisfy a stronger condition, which leaves much fewer orders to try: their transactions respect
     // real time. So if the first guesses are wrong, try stronger conditions. Snapshots come first where a guess is expensive.
     let strong_snapshots = Rules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
@@ -52,7 +55,7 @@ pub(super) fn search(
     for (_, stronger, guesses) in attempts.into_iter().filter(|(applies, ..)| *applies) {
         let mut part = *work / 2;
         let before = part;
-        let searched = try_candidates(transactions, observed, stronger, &mut part, guesses);
+        let searched = try_candidates(transactions, observed, stronger, budget, &mut part, guesses);
         *work -= before - part;
         match searched {
             Searched::Allowed => return searched,
@@ -60,7 +63,7 @@ pub(super) fn search(
             Searched::Forbidden(_) | Searched::OutOfBudget => {}
         }
     }
-    try_candidates(transactions, observed, rules, work, usize::MAX)
+    try_candidates(transactions, observed, rules, budget, work, usize::MAX)
 }
 
 /// The number of candidates that a search tries before it tries stronger conditions.
@@ -70,12 +73,16 @@ fn try_candidates(
     transactions: &Transactions,
     observed: &Observed,
     rules: Rules,
+    budget: Budget,
     work: &mut u64,
     mut guesses: usize,
 ) -> Searched {
     let mut choices = Choices::new(transactions, observed);
     let mut cases: Vec<Case> = Vec::new();
     loop {
+        if budget.is_stopped() {
+            return Searched::OutOfBudget;
+        }
         match choices.solver.solve(work) {
             None => return Searched::OutOfBudget,
             Some(false) => return Searched::Forbidden(core(&choices, &cases, work)),

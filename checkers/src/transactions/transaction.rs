@@ -22,7 +22,7 @@ pub(super) struct Transactions {
     pub(super) list: Vec<Transaction>,
     pub(super) keys: Vec<String>,
     pub(super) values: Values,
-    /// The initial value of every register. `None` if the reads determine it.
+    /// The initial value of every register. `None` for nil.
     pub(super) initial: Option<Value>,
 }
 

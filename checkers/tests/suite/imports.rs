@@ -72,7 +72,7 @@ fn jepsen_edn_with_independent_keys() {
     // The events keep the order of the file. The import replaces equal times by increasing times.
     assert_eq!(
         history.recorded().map(|(_, event)| event.time()).take(5).collect::<Vec<_>>(),
-        [10, 12, 13, 14, 15]
+        [10, 11, 12, 13, 14]
     );
     // Findings refer to lines of the original file.
     assert_eq!(history.locate(history.operations()[1].invoke_event).line, 3);
@@ -185,7 +185,7 @@ fn porcupine_strings_are_split_into_the_written_values() {
     let ambiguous = text("\"cab\"").replace("\"c\"", "\"a\"").replacen("\"ab\"", "\"b\"", 2);
     let ambiguous = ambiguous.replace("\"cab\"", "\"abab\"");
     let judged = judge(&Recording::parse(&ambiguous, "history").expect("a history"), &Question::default());
-    assert_eq!(judged.verdict(), Verdict::Unknown);
+    assert_eq!(judged.expect("the question fits").verdict(), Verdict::Unknown);
 }
 
 #[test]

@@ -24,3 +24,4 @@ mod stream;
 #[allow(unreachable_pub, reason = "as for `histories`")]
 mod tester;
 mod trace_coverage;
+mod unwritten;

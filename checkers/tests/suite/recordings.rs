@@ -6,7 +6,7 @@ use history_checker::judge::{Judged, MODELS, ModelName, Question, judge};
 
 fn judged(text: &str, question: &Question) -> Judged {
     let recording = Recording::parse(text, "h").unwrap_or_else(|error| panic!("{error}\n{text}"));
-    judge(&recording, question)
+    judge(&recording, question).expect("the question fits the model")
 }
 
 /// Judges a history by the model that its operations show.
@@ -90,38 +90,13 @@ fn a_failed_operation_only_did_not_happen() {
 }
 
 #[test]
-fn the_reads_or_the_user_determine_the_initial_value() {
-    let initially = |text: &str, initial: Option<&str>| {
-        let initial = initial.map(str::to_owned);
-        let judged = judged(text, &Question { initial, ..Question::default() });
-        (judged.verdict(), judged.judged_as)
-    };
-    let text = sequence(&[("read", "nil", "0"), ("cas", "[0 1]", "[0 1]"), ("read", "nil", "1")]);
-    let (verdict, judged_as) = initially(&text, None);
-    assert_eq!(
-        (verdict, judged_as.as_str()),
-        (Verdict::Valid, "register, initially 0, as the reads show; see --model")
-    );
-    assert_eq!(initially(&text, Some("0")).0, Verdict::Valid);
-    assert_eq!(initially(&text, Some("3")).0, Verdict::Invalid);
-    // The initial value cannot come back after a write.
-    let text = sequence(&[("read", "nil", "0"), ("write", "1", "1"), ("read", "nil", "0")]);
-    assert_eq!(initially(&text, None).0, Verdict::Invalid);
-    // A value that a failed write contained was not there before.
-    let text =
-        "{:process 0, :type :invoke, :f :write, :value 3}\n{:process 0, :type :fail, :f :write, :value 3}\n"
-            .to_owned();
-    assert_eq!(initially(&(text + &sequence(&[("read", "nil", "3")])), None).0, Verdict::Invalid);
-}
-
-#[test]
 fn a_process_continues_after_an_unknown_outcome_with_one_warning() {
     let unknown =
         "{:process 0, :type :invoke, :f :write, :value 5}\n{:process 0, :type :info, :f :write, :value 5}\n";
     let text = unknown.repeat(3) + &sequence(&[("read", "nil", "5")]);
     let recording = Recording::parse(&text, "h").expect("a history");
     assert_eq!(recording.warnings().len(), 1, "{:?}", recording.warnings());
-    assert_eq!(judge(&recording, &Question::default()).verdict(), Verdict::Valid);
+    assert_eq!(verdict(&text).1, Verdict::Valid);
 }
 
 #[test]
@@ -161,15 +136,15 @@ fn the_operations_determine_the_model() {
             &[("txn", "[[:w 1 7]]", "[[:w 1 7]]"), ("txn", "[[:r 1 nil]]", "[[:r 1 7]]")],
             Verdict::Valid,
         ),
-        ("rw-register", &[("txn", "[[:r 1 nil] [:w 1 7]]", "[[:r 1 7] [:w 1 7]]")], Verdict::Invalid),
+        ("rw-register", &[("txn", "[[:r 1 nil] [:w 1 7]]", "[[:r 1 7] [:w 1 7]]")], Verdict::Unknown),
         (
             "bank",
             &[
                 ("read", "nil", "{0 5, 1 5}"),
                 ("transfer", "{:from 0, :to 1, :amount 2}", "nil"),
-                ("read", "nil", "{0 3, 1 7}"),
+                ("read", "nil", "{0 3, 1 5}"),
             ],
-            Verdict::Valid,
+            Verdict::Invalid,
         ),
         ("unique-ids", &[("generate", "nil", "1"), ("generate", "nil", "1")], Verdict::Invalid),
     ];
@@ -268,7 +243,7 @@ fn no_combination_of_values_and_models_panics() {
         let recording = Recording::parse(&text, "h").expect("a history");
         let model = MODELS[below(MODELS.len())].0;
         for model in [None, Some(model)] {
-            judge(&recording, &Question { model, ..Question::default() });
+            judge(&recording, &Question { model, ..Question::default() }).expect("the question fits");
         }
         let again = Recording::parse(&recording.to_edn(), "h").expect("the export can be read");
         assert_eq!(again.len(), recording.len(), "{text}");

@@ -2,20 +2,20 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{self, Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use checkers::history::Phase;
-use checkers::judge::{ModelName, Question};
+use checkers::judge::{InitialValue, ModelName, Question};
 use checkers::transactions::Level;
 use checkers::{Budget, Finding, Verdict, plain};
 use systems::error::{Error, Result};
 use systems::file;
 
-use crate::judge::{Judgement, Recorded, judge_history, judge_run_within, read_evidence};
+use crate::judge::{Judgement, Recorded, judge_history, judge_run_within, read_evidence, unfinished};
 use crate::limits::{self, Limits};
 use crate::plan::Plan;
-use crate::recorded::Source;
+use crate::recorded::{STDIN, Source};
 use crate::report::{self, JudgedRun};
 use crate::run_dir::RunDir;
 use crate::stop::Stop;
@@ -34,9 +34,9 @@ pub(super) struct Args {
     /// levels
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Level>,
-    /// The value of every register, or the total of all accounts, at the beginning; by default, the reads show it
-    #[arg(long, value_name = "VALUE")]
-    initial: Option<String>,
+    /// The value of every register, counter or set, or the total of all accounts, at the beginning, in EDN [default: empty]
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    initial: Option<InitialValue>,
     /// Allow negative balances of bank accounts
     #[arg(long)]
     negative_balances: bool,
@@ -64,6 +64,33 @@ pub(super) struct Args {
     picture: Option<PathBuf>,
 }
 
+impl Args {
+    fn limits(&self) -> Limits {
+        Limits { time: self.max_time, memory: self.max_memory }
+    }
+
+    /// Returns the options that say how to judge the history of another tool.
+    fn question_options(&self) -> impl Iterator<Item = String> {
+        let options = [
+            self.model.map(|model| format!("--model={model}")),
+            self.consistency.map(|level| format!("--consistency={}", level.name())),
+            self.initial.as_ref().map(|initial| format!("--initial={initial}")),
+            self.negative_balances.then(|| "--negative-balances".to_owned()),
+        ];
+        options.into_iter().flatten()
+    }
+
+    /// Fails if an option was given that has no effect on the runs and histories of the harness.
+    fn refuse_question(&self, path: &Path) -> Result<()> {
+        let Some(option) = self.question_options().next() else { return Ok(()) };
+        let message = format!(
+            "{option} has no effect on {}, because its workload determines the checks",
+            path.display()
+        );
+        Err(Error::usage(message).help("convert the history with --export-edn, and check the result"))
+    }
+}
+
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for (option, is_used) in [
         ("--picture", args.picture.is_some()),
@@ -74,21 +101,28 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             return Err(Error::usage(format!("{option} can only be used with one run or file")));
         }
     }
+    if args.watch && args.runs.iter().any(|path| path == Path::new(STDIN)) {
+        return Err(Error::usage("--watch needs a file or a directory, not standard input"));
+    }
     let mut worst = Verdict::Valid;
     let mut result = Ok(());
     for path in &args.runs {
         // An error in one run must not prevent the verdicts of the others.
-        let judge = || if args.watch { watch(path, args) } else { judge(path, args) };
-        let judged = catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|_| {
-            Err(Error::harness(format!(
-                "{}: a checker panicked; this is a bug in harness, please report it",
-                path.display()
-            )))
-        });
-        let outcome = judged.and_then(|judged| {
-            worst = worst.max(judged.judgement.verdict);
-            show(&judged, path, args)
-        });
+        let outcome = if args.limits().is_limited() && args.runs.len() > 1 {
+            judge_in_child(path, args).map(|verdict| worst = worst.max(verdict))
+        } else {
+            let judge = || if args.watch { watch(path, args) } else { judge(path, args) };
+            let judged = catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|_| {
+                Err(Error::harness(format!(
+                    "{}: a checker panicked; this is a bug in harness, please report it",
+                    path.display()
+                )))
+            });
+            judged.and_then(|judged| {
+                worst = worst.max(judged.judgement.verdict);
+                show(&judged, path, args)
+            })
+        };
         if let Err(error) = outcome {
             result = match result {
                 Ok(()) => Err(error),
@@ -100,6 +134,28 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         }
     }
     super::conclude(worst, result)
+}
+
+/// Judges a run or file in another process, because a limit can end the process, and because the memory of one check must
+/// not count for the next one.
+fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
+    let options = [
+        args.max_time.map(|time| format!("--max-time={}s", time.as_secs())),
+        args.max_memory.map(|bytes| format!("--max-memory={}M", bytes >> 20)),
+        args.verbose.then(|| "--verbose".to_owned()),
+        args.json.then(|| "--json".to_owned()),
+    ];
+    let options = args.question_options().chain(options.into_iter().flatten());
+    let status = std::env::current_exe()
+        .and_then(|program| Command::new(program).arg("check").args(options).arg("--").arg(path).status());
+    let unjudged = format!("{} was not judged", path.display());
+    match status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?.code() {
+        Some(0) => Ok(Verdict::Valid),
+        Some(1) => Ok(Verdict::Invalid),
+        Some(2) => Ok(Verdict::Unknown),
+        Some(254) => Err(Error::usage(unjudged)),
+        _ => Err(Error::harness(unjudged)),
+    }
 }
 
 /// The result for a run or file.
@@ -132,8 +188,15 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
         let outcome = report::outcome(judgement, &next, args.verbose);
         super::print(&format!("{}\n{outcome}", plain::one_line(&short_path)))
     };
-    if let (Some(picture), Some(out)) = (&judgement.picture, &args.picture) {
-        file::write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
+    match (&judgement.picture, &args.picture) {
+        (Some(picture), Some(out)) => {
+            file::write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?
+        }
+        (None, Some(out)) => eprintln!(
+            "warning: {} was not written, because there is no counterexample to draw",
+            out.display()
+        ),
+        (_, None) => {}
     }
     if let Some(out) = &args.export_edn {
         let edn = match origin {
@@ -146,21 +209,35 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
 }
 
 fn judge(path: &Path, args: &Args) -> Result<Judged> {
-    let limits = Limits { time: args.max_time, memory: args.max_memory };
-    let (judged, reached) = limits.run(|budget| judge_within(path, args, budget));
+    let reached_limit =
+        |limit: &str| Finding::limit(format!("{limit} was reached before the check was complete"));
+    let exit = |limit: &str| {
+        let finding = reached_limit(limit);
+        let text = if args.json {
+            report::object(&unfinished(finding), None).to_string()
+        } else {
+            format!(
+                "{}\n  UNKNOWN  {}: {}",
+                plain::one_line(&super::short_path(path)),
+                finding.checker,
+                finding.summary
+            )
+        };
+        process::exit(if super::print(&(text + "\n")).is_ok() { 2 } else { 255 });
+    };
+    let (judged, reached) = args.limits().run(|budget| judge_within(path, args, budget), exit);
     let mut judged = judged?;
     if let Some(limit) = reached
         && judged.judgement.verdict == Verdict::Unknown
     {
-        let summary = format!("{limit} was reached before the check was complete");
-        judged.judgement.findings.insert(0, Finding::limit(summary));
+        judged.judgement.findings.insert(0, reached_limit(&limit));
     }
     Ok(judged)
 }
 
 fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
     let is_run = path.join("plan.json").exists() || path.join("history.jsonl").exists();
-    let is_history = path.exists() || path == Path::new("-");
+    let is_history = path.exists() || path == Path::new(STDIN);
     if is_history
         && !is_run
         && let Some(source) = Source::find(path)
@@ -173,9 +250,13 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
             budget,
         };
         let (judgement, history) = judge_history(&source, &question)?;
+        if matches!(history, Recorded::Own(_)) {
+            args.refuse_question(path)?;
+        }
         return Ok(Judged { judgement, origin: Origin::History(history) });
     }
     let run = RunDir::open(path)?;
+    args.refuse_question(path)?;
     let plan = Box::new(run.read_plan()?);
     Ok(Judged { judgement: judge_run_within(&run, budget)?, origin: Origin::Run(run, plan) })
 }

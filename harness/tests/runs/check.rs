@@ -129,3 +129,55 @@ fn the_consistency_level_decides_about_a_write_skew() {
         &["snapshot isolation"],
     );
 }
+
+/// Runs the cases of `check_cases.txt`, whose first lines describe the notation.
+#[test]
+fn nothing_is_guessed_skipped_or_rejected() {
+    let event = |words: &str| {
+        let mut words = words.trim().splitn(4, ' ');
+        let [process, kind, function, value] = [(); 4].map(|()| words.next().unwrap_or("nil"));
+        format!("{{:process {process}, :type :{kind}, :f :{function}, :value {value}}}\n")
+    };
+    let events = |line: &str| match (line.strip_prefix("| "), line.split_once(" -> ")) {
+        (Some(verbatim), _) => verbatim.replace("\\t", "\t") + "\n",
+        (None, Some((request, reply))) => {
+            let (function, request) = request.split_once(' ').unwrap_or((request, "nil"));
+            event(&format!("0 invoke {function} {request}")) + &event(&format!("0 ok {function} {reply}"))
+        }
+        (None, None) => event(line),
+    };
+    let mut wrong = Vec::new();
+    for case in include_str!("check_cases.txt").split("\n\n") {
+        let lines = case.lines().filter(|line| !line.starts_with('#'));
+        let (commands, history): (Vec<&str>, Vec<&str>) = lines.partition(|line| line.starts_with('$'));
+        let history: String = history.into_iter().map(events).collect();
+        for command in commands {
+            let (options, expected) = command.split_once(" => ").expect("a command has a result");
+            let (status, text) = expected.split_once(' ').unwrap_or((expected, ""));
+            let arguments: Vec<&str> = options.split(' ').skip(1).chain(["-"]).collect();
+            let output = check(&arguments, history.as_bytes());
+            let has_text = match text.strip_prefix("without ") {
+                Some(text) => !shown(&output).contains(text),
+                None => shown(&output).contains(text),
+            };
+            if output.status.code() != status.parse().ok() || !has_text {
+                wrong.push(format!("{case}\n{command} gave {}", shown(&output)));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[test]
+fn a_limit_ends_a_check_that_still_reads_its_history() {
+    let scratch = Scratch::new("limit");
+    let stale = scratch.path().join("stale.edn");
+    write(&stale, STALE);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_harness"));
+    command.args(["check", "--max-time", "1s", "--json", "-"]).arg(&stale);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the harness starts");
+    // Standard input stays open, so the first history never ends.
+    let _input = child.stdin.take();
+    let output = child.wait_with_output().expect("the harness ends");
+    expect(&output, 1, &["--max-time 1s was reached", "stale read"]);
+}

@@ -1,4 +1,4 @@
-//! Checks the final reads of a counter that is only eventually consistent.
+//! Checks the reads of a counter that is only eventually consistent.
 
 use super::super::report::{Report, phrase};
 use super::Counter;
@@ -8,7 +8,14 @@ const RANGES_MAX: usize = 1_000;
 
 pub(super) fn check(counter: &Counter<'_>, report: &mut Report<'_>) {
     let reads = || counter.reads.iter().filter(|read| read.operation.is_final);
-    let Some(begin) = reads().map(|read| read.operation.invoked.time).min() else { return };
+    check_bounds(counter, report);
+    if let Some(addition) = counter.additions.iter().find(|addition| addition.result.is_some()) {
+        let line = addition.operation.invoked.line;
+        report.undecided(format!("line {line}: the result of this addition cannot be judged, because the counter is only eventually consistent"));
+    }
+    let Some(begin) = reads().map(|read| read.operation.invoked.time).min() else {
+        return report.undecided("no final read returned, and other reads may lack additions");
+    };
     let is_certain = |returned: Option<u64>| returned.is_some_and(|returned| returned < begin);
     let (certain, possible): (Vec<_>, Vec<_>) =
         counter.additions.iter().partition(|addition| is_certain(addition.operation.returned()));
@@ -31,6 +38,28 @@ pub(super) fn check(counter: &Counter<'_>, report: &mut Report<'_>) {
                 "{read}, a final read, returned {value}, but the sum of all additions is {certain}{unknown}"
             )
         });
+    }
+}
+
+/// Reports reads that are beyond every selection of the additions that began before the read returned.
+fn check_bounds(counter: &Counter<'_>, report: &mut Report<'_>) {
+    let mut reads: Vec<_> = counter.reads.iter().filter(|read| !read.operation.is_final).collect();
+    reads.sort_by_key(|read| read.operation.completed);
+    let mut additions = counter.additions.iter().peekable();
+    let (mut low, mut high) = (counter.initial, counter.initial);
+    for read in reads {
+        while let Some(addition) =
+            additions.next_if(|next| Some(next.operation.invoked) < read.operation.completed)
+        {
+            low += addition.amount.min(0);
+            high += addition.amount.max(0);
+        }
+        if !(low..=high).contains(&read.value) {
+            report.anomaly("impossible value", &[read.operation], || {
+                let (read, value) = (phrase(read.operation), read.value);
+                format!("{read} returned {value}, but the additions until then give {low} to {high}")
+            });
+        }
     }
 }
 

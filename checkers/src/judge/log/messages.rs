@@ -97,7 +97,7 @@ impl<'a> Logs<'a> {
                     let assigned = Some(names.iter().map(|name| logs.log(name)).collect());
                     Transaction { operation, sent: Vec::new(), polls: Vec::new(), assigned }
                 }
-                // Other operations, such as `crash` or the commit of offsets, neither send nor poll messages.
+                // Other operations, such as `crash`, neither send nor poll messages.
                 _ => continue,
             };
             logs.transactions.push(transaction);

@@ -72,15 +72,15 @@ pub(super) struct Row<'a> {
     process: Option<&'a Edn>,
 }
 
-fn row(form: &Edn) -> Option<Row<'_>> {
+/// Returns the row of a reply such as `{:val 7, :sts 15}`.
+pub(super) fn row(form: &Edn) -> Option<Row<'_>> {
     let timestamp = Timestamp::of(form.get("sts")?)?;
     Some(Row { timestamp, value: integer(form.get("val")?)?, process: form.get("proc") })
 }
 
 /// Returns the rows of a reply such as `[{:val 7, :sts 15} {:val 8, :sts 17}]`.
 pub(super) fn rows(reply: &Edn) -> Option<Vec<Row<'_>>> {
-    let rows = reply.elements().filter(|rows| !rows.is_empty())?;
-    rows.iter().map(row).collect()
+    reply.elements()?.iter().map(row).collect()
 }
 
 /// Checks the rows of each read, and that the last read contains all rows that additions returned.

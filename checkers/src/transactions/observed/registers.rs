@@ -28,7 +28,6 @@ pub(super) fn observe(
             own_reads(observed, transactions, reader, rules, &mut reads);
         }
     }
-    let initial = initial_values(transactions, writes, &reads);
     let read_values: HashSet<(Key, Value)> = reads.iter().map(|read| (read.key, read.value)).collect();
     // If a transaction with an unknown outcome took effect, all of its writes did.
     let can_be_read: HashSet<TransactionId> = (writes.0.iter())
@@ -46,7 +45,7 @@ pub(super) fn observe(
         let same_value = versions.get(&(read.key, read.value)).map_or(&[][..], Vec::as_slice);
         let others = same_value.iter().filter(|version| observed.versions[**version].writer != read.reader);
         let mut sources: Vec<Option<VersionId>> = others.copied().map(Some).collect();
-        if initial.get(&read.key).copied().unwrap_or(Value::NIL) == read.value {
+        if transactions.initial.unwrap_or(Value::NIL) == read.value {
             sources.push(None);
         }
         if let [Some(only)] = sources[..] {
@@ -103,30 +102,6 @@ fn own_reads(
             Step::Read { value: None, .. } | Step::Append { .. } | Step::ReadList { .. } => {}
         }
     }
-}
-
-/// Determines the initial value of each register. If the caller has not given the initial value, a value that
-/// transactions read but never wrote is the initial value, provided that it is the only such value of its register. All
-/// other registers are initially nil.
-fn initial_values(
-    transactions: &Transactions,
-    writes: &Writes,
-    reads: &[RegisterRead],
-) -> HashMap<Key, Value> {
-    if let Some(value) = transactions.initial {
-        return (0..transactions.keys.len()).map(|key| (key, value)).collect();
-    }
-    let mut never_written: HashMap<Key, HashSet<Value>> = HashMap::new();
-    for read in reads {
-        if writes.of_value(read.key, read.value).is_empty() {
-            never_written.entry(read.key).or_default().insert(read.value);
-        }
-    }
-    let only = |(key, values): (Key, HashSet<Value>)| {
-        let mut values = values.into_iter();
-        values.next().filter(|_| values.next().is_none()).map(|value| (key, value))
-    };
-    never_written.into_iter().filter_map(only).collect()
 }
 
 /// Adds the last value that each transaction wrote to each register. Of the transactions with an unknown outcome, adds
