@@ -30,7 +30,7 @@ mod sessions;
 
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::EventRef;
-use crate::history::{Recorded, Time};
+use crate::history::{Phase, Recorded, Time};
 
 use cluster::Cluster;
 use moment::{Frequent, Moment, What, moments};
@@ -237,7 +237,11 @@ pub fn observe(evidence: &Evidence) -> Vec<Observed> {
             frequent_watches[kind as usize].push(index);
         }
     }
-    for moment in moments(evidence) {
+    // After the last event of a recorded run, the harness stops the nodes. Their ends and the resulting elections are not
+    // situations of the run.
+    let history = &evidence.history;
+    let end = history.phase_start(Phase::Drive).map_or(Time::MAX, |_| history.last_time());
+    for moment in moments(evidence).take_while(|moment| moment.time <= end) {
         if let What::Recorded(_, event @ (Recorded::Invoke(_) | Recorded::Complete(..))) = moment.what {
             for &index in &client_watches {
                 let (watch, seen) = &mut watches[index];

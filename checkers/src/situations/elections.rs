@@ -60,6 +60,8 @@ impl Watch for Campaigns {
     }
 
     fn end(&mut self, _cluster: &Cluster<'_>, seen: &mut Seen) {
+        // The run may have ended before the election of the last term was decided.
+        self.terms.pop_last();
         for (term, Campaign { candidates, won }) in std::mem::take(&mut self.terms) {
             if won || candidates.len() < self.candidates_min {
                 continue;

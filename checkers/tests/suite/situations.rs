@@ -40,5 +40,7 @@ situations! {
     change_during_partition, configuration_rolled_back, transfer_completed, campaign_against_working_leader,
     leader_lost_and_found, removed_server_campaigns, restart_lost_entries;
     a_leader_stops_leading_when_its_process_ends: "situations/two-leaders/ended_by_itself.txt",
+    the_shutdown_kills_no_candidate: "situations/candidate-killed/shutdown.txt",
+    an_open_election_is_no_leaderless_term: "situations/leaderless-term/still_open.txt",
     healing_one_of_two_partitions_keeps_the_other: "situations/quorum-lost/overlapping_cuts.txt";
 }
