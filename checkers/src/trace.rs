@@ -350,6 +350,41 @@ pub enum DiagnosticEvent {
     Exit,
 }
 
+/// The names of all events in a trace.
+pub const EVENTS: &[&str] = &[
+    "boot",
+    "term",
+    "role",
+    "vote",
+    "append",
+    "truncate",
+    "durable",
+    "commit",
+    "apply",
+    "snapshot",
+    "restore",
+    "members",
+    "pre_vote",
+    "pre_vote_answer",
+    "campaign_lost",
+    "read",
+    "members_committed",
+    "matched",
+    "snapshot_sent",
+    "snapshot_chunk",
+    "transfer",
+    "messages",
+    "vote_stored",
+    "state",
+    "configuration",
+    "session_expired",
+    "group_role",
+    "logged",
+    "second_response",
+    "failpoint",
+    "exit",
+];
+
 /// The answer to a PreVote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -117,6 +117,11 @@ impl Params {
         }
     }
 
+    /// The word that a parameter is set to; `None` if it is not set to a word.
+    pub(crate) fn optional_word(&self, name: &str) -> Option<&str> {
+        if let Value::Word(word) = self.0.get(name)? { Some(word) } else { None }
+    }
+
     /// The word that a parameter is set to.
     ///
     /// # Panics

@@ -318,7 +318,7 @@ impl Condition {
             | Self::Acknowledged { .. }
             | Self::CommitsDiffer { .. } => Ok(()),
             Self::UncommittedTail { of, .. } => target(of),
-            Self::Traced { by, .. } => by.as_ref().map_or(Ok(()), target),
+            Self::Traced { event, by, .. } => event_exists(event).and(by.as_ref().map_or(Ok(()), target)),
             Self::InForce(number) | Self::Healed(number) => step_exists(*number, own, steps),
             Self::Serves(nodes) => target(nodes),
             Self::All(conditions) => {
@@ -326,6 +326,15 @@ impl Condition {
             }
         }
     }
+}
+
+fn event_exists(event: &str) -> Result<(), String> {
+    let roles = ["role follower", "role pre_candidate", "role candidate", "role leader"];
+    let events = [checkers::trace::EVENTS, &roles].concat();
+    if events.contains(&event) {
+        return Ok(());
+    }
+    Err(format!("there is no event `{event}`; the events are {}", events.join(", ")))
 }
 
 fn step_exists(number: usize, own: usize, steps: usize) -> Result<(), String> {
@@ -452,6 +461,8 @@ mod tests {
         let later = check(r#"{"healed":3}"#).expect_err("step 3 comes later");
         assert_eq!(later, "the condition refers to step 3, which has not begun by then");
         assert!(check(r#"{"healed":0}"#).is_err());
+        let misspelled = check(r#"{"traced":{"event":"role leeder","times":1}}"#).expect_err("no event");
+        assert!(misspelled.contains("`role leeder`") && misspelled.contains("role leader"), "{misspelled}");
         assert!(check(r#"{"serves":"minority"}"#).expect_err("random").contains("resolved at random"));
         assert!(check(r#"{"all":[{"serves":"n9"}]}"#).is_err());
     }

@@ -20,7 +20,7 @@ use super::proof::Proof;
 use super::wait::wait_for;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
 use crate::cluster::{Cluster, Failpoints};
-use crate::params::{Param, Range};
+use crate::params::{Param, Params, Range};
 use crate::proc::Identity;
 use crate::target::{Rng, Target};
 
@@ -31,6 +31,11 @@ const TARGETS: &[Target] = &[Target::Leader, Target::One];
 
 /// The value of `point` that selects a random failpoint of the system.
 const ANY: &str = "any";
+
+/// The failpoint that the parameters of a step name; `None` if they name none, or a random one.
+pub fn failpoint(params: &Params) -> Option<&str> {
+    params.optional_word("point").filter(|point| *point != ANY)
+}
 
 const PARAMS: &[Param] = &[
     Param {
@@ -86,7 +91,7 @@ impl Fault for CrashAt {
 
     fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
         Some(Model::CrashAt {
-            point: Some(injection.params.word("point")).filter(|point| *point != ANY).map(str::to_owned),
+            point: failpoint(injection.params).map(str::to_owned),
             nth: injection.params.number("nth").unsigned_abs(),
             wait: Duration::from_millis(injection.params.number("wait_ms").unsigned_abs()),
         })

@@ -74,6 +74,7 @@ mod wait;
 mod wipe;
 
 use active::ActiveFault;
+pub use crash_at::failpoint;
 pub use model::Model;
 
 /// All faults, in the order in which `harness list` shows them.
