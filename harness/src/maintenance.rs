@@ -155,7 +155,9 @@ mod tests {
 
     #[test]
     fn locks_are_not_restored() {
-        let config = RunConfig { workload: "lock".into(), ..config("restore-from-backup", ["3.5.30"; 2]) };
+        let mut config = RunConfig { workload: "lock".into(), ..config("restart-of-all", ["3.5.30"; 2]) };
+        let step = &mut config.scenario.as_mut().expect("it has a scenario").steps[0];
+        "lose-majority".clone_into(&mut step.fault);
         assert!(refusal(&config).contains("contains locks"));
     }
 }

@@ -366,6 +366,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         return Err(Error::usage(message).help("add a [leader] section to the description of the system"));
     }
     maintenance::check(config, &schedule, system)?;
+    check_failpoints(&schedule, system)?;
     let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.check_quorum;
     let expectations = Expectations {
         nodes: (1..=config.nodes).map(NodeId).collect(),
@@ -582,8 +583,18 @@ fn expected_faults(schedule: &Schedule, is_scenario: bool) -> Vec<ExpectedFault>
     names.into_iter().map(|name| ExpectedFault { times: times(&name), name }).collect()
 }
 
+/// Checks that the system has each failpoint that a step names.
+fn check_failpoints(schedule: &Schedule, system: &dyn System) -> Result<()> {
+    let Some(points) = system.facts().failpoints else { return Ok(()) };
+    let mut named = schedule.steps.iter().filter_map(|step| nemesis::faults::failpoint(&step.params));
+    let Some(unknown) = named.find(|point| !points.all.contains(point)) else { return Ok(()) };
+    Err(Error::usage(format!("crash-at: {} has no failpoint `{unknown}`", system.name()))
+        .help(format!("its failpoints are {}", points.all.join(", "))))
+}
+
 /// Checks the required situations: each situation must exist, and the system must record the events from which the
-/// situation is detected.
+/// situation is detected. If the system can show no situation of a scenario, all of them stay required: the run can still
+/// find a violation, but it cannot be valid.
 fn required_situations(config: &RunConfig, system: &dyn System) -> Result<Vec<String>> {
     let known = |name: &String| {
         let situation =
@@ -596,7 +607,13 @@ fn required_situations(config: &RunConfig, system: &dyn System) -> Result<Vec<St
             "--require-situation {name}: {system} does not record the necessary events"
         )))
     };
-    config.required_situations.iter().map(known).collect()
+    let mut required = config.required_situations.iter().map(known).collect::<Result<Vec<_>>>()?;
+    let of_scenario =
+        config.scenario.iter().flat_map(|scenario| scenario.situations(&config.settings)).collect::<Vec<_>>();
+    if of_scenario.iter().all(|name| known(name).is_err()) {
+        required.extend(of_scenario);
+    }
+    Ok(required)
 }
 
 /// Minimum number of successful operations: a tenth of the planned requests. With fewer successful operations, the

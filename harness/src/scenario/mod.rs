@@ -5,12 +5,13 @@
 //! the election of a new leader, and not for a fixed time. A step of a scenario has the same fields as a step of a
 //! plan. Run your own file with `--scenario PATH.toml`; `harness shrink` also writes a scenario file.
 //!
-//! To add a scenario, add a file to this directory and its name to the list in `scenarios!`.
+//! To add a scenario, add a file to this directory and its name to the list in `scenarios!`. Its field `fails` must name
+//! a bug or a setting with which the scenario is invalid; a test runs it.
 
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::{Bound, SITUATIONS};
+use checkers::{Bound, CHECKERS, SITUATIONS};
 use nemesis::faults;
 use nemesis::net::Tcp;
 use nemesis::schedule::{Schedule, Step};
@@ -66,7 +67,6 @@ scenarios! {
     "rolling-upgrade",
     "rolling-downgrade",
     "upgrade-after-member-change",
-    "restore-from-backup",
     "crash-while-voting",
     "long-tail-campaigns",
     "learner-during-elections",
@@ -114,6 +114,9 @@ pub struct Scenario {
     /// Description of what must not happen. The checkers and the upper ends of `bounds` detect a run that violates this
     /// description.
     pub must_not: String,
+    /// A change of the system with which the scenario fails. Every built-in scenario has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fails: Option<Failure>,
     /// Default number of nodes (`--nodes`).
     pub nodes: u16,
     /// Default duration of the drive phase, in which clients send requests and the nemesis injects faults
@@ -154,10 +157,23 @@ pub struct Scenario {
     pub steps: Vec<Step>,
 }
 
+/// The proof that a scenario can fail: a planted bug, a setting or a released system that breaks its `must_not`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Failure {
+    /// The options of `harness test` that make the run invalid, such as `--bug stale-read`.
+    pub with: String,
+    /// Further options that the failure needs. A run with only these options is not invalid.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub given: String,
+    /// The checker that reports the violation.
+    pub checker: String,
+}
+
 /// A situation that the run must reach, written as `"two-leaders"` or
 /// `{ reach = "two-leaders", when = ["check-quorum"] }`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, deny_unknown_fields)]
 pub enum Goal {
     /// The run must reach the situation, whatever the settings are.
     Always(String),
@@ -172,6 +188,7 @@ pub enum Goal {
 
 /// A bound for a measure of the run, which may apply only to some settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScenarioBound {
     /// The conditions on the settings, which must all hold. Without conditions, the bound always applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -245,18 +262,18 @@ fn read(text: &str, name: &str, file_name: &str) -> Result<Scenario> {
         names::find("situation", name, SITUATIONS.iter().copied(), |situation| situation.name)
             .map_err(|error| Error::usage(format!("{file_name}: {}", error.message)))?;
     }
-    if let Some(bound) =
-        scenario.bounds.iter().find(|bound| checkers::measures::find(&bound.bound.measure).is_none())
-    {
-        return Err(Error::usage(format!("{file_name}: there is no measure `{}`", bound.bound.measure)));
+    for ScenarioBound { bound: Bound { measure, at_most, at_least, required, .. }, .. } in &scenario.bounds {
+        let problem = match (at_most, at_least) {
+            _ if checkers::measures::find(measure).is_none() => format!("there is no measure `{measure}`"),
+            (_, None) if *required => format!("the bound on {measure} is required, but has no at_least"),
+            (None, None) => format!("the bound on {measure} has neither at_most nor at_least"),
+            _ => continue,
+        };
+        return Err(Error::usage(format!("{file_name}: {problem}")));
     }
-    if let Some(bound) =
-        scenario.bounds.iter().find(|bound| bound.bound.required && bound.bound.at_least.is_none())
-    {
-        let measure = &bound.bound.measure;
-        return Err(Error::usage(format!(
-            "{file_name}: the bound on {measure} is required, but has no at_least"
-        )));
+    if let Some(Failure { checker, .. }) = &scenario.fails {
+        names::find("checker", checker, CHECKERS.iter().copied(), |checker| checker.name())
+            .map_err(|error| Error::usage(format!("{file_name}: {}", error.message)))?;
     }
     Ok(scenario)
 }

@@ -85,6 +85,7 @@ pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
         must: "Each fault is injected at least once.".to_owned(),
         may: "While a fault is active, operations wait, or their outcome is unknown.".to_owned(),
         must_not: "A checker finds a violation.".to_owned(),
+        fails: None,
         nodes: plan.nodes,
         time_limit_s: plan.time_limit_ms.div_ceil(1000).max(1),
         rate: Some(plan.rate),

@@ -85,12 +85,20 @@ fn reference() -> String {
     );
     let scenarios = SCENARIOS.iter().map(|built_in| {
         let scenario = scenario::find(built_in.name).expect("the scenario is built in");
-        vec![code(&scenario.name), scenario.nodes.to_string(), scenario.about.clone(), demands(&scenario)]
+        let fails = scenario.fails.as_ref().expect("every built-in scenario can fail");
+        let fails = format!("{} ({})", code(format!("{} {}", fails.given, fails.with).trim()), fails.checker);
+        vec![
+            code(&scenario.name),
+            scenario.nodes.to_string(),
+            scenario.about.clone(),
+            demands(&scenario),
+            fails,
+        ]
     });
     text += &table(
         "Scenarios",
-        "`--scenario NAME` runs one. The last column is for PreVote and CheckQuorum switched on.",
-        head(&["scenario", "nodes", "what happens", "a run must reach"]).chain(scenarios),
+        "`--scenario NAME` runs one. What a run must reach is given for PreVote and CheckQuorum switched on. The last column has options with which the scenario is invalid, and the checker that reports this.",
+        head(&["scenario", "nodes", "what happens", "a run must reach", "fails with"]).chain(scenarios),
     );
     let workloads = WORKLOADS.iter().map(|workload| {
         let kinds = workload.operation_kinds().iter().map(|kind| kind.name());

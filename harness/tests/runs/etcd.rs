@@ -50,7 +50,7 @@ fn etcd_survives_compactions_changes_of_version_and_a_restoration() {
     for (options, checker) in [
         ("--workload watch --faults compact,kill", "watch"),
         ("--scenario rolling-downgrade --other-version 3.5.16", "same-configuration"),
-        ("--scenario restore-from-backup --workload set", "restoration"),
+        ("--faults lose-majority --workload set", "restoration"),
     ] {
         let args = format!("test --system etcd@3.5.30 --nodes 3 --rate 80 --seed 1 --json {options}");
         let args = args.split(' ').collect::<Vec<_>>();
