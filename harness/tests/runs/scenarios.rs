@@ -99,6 +99,9 @@ fn every_scenario_for_another_system_fails_on_it() {
             let options = options.into_iter().map(|(name, value)| match value {
                 toml::Value::Boolean(_) => format!("--{name}"),
                 toml::Value::String(text) => format!("--{name}={text}"),
+                toml::Value::Table(_) => {
+                    format!("--{name}={}", spec.cluster.param.as_ref().expect("only parameters are a table"))
+                }
                 number => format!("--{name}={number}"),
             });
             let mut command =
