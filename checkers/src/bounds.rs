@@ -8,6 +8,7 @@ use crate::evidence::Evidence;
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
 use crate::history::{Event, FaultPhase, Outcome, Phase};
 use crate::measures::measure;
+use crate::overload;
 
 /// A bound on one measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +52,9 @@ impl Checker for Bounds {
         }
         let measured = measure(evidence);
         let is_carried_out = is_carried_out(evidence);
+        let history = &evidence.history;
+        let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
+        let speed = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
         let (mut broken, mut missed, mut kept) = (Vec::new(), Vec::new(), Vec::new());
         for bound in &evidence.expectations.bounds {
             let name = &bound.measure;
@@ -66,7 +70,18 @@ impl Checker for Bounds {
                 let title = format!("{name} out of bounds");
                 broken.push(Anomaly { title, text: vec![line], events: Vec::new() });
             };
+            // An overload makes durations longer, and reduces the number of operations. It explains no other event.
+            let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {
+                (Some(most), _) if value > most => name.ends_with("_ms") && value * speed <= most,
+                (_, Some(least)) if value < least => name == "ok_operations" && value >= least * speed,
+                _ => false,
+            };
             match bound {
+                _ if is_late && from < until => {
+                    missed.push(format!(
+                        "{name} was {value}, but the machine was overloaded; replay the run with less load"
+                    ));
+                }
                 Bound { at_most: Some(most), because, .. } if value > f64::from(*most) => {
                     out_of_bounds(format!("{name} was {value}, but at most {most} is allowed: {because}"));
                 }

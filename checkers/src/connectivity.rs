@@ -28,10 +28,16 @@ pub(crate) struct Period {
     pub(crate) until: Time,
     /// Whether no fault was being installed or healed during the period.
     pub(crate) settled: bool,
+    /// Whether a fault was in force.
+    pub(crate) disturbed: bool,
     /// Nodes whose processes run.
     pub(crate) running: BTreeSet<NodeId>,
     /// Nodes with a skewed clock, a faulty disk, lost data, bad links or too little processor time.
     pub(crate) faulty: BTreeSet<NodeId>,
+    /// The faulty nodes, once for each of their faults.
+    faults: Vec<NodeId>,
+    /// The nodes with a faulty disk, each with the delay of its syncs in milliseconds; `None` for a disk that fails.
+    pub(crate) disks: BTreeMap<NodeId, Option<u64>>,
     /// Nodes that clients cannot reach.
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// Links that carry no packets, as pairs of sender and receiver.
@@ -89,12 +95,15 @@ impl Period {
         self.running = voters.clone();
         for Disturbance { effect, .. } in faults {
             self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
+            self.disturbed = true;
+            self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
             self.cut.extend(&effect.cut);
             self.unreachable.extend(&effect.unreachable);
             for nodes in
                 [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped, &effect.impaired]
             {
                 self.faulty.extend(nodes);
+                self.faults.extend(nodes);
             }
             voters.retain(|node| !effect.removed.contains(node));
         }
@@ -136,6 +145,36 @@ impl Period {
         })
     }
 
+    /// Returns whether the disk of the node is its only fault.
+    pub(crate) fn has_only_faulty_disk(&self, node: NodeId) -> bool {
+        self.disks.contains_key(&node) && self.faults.iter().filter(|&&faulty| faulty == node).count() == 1
+    }
+
+    /// Returns whether two nodes that are cut off from each other both exchange packets with a third node.
+    pub(crate) fn is_partially_partitioned(&self) -> bool {
+        let linked = |one, other| self.receives_from(one, other) || self.receives_from(other, one);
+        self.cut
+            .iter()
+            .any(|&(from, to)| self.running.iter().any(|&third| linked(from, third) && linked(to, third)))
+    }
+
+    /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any leader, so
+    /// its log is up to date, and it can be elected.
+    pub(crate) fn centre(&self) -> Option<NodeId> {
+        let reaches_all =
+            |node: &NodeId| self.configurations.iter().flatten().all(|&other| self.connected(*node, other));
+        self.running
+            .iter()
+            .copied()
+            .filter(|&node| self.faulty.is_empty() && self.is_voter(node))
+            .find(reaches_all)
+    }
+
+    /// Returns all running nodes, if one of them is a [centre](Self::centre).
+    pub(crate) fn star(&self) -> Option<BTreeSet<NodeId>> {
+        self.centre().map(|_| self.running.clone())
+    }
+
     /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
     /// fault. Returns `None` if the search finds no connected majority.
     pub(crate) fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
@@ -169,10 +208,13 @@ fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
         Event::Fault { phase: FaultPhase::Inject, receipt, .. } if receipt.outcome == Outcome::Skipped => {
             None
         }
+        // A slow disk acts at once, but its proof takes as long as a sync.
+        Event::Fault { effect, .. } if effect.sync_delay_ms.is_some() => None,
         Event::Fault { began, time, .. } => Some((*began, *time)),
         Event::Invoke { .. }
         | Event::Complete { .. }
         | Event::Death { .. }
+        | Event::NodeError { .. }
         | Event::Overload { .. }
         | Event::Phase { .. } => None,
     };

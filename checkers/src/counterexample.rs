@@ -113,6 +113,8 @@ fn core_events<'a>(
 /// Describes a trace event in a few words.
 pub(crate) fn describe(event: &TraceEvent) -> String {
     match event {
+        // Traces that are derived from a log contain 0 for an unknown term.
+        TraceEvent::Boot { term: 0, last_index: 0, .. } => "starts".to_owned(),
         TraceEvent::Boot { term, last_index, last_term, .. } => {
             format!("starts in term {term}, log ends at {last_index}@{last_term}")
         }
@@ -144,6 +146,9 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
 
 fn describe_role(role: Role, term: Term) -> String {
     match role {
+        Role::Follower if term == 0 => "follower".to_owned(),
+        Role::PreCandidate if term == 0 => "pre-candidate".to_owned(),
+        Role::Candidate if term == 0 => "candidate".to_owned(),
         Role::Leader => format!("leads term {term}"),
         Role::Candidate => format!("candidate in term {term}"),
         Role::PreCandidate => format!("pre-candidate in term {term}"),
@@ -203,6 +208,9 @@ fn describe_diagnostic(event: &DiagnosticEvent) -> String {
             format!("has delivered two responses to {}", responses.op)
         }
         DiagnosticEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
+        DiagnosticEvent::Reset => "discards its Raft state".to_owned(),
+        DiagnosticEvent::OlderTerm { term } => format!("logs the older term {term}"),
+        DiagnosticEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
         DiagnosticEvent::Exit => "has exited".to_owned(),
     }
 }

@@ -3,9 +3,12 @@
 //! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
 //! less than expected, its verdict is unknown, and the finding lists what is missing.
 
+use crate::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
-use crate::history::{Event, FaultPhase, History, Outcome, Phase};
+use crate::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time};
+use crate::leadership::leadership_intervals;
+use crate::liveness::is_write;
 use crate::summary::{FaultCounts, OperationCounts, Summary};
 use crate::{situations, unproven};
 
@@ -56,6 +59,9 @@ impl Checker for Coverage {
             }
         }
         missing_items.extend(missed_situations(evidence));
+        if expected.successor && history.phase_start(Phase::Recovery).is_some() {
+            missing_items.extend(no_successor(evidence));
+        }
         missing_items.extend(history.incidents().iter().filter_map(|(_, event)| unproven::heal(event)));
         if history.phase_start(Phase::End).is_some() {
             missing_items.extend(never_healed(history));
@@ -110,6 +116,54 @@ fn lacking(name: &str) -> &'static str {
         Some(TraceCoverage::Nothing) | None => "",
         Some(_) => ": the traces do not contain candidates and votes",
     }
+}
+
+/// Reports faults that took the leader away, if none of them led to a successor that acknowledged a write. An old leader that
+/// keeps its memory can only contradict writes from the time of its fault, so later writes count only for a killed leader.
+fn no_successor(evidence: &Evidence) -> Option<String> {
+    let leaders = leadership_intervals(evidence);
+    let mut faults = 0;
+    for fault in disturbances(evidence).iter().filter(|fault| fault.shown && !fault.is_death()) {
+        let leading = leaders.iter().filter(|leader| (leader.from..=leader.until).contains(&fault.began));
+        let Some(old) = leading.max_by_key(|leader| leader.term).map(|leader| leader.node) else { continue };
+        if !forces_election(fault, old, &evidence.expectations.nodes) {
+            continue;
+        }
+        faults += 1;
+        let ended = fault.ended.unwrap_or(Time::MAX);
+        let Some(new) =
+            leaders.iter().find(|new| new.node != old && (fault.began..=ended).contains(&new.from))
+        else {
+            continue;
+        };
+        let period = new.from..=if fault.effect.down.contains(&old) { Time::MAX } else { ended };
+        let mut writes =
+            evidence.history.operations().iter().filter(|write| write.node != Some(old) && is_write(write));
+        if writes.any(|write| write.completed_at.is_some_and(|at| period.contains(&at))) {
+            return None;
+        }
+    }
+    (faults > 0).then(|| {
+        format!(
+            "{} took the leader away, but no successor acknowledged a write in the meantime; \
+             the faults must last longer than a failover, so check the election timeout",
+            count(faults, "fault")
+        )
+    })
+}
+
+/// Returns whether the fault keeps the heartbeats of the leader from a majority, and these nodes are connected with each other.
+fn forces_election(fault: &Disturbance, leader: NodeId, nodes: &[NodeId]) -> bool {
+    let effect = &fault.effect;
+    let runs = |node| !effect.down.contains(&node) && !effect.stopped.contains(&node);
+    let reaches = |from, to| runs(from) && runs(to) && !effect.cut.contains(&(from, to));
+    let connected = |one, other| reaches(one, other) && reaches(other, one);
+    nodes.iter().any(|&new| {
+        let voters = nodes.iter().copied().filter(|&node| connected(new, node) && !reaches(leader, node));
+        let voters = voters.collect::<Vec<_>>();
+        2 * voters.len() > nodes.len()
+            && voters.iter().all(|&one| voters.iter().all(|&other| connected(one, other)))
+    })
 }
 
 /// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.

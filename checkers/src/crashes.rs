@@ -1,11 +1,11 @@
 //! Crashes: no node may exit on its own.
 //!
-//! If a node panics, the run is invalid. A node often panics because another violation has corrupted its state. If a
-//! node exits for another reason, for example because the disk is full, the run proves nothing about the node, and the
-//! verdict is unknown.
+//! If a node panics, the run is invalid, even if its process keeps running. A node often panics because another violation
+//! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
+//! proves nothing about the node, and the verdict is unknown.
 //!
 //! A node may shut itself down while a fault affects its disk: after a failed sync, the node cannot know what the disk
-//! contains. But a panic counts as a crash even during a disk fault.
+//! contains. The history states whether such an end was deliberate or a crash.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use crate::disturbance::disturbances;
 use crate::evidence::Evidence;
 use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
-use crate::history::{Event, Time};
+use crate::history::{Event, NodeId, Time};
 use crate::log_lines::{is_error, printable};
 
 /// The time that a node may need to stop after an error in the last moment of a disk fault.
@@ -29,7 +29,7 @@ impl Checker for Crashes {
     }
 
     fn about(&self) -> &'static str {
-        "no node crashes or exits on its own"
+        "no node panics, crashes or exits on its own"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
@@ -39,6 +39,13 @@ impl Checker for Crashes {
         let mut stopped = 0;
         let known = LazyCell::new(|| disturbances(evidence));
         for &(index, ref event) in evidence.history.incidents() {
+            if let Event::NodeError { time, node, panic: true, text } = event
+                && !is_fatal(evidence, *node, *time)
+            {
+                let text = vec![format!("{node} panicked at {}: {text}", seconds(*time))];
+                let events = vec![evidence.history.locate(index)];
+                crashes.push(Anomaly { title: "node panicked".to_owned(), text, events });
+            }
             let Event::Death { time, node, status, crash, log } = event else { continue };
             // The harness may notice the death of a node only after a disk fault was healed. So use the time at which
             // the node died.
@@ -71,4 +78,11 @@ impl Checker for Crashes {
         };
         finding.with_checked("deaths", deaths).with_checked("nodes stopped by their disks", stopped)
     }
+}
+
+/// Returns whether the node crashed when it logged a panic. The crash is then reported instead of the panic.
+fn is_fatal(evidence: &Evidence, panicked: NodeId, at: Time) -> bool {
+    evidence.history.incidents().iter().any(|(_, event)| {
+        matches!(*event, Event::Death { time, node, crash: true, .. } if node == panicked && time.abs_diff(at) <= SHUTDOWN_NS)
+    })
 }

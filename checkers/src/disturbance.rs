@@ -92,7 +92,11 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
             Event::Phase { time, phase: Phase::Recovery } => {
                 open(&mut all).for_each(|disturbance| disturbance.ended = Some(*time));
             }
-            Event::Overload { .. } | Event::Phase { .. } | Event::Invoke { .. } | Event::Complete { .. } => {}
+            Event::NodeError { .. }
+            | Event::Overload { .. }
+            | Event::Phase { .. }
+            | Event::Invoke { .. }
+            | Event::Complete { .. } => {}
         }
     }
     all.sort_by_key(|disturbance| disturbance.began);

@@ -1,6 +1,8 @@
 //! The input of the checkers: the history of a run, the traces of its nodes, and what the run was expected to
 //! exercise.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::Bound;
@@ -33,7 +35,10 @@ pub struct Expectations {
     /// The situations that the run is meant to reach. If the run misses a situation, the verdict of the run is unknown.
     #[serde(default)]
     pub situations: Vec<String>,
-    /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete an operation
+    /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub successor: bool,
+    /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete a write
     /// within this time.
     pub recovery_limit_ms: u64,
     /// Whether the history must contain the end of the run.
@@ -48,6 +53,9 @@ pub struct Expectations {
     /// Whether a connected majority must serve clients, and within what time.
     #[serde(default, skip_serializing_if = "MajorityService::is_unspecified")]
     pub majority_service: MajorityService,
+    /// The conditions under which the system is known not to serve clients, each with its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub known_limits: BTreeMap<KnownLimit, String>,
     /// Which events the nodes' traces contain.
     #[serde(default, alias = "told", skip_serializing_if = "TraceCoverage::is_everything")]
     pub trace_coverage: TraceCoverage,
@@ -74,6 +82,19 @@ pub struct RaftSettings {
     /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
     /// sync takes at most a twentieth of `election_ms`.
     pub punctual: bool,
+    /// Whether the timers of the system only resemble those above. The checkers of timers and messages then cannot judge it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approximate: bool,
+}
+
+/// A condition under which a majority could serve clients, but some systems do not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KnownLimit {
+    /// Two nodes are cut off from each other, and a third node is connected with both, as in a chain or a star.
+    PartialPartition,
+    /// The disk of a node hangs or fails, and the node keeps running.
+    FaultyDisk,
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.
@@ -108,8 +129,8 @@ impl MajorityService {
     }
 }
 
-/// The events that the traces of a system contain. If the traces lack events that a checker needs, the checker does not
-/// apply, and the report lists the checker as not run.
+/// The events that the traces of a system contain. If the traces lack events that a checker needs, the report lists
+/// its promise as not checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TraceCoverage {
@@ -124,9 +145,8 @@ pub enum TraceCoverage {
     /// Only the leader of each term and the starts of nodes. The traces contain no candidates, no votes, and no terms
     /// of nodes that do not lead.
     Leaders,
-    /// Like `Leadership`, for a system in which a leader that restarts continues to lead its term without an
-    /// election.
-    LastingLeadership,
+    /// Like `Leadership`, for a system that does not use Raft. Its nodes need not store their terms.
+    Roles,
     /// No events on which checkers can rely.
     Nothing,
 }
@@ -137,8 +157,8 @@ impl TraceCoverage {
         match needed {
             Self::Nothing => true,
             Self::Leaders => self != Self::Nothing,
-            Self::Leadership | Self::LastingLeadership => {
-                matches!(self, Self::Leadership | Self::LastingLeadership | Self::Everything)
+            Self::Leadership | Self::Roles => {
+                matches!(self, Self::Leadership | Self::Roles | Self::Everything)
             }
             Self::Everything => self == Self::Everything,
         }

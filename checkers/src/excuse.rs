@@ -7,57 +7,43 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::connectivity::Period;
-use crate::evidence::{Evidence, TraceCoverage};
+use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
 use crate::history::{NodeId, Time};
 use crate::leadership::{LeadershipInterval, leadership_intervals};
 use crate::measures::candidacies;
 use crate::raft::log_view::LogView;
 use crate::trace::{DiagnosticEvent, PreVoteAnswer, Trace, TraceEvent};
 
+/// A disk hangs if a sync takes at least this number of election timeouts. Followers can notice that, like a leader that has
+/// stopped.
+const HANG_TIMEOUTS: u64 = 3;
+
 /// A reason why a correct cluster may fail to serve clients.
-pub(crate) struct Excuse {
-    /// The name of the excuse, in kebab case.
-    pub name: &'static str,
-    /// The publication that describes this reason.
-    pub source: &'static str,
-    applies: fn(&Outage<'_>) -> bool,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Excuse {
+    /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected (Raft paper,
+    /// section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
+    ConstrainedElection,
+    /// There is neither a connected majority nor a star (Raft paper, section 2).
+    NoMajority,
+    /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
+    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no excuse.
+    FaultyLeader,
+    /// The description of the system declares the outage.
+    Known(KnownLimit),
 }
 
-/// All excuses, from the most specific to the most general.
-pub(crate) const EXCUSES: &[&Excuse] = &[&CONSTRAINED_ELECTION, &NO_CONNECTED_MAJORITY, &FAULTY_LEADER];
-
-/// Every node that is connected with a majority lacks committed entries, so none of these nodes may be elected.
-const CONSTRAINED_ELECTION: Excuse = Excuse {
-    name: "constrained-election",
-    source: "Raft paper, section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2",
-    applies: |outage| {
-        let mut could_lead = outage.period.could_lead().peekable();
-        outage.majority.is_none()
-            && could_lead.peek().is_some()
-            && could_lead.all(|node| outage.lacks_committed(node))
-    },
-};
-
-/// There is no majority of the voters in which all nodes run, are connected with each other, and are not affected by
-/// any other fault.
-const NO_CONNECTED_MAJORITY: Excuse = Excuse {
-    name: "no-connected-majority",
-    source: "Raft paper, section 2: available as long as a majority is operational and can communicate",
-    applies: |outage| outage.majority.is_none(),
-};
-
-/// A faulty node led or campaigned, and at least one node of the connected majority received its messages. The clock,
-/// the disk, the processor or the links of the faulty node were affected.
-const FAULTY_LEADER: Excuse = Excuse {
-    name: "faulty-leader",
-    source: "Raft paper, section 5.6: a steady leader needs messages that are faster than election timeouts",
-    applies: |outage| {
-        let Some(majority) = &outage.majority else { return false };
-        let received = |node: NodeId| majority.iter().any(|&other| outage.period.receives_from(other, node));
-        let faulty = outage.period.running.intersection(&outage.period.faulty).copied();
-        faulty.filter(|&node| received(node)).any(|node| outage.led_or_campaigned(node))
-    },
-};
+impl Excuse {
+    /// Returns the excuse as a clause.
+    pub(crate) fn reason(self, expected: &Expectations) -> String {
+        match self {
+            Self::ConstrainedElection => "only nodes with outdated logs reached a majority".to_owned(),
+            Self::NoMajority => "there was no connected majority".to_owned(),
+            Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
+            Self::Known(limit) => format!("a known limit of the system: {}", expected.known_limits[&limit]),
+        }
+    }
+}
 
 /// A period in which the cluster did not serve clients, with its context.
 pub(crate) struct Outage<'a> {
@@ -66,12 +52,38 @@ pub(crate) struct Outage<'a> {
     pub(crate) majority: Option<BTreeSet<NodeId>>,
     pub(crate) from: Time,
     pub(crate) until: Time,
+    /// The election timeout.
+    pub(crate) election: Time,
 }
 
 impl Outage<'_> {
     /// Returns the first excuse that applies.
-    pub(crate) fn excuse(&self) -> Option<&'static Excuse> {
-        EXCUSES.iter().copied().find(|excuse| (excuse.applies)(self))
+    pub(crate) fn excuse(&self) -> Option<Excuse> {
+        let period = self.period;
+        let mut could_lead = period.could_lead().peekable();
+        if period.connected_majority().is_none()
+            && could_lead.peek().is_some()
+            && could_lead.all(|node| self.lacks_committed(node))
+        {
+            return Some(Excuse::ConstrainedElection);
+        }
+        let Some(majority) = &self.majority else { return Some(Excuse::NoMajority) };
+        let hangs =
+            |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
+        let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
+        let received = |node: NodeId| majority.iter().any(|&other| period.receives_from(other, node));
+        let faulty = period.running.intersection(&period.faulty).copied();
+        if faulty
+            .filter(|&node| received(node) && !cannot_store(node))
+            .any(|node| self.led_or_campaigned(node))
+        {
+            return Some(Excuse::FaultyLeader);
+        }
+        let applies = |limit: &&KnownLimit| match limit {
+            KnownLimit::PartialPartition => period.is_partially_partitioned(),
+            KnownLimit::FaultyDisk => !period.disks.is_empty(),
+        };
+        self.evidence.expectations.known_limits.keys().find(applies).map(|&limit| Excuse::Known(limit))
     }
 
     fn trace(&self, node: NodeId) -> Option<&Trace> {
@@ -88,8 +100,8 @@ impl Outage<'_> {
         events.take_while(|(at, _)| *at <= self.until)
     }
 
-    /// Returns whether the log of the node lacked a committed entry. If the traces do not contain the log entries, a
-    /// PreVote that another node rejected because of the node's log counts as proof.
+    /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote because of its
+    /// log.
     fn lacks_committed(&self, node: NodeId) -> bool {
         let mut log = LogView::default();
         self.trace(node).into_iter().for_each(|trace| {
@@ -110,9 +122,7 @@ impl Outage<'_> {
             };
             at >= self.from && *candidate == node && *answer == PreVoteAnswer::LogBehind
         };
-        is_behind
-            || (self.evidence.expectations.trace_coverage != TraceCoverage::Everything
-                && events().any(is_refused))
+        is_behind || events().any(is_refused)
     }
 
     fn leaders(&self) -> Vec<LeadershipInterval> {

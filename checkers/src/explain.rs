@@ -15,6 +15,7 @@ use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Anomaly, EventRef, Finding, Verdict, seconds};
 use crate::history::{Completion, Event, FaultPhase, NodeId, OpKind, Outcome, Time};
 use crate::leadership::{LeadershipInterval, leadership_intervals};
+use crate::linearizable::STALE_READ;
 use crate::measures::candidacies;
 use crate::plain::one_line;
 use crate::trace::{Trace, TraceEvent};
@@ -62,7 +63,7 @@ const INTO_STRING: &str = "writing to a string cannot fail";
 
 fn cause(diagnosis: &Diagnosis) -> String {
     let mut text = format!("\nCause: {}\n", diagnosis.title);
-    for sentence in std::iter::once(&diagnosis.cause).chain(&diagnosis.fault) {
+    for sentence in diagnosis.sentences() {
         writeln!(text, "  {}", one_line(sentence)).expect(INTO_STRING);
     }
     if !diagnosis.others.is_empty() {
@@ -95,6 +96,10 @@ fn evidence_of(finding: &Finding, anomaly: &Anomaly) -> String {
 pub(crate) struct Case<'a> {
     evidence: &'a Evidence,
     core: Counterexample,
+    /// The deaths and panics that belong to the anomaly.
+    incidents: Vec<CaseEvent>,
+    /// Whether the anomaly is an answer that is only old. Other answers do not show that the node read its own state.
+    is_stale_read: bool,
     faults: Vec<Disturbance>,
     leaders: Vec<LeadershipInterval>,
     from: Time,
@@ -102,6 +107,7 @@ pub(crate) struct Case<'a> {
 }
 
 /// An event of an anomaly.
+#[derive(Clone)]
 pub(crate) struct CaseEvent {
     pub(crate) at: Time,
     pub(crate) node: Option<NodeId>,
@@ -125,6 +131,15 @@ impl<'a> Case<'a> {
             times.push(operation.invoked_ns);
             times.extend(operation.completed_ns);
         }
+        let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
+            let (Event::Death { time, node, .. } | Event::NodeError { time, node, .. }) = *event else {
+                return None;
+            };
+            let event = evidence.history.locate(*index);
+            anomaly.events.contains(&event).then_some(CaseEvent { at: time, node: Some(node), event })
+        });
+        let incidents = incidents.collect::<Vec<_>>();
+        times.extend(incidents.iter().map(|incident| incident.at));
         let last = evidence.history.last_time();
         let first = times.iter().copied().min().unwrap_or(0);
         let until = times.iter().copied().max().unwrap_or(last);
@@ -134,7 +149,17 @@ impl<'a> Case<'a> {
             TraceCoverage::Nothing => Vec::new(),
             _ => leadership_intervals(evidence),
         };
-        Self { evidence, core, faults, leaders, from: first.saturating_sub(LEAD_NS), until }
+        let is_stale_read = anomaly.title == STALE_READ;
+        Self {
+            evidence,
+            core,
+            incidents,
+            is_stale_read,
+            faults,
+            leaders,
+            from: first.saturating_sub(LEAD_NS),
+            until,
+        }
     }
 
     /// Returns the faults of the run, and the nodes that exited on their own.
@@ -171,7 +196,7 @@ impl<'a> Case<'a> {
             node: operation.node,
             event: EventRef { file: history.to_owned(), line: operation.lines.last().copied().unwrap_or(1) },
         });
-        of_nodes.chain(of_clients)
+        of_nodes.chain(of_clients).chain(self.incidents.iter().cloned())
     }
 
     /// Returns the last leader that was replaced by another node between `from` and `until`, and the time when the
@@ -214,6 +239,15 @@ impl<'a> Case<'a> {
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect()
+    }
+
+    /// Returns the nodes on which a fault can have caused the anomaly. The nodes that acknowledged the newer values are not
+    /// involved in a stale read.
+    pub(crate) fn involved(&self) -> Vec<NodeId> {
+        if self.is_stale_read {
+            return self.nodes();
+        }
+        self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns whether the traces show which nodes led.
@@ -338,6 +372,9 @@ impl<'a> Case<'a> {
             Event::Death { time, node, .. } => {
                 Some(Moment { at: *time, rank: 1, text: format!("{node} exits on its own") })
             }
+            Event::NodeError { time, node, panic: true, .. } => {
+                Some(Moment { at: *time, rank: 1, text: format!("{node} panics") })
+            }
             _ => None,
         };
         self.evidence.history.incidents().iter().filter_map(|(_, event)| line(event)).collect()
@@ -392,6 +429,7 @@ impl<'a> Case<'a> {
                     continue;
                 }
                 let text = match line.event {
+                    TraceEvent::Boot { term: 0, .. } => format!("{} starts", trace.node()),
                     TraceEvent::Boot { term, .. } => format!("{} starts, in term {term}", trace.node()),
                     TraceEvent::Truncate { from_index } => {
                         format!("{} truncates its log from entry {from_index}", trace.node())

@@ -1,6 +1,9 @@
 //! Findings: the reports of the checkers. A finding contains a verdict, a one-line summary, and the events that prove a
 //! violation.
 //!
+//! A promise has held, is violated, or was not checked. A checker reports that a promise has held only if the evidence
+//! could have shown a violation. Otherwise, it names the missing evidence ([`NotChecked`]).
+//!
 //! The same evidence and the same budget give the same findings, byte for byte. So a finding contains neither the time
 //! of the check nor a collection in random order.
 
@@ -12,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::counterexample::Counterexample;
 pub(crate) use crate::event_ref::EventRef;
-use crate::evidence::{Evidence, TraceCoverage};
+use crate::evidence::Evidence;
 use crate::plain::message;
 use crate::restoration::clusters;
 
@@ -55,6 +58,23 @@ pub struct Finding {
     pub anomalies: Vec<Anomaly>,
     /// The number of checked items by kind: `operations`, `keys`, `leaders`, ….
     pub checked: BTreeMap<String, u64>,
+    /// The promises that the verdict does not cover. See [`not_checked`] for those of a whole run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_checked: Vec<NotChecked>,
+    /// Whether the checker could not have failed. [`check`] keeps only `not_checked` of such a finding.
+    #[serde(skip)]
+    pub is_skipped: bool,
+}
+
+/// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NotChecked {
+    /// The name of the checker.
+    pub checker: String,
+    /// The promise, in a few words.
+    pub promise: String,
+    /// The evidence that the run lacks, as a clause: `no node restarted`.
+    pub missing: String,
 }
 
 /// Events that together prove a violation of the property.
@@ -126,8 +146,12 @@ pub trait Checker: Sync {
     fn name(&self) -> &'static str;
     /// Returns a one-line description of the property.
     fn about(&self) -> &'static str;
-    /// Returns whether the run contains the data that the checker needs. A checker that does not apply produces no
-    /// finding.
+    /// Returns the property in a few words, for the list of promises that were not checked.
+    fn promise(&self) -> &'static str {
+        self.about()
+    }
+    /// Returns whether the system makes this promise for the workload and the settings of the run. Missing evidence is no
+    /// reason to return false, because reports do not mention a checker that does not apply.
     fn applies(&self, evidence: &Evidence) -> bool {
         let _ = evidence;
         true
@@ -136,14 +160,17 @@ pub trait Checker: Sync {
     fn check(&self, evidence: &Evidence, budget: Budget) -> Finding;
 }
 
-/// Runs the given checkers that apply to the run, in the given order.
+/// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
+/// The last finding, which is that of `coverage` for a run, lists its promise as not checked.
 pub fn check(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let applying = checkers.iter().filter(|checker| checker.applies(evidence));
     let restorations = clusters::restorations(&evidence.history);
-    completed(
-        evidence,
-        applying.map(|&checker| clusters::check(checker, evidence, &restorations, budget)).collect(),
-    )
+    let all = applying.map(|&checker| clusters::check(checker, evidence, &restorations, budget));
+    let (skipped, mut findings) = all.partition::<Vec<_>, _>(|finding| finding.is_skipped);
+    if let Some(last) = findings.last_mut() {
+        last.not_checked.extend(skipped.into_iter().flat_map(|finding| finding.not_checked));
+    }
+    completed(evidence, findings)
 }
 
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
@@ -155,17 +182,9 @@ pub(crate) fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<
     findings.into_iter().map(Finding::escaped).collect()
 }
 
-/// Returns the names of the checkers that do not apply, but would apply if the traces were complete. The verdict of a
-/// run does not cover the properties of checkers that do not apply. `evidence` can fill half of the memory, so this
-/// function modifies `evidence` instead of a copy, and restores it before returning.
-pub fn not_applicable(checkers: &[&dyn Checker], evidence: &mut Evidence) -> Vec<&'static str> {
-    let not_applying =
-        checkers.iter().copied().filter(|checker| !checker.applies(evidence)).collect::<Vec<_>>();
-    let coverage = std::mem::replace(&mut evidence.expectations.trace_coverage, TraceCoverage::Everything);
-    let not_applicable = not_applying.into_iter().filter(|checker| checker.applies(evidence));
-    let not_applicable = not_applicable.map(Checker::name).collect();
-    evidence.expectations.trace_coverage = coverage;
-    not_applicable
+/// Returns the promises that the verdict of these findings does not cover.
+pub fn not_checked(findings: &[Finding]) -> Vec<&NotChecked> {
+    findings.iter().flat_map(|finding| &finding.not_checked).collect()
 }
 
 /// Returns the worst verdict of the findings. Returns [`Verdict::Unknown`] if there are no findings.
@@ -181,6 +200,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         format: u32,
         verdict: Verdict,
         findings: Vec<FindingWithCores<'a>>,
+        not_checked: Vec<&'a NotChecked>,
     }
     #[derive(Serialize)]
     struct FindingWithCores<'a> {
@@ -197,12 +217,17 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         core: Counterexample,
     }
     let mut entries = Vec::new();
-    for Finding { checker, verdict, summary, anomalies, checked } in findings {
+    for Finding { checker, verdict, summary, anomalies, checked, .. } in findings {
         let with_core = |anomaly| AnomalyWithCore { anomaly, core: Counterexample::of(evidence, anomaly) };
         let anomalies = anomalies.iter().map(with_core).collect();
         entries.push(FindingWithCores { checker, verdict: *verdict, summary, anomalies, checked });
     }
-    let file = File { format: FORMAT, verdict: verdict(findings), findings: entries };
+    let file = File {
+        format: FORMAT,
+        verdict: verdict(findings),
+        findings: entries,
+        not_checked: not_checked(findings),
+    };
     let mut text = serde_json::to_string_pretty(&file).expect("findings have string keys only");
     text.push('\n');
     text
@@ -227,7 +252,32 @@ impl Finding {
             summary: summary.into(),
             anomalies: Vec::new(),
             checked: BTreeMap::new(),
+            not_checked: Vec::new(),
+            is_skipped: false,
         }
+    }
+
+    /// Creates the finding of a checker that lacks the evidence to fail.
+    pub(crate) fn skipped(checker: &dyn Checker, missing: &str) -> Finding {
+        let finding = Finding::new(checker, Verdict::Unknown, missing).without(checker.promise(), missing);
+        Finding { is_skipped: true, ..finding }
+    }
+
+    /// Replaces a valid finding by a [skipped](Self::skipped) one if `is_vacuous` returns true.
+    pub(crate) fn skipped_if(
+        self,
+        checker: &dyn Checker,
+        is_vacuous: impl FnOnce() -> bool,
+        missing: &str,
+    ) -> Finding {
+        if self.verdict == Verdict::Valid && is_vacuous() { Finding::skipped(checker, missing) } else { self }
+    }
+
+    /// Adds a part of the checker's promise that was not checked.
+    pub(crate) fn without(mut self, promise: &str, missing: &str) -> Finding {
+        let (checker, promise) = (self.checker.clone(), promise.to_owned());
+        self.not_checked.push(NotChecked { checker, promise, missing: message(missing) });
+        self
     }
 
     /// Escapes control characters and line breaks in the texts. Findings quote keys, log lines and replies, and a

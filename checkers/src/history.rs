@@ -545,6 +545,17 @@ pub enum Event {
         /// The last lines of the node's log output.
         log: Vec<String>,
     },
+    /// A node logged an error or a panic. Of the errors, a history contains at most one per node and second.
+    NodeError {
+        /// The time when the harness recorded the line.
+        time: Time,
+        /// The node.
+        node: NodeId,
+        /// Whether a thread of the node panicked. The process may still be running.
+        panic: bool,
+        /// The line of the log; for a panic, also the next line.
+        text: String,
+    },
     /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
     Overload {
         /// The end of the measurement.

@@ -41,7 +41,7 @@ mod lost_writes;
 pub mod measures;
 pub mod model;
 mod one_response;
-mod overload;
+pub mod overload;
 pub mod picture;
 pub mod plain;
 pub mod raft;
@@ -71,11 +71,11 @@ use delivery::Delivery;
 pub use diagnosis::Diagnosis;
 use event_ref::EventRef;
 pub use evidence::{
-    Consistency, Evidence, Expectations, ExpectedFault, MajorityService, RaftSettings, ServiceTimes,
-    TraceCoverage,
+    Consistency, Evidence, Expectations, ExpectedFault, KnownLimit, MajorityService, RaftSettings,
+    ServiceTimes, TraceCoverage,
 };
 use exclusion::Exclusion;
-pub use finding::{Budget, Checker, Finding, Verdict, check, verdict};
+pub use finding::{Budget, Checker, Finding, NotChecked, Verdict, check, verdict};
 pub use history::History;
 pub use json::{Malformed, Warning};
 pub use linearizable::Linearizable;

@@ -2,12 +2,18 @@
 //!
 //! A cluster that does nothing violates no safety property, so this checker checks liveness separately. The time limit
 //! starts when the last fault has been healed, because a fault can prevent the cluster from serving clients.
+//!
+//! A node has recovered when it acknowledges a write. Reads do not suffice, because a node that is cut off from its cluster
+//! for good may still answer them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::disturbance::disturbances;
 use crate::evidence::Evidence;
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
 use crate::history::{Event, History, MicroOp, NodeId, Op, Operation, Phase, Reply, Time};
+use crate::overload::counted_between;
+use crate::service::is_update;
 
 pub(crate) struct Recovery;
 
@@ -17,7 +23,7 @@ impl Checker for Recovery {
     }
 
     fn about(&self) -> &'static str {
-        "within a time limit after the heal, every node answers and a write succeeds"
+        "within a time limit after the heal, every node acknowledges a write"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
@@ -30,44 +36,57 @@ impl Checker for Recovery {
             return Finding::new(self, Verdict::Unknown, "the plan contains no nodes that should recover");
         }
         let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
-        let cut_short = history.last_time() < healed_at.saturating_add(limit);
+        // The final reads begin when the harness has waited for the whole limit.
+        let cut_short = history.phase_start(Phase::FinalReads).is_none()
+            && counted_between(history, healed_at, history.last_time()) < limit;
         let deadline = Deadline { history, healed_at, limit, cut_short };
 
-        let mut served = BTreeMap::new();
-        for operation in history.operations().iter().filter(|operation| operation.reply().is_some()) {
-            if let (Some(node), Some(at)) = (operation.node, operation.completed_at)
-                && at >= healed_at
-            {
-                // Operations are listed in the order of their invocations, so the first listed operation is not always
-                // the first to complete.
-                served.entry(node).and_modify(|first: &mut Time| *first = at.min(*first)).or_insert(at);
-            }
-        }
-        let mut late = Vec::new();
-        let mut undecided = Vec::new();
+        let only_writer = only_writer(evidence, healed_at);
+        let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
         for &node in &expected.nodes {
-            match deadline.judge(served.get(&node).copied()) {
-                Served::InTime => {}
-                Served::Late(took) => late.push(deadline.anomaly(
+            let requests = history.operations().iter().filter(|operation| {
+                operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
+            });
+            let updates = requests.clone().filter(|operation| is_update(operation)).count();
+            // Workloads with locks have no updates that must succeed.
+            let must_write = updates > 0 && only_writer.is_none();
+            let (what, requests) = match must_write {
+                true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
+                false => ("request", requests.collect()),
+            };
+            let succeeded = requests
+                .iter()
+                .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
+            let first = succeeded.filter_map(|request| request.completed_at).min();
+            served.extend(first.map(|at| (node, at)));
+            let (title, line) = match deadline.judge(first) {
+                Served::InTime => continue,
+                Served::Undecided => {
+                    undecided.push(node.to_string());
+                    continue;
+                }
+                Served::Late(took) => (
                     "node did not recover in time",
                     format!(
-                        "{node} served its first request {} after the heal, the limit is {}",
+                        "{node} served its first {what} {} after the heal, the limit is {}",
                         seconds(took),
                         seconds(limit)
                     ),
-                    Some(node),
-                )),
-                Served::Never => late.push(deadline.anomaly(
+                ),
+                Served::Never => (
                     "node did not recover",
                     format!(
-                        "{node} served no request within {} after the heal at {}",
+                        "{node} served 0 of {} within {} after the heal at {}",
+                        count(requests.len(), what),
                         seconds(limit),
                         seconds(healed_at)
                     ),
-                    Some(node),
-                )),
-                Served::Undecided => undecided.push(node.to_string()),
-            }
+                ),
+            };
+            let mut anomaly = deadline.anomaly(title, line, Some(node));
+            let failed = requests.iter().rfind(|request| request.reply().is_none());
+            anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
+            late.push(anomaly);
         }
         let first_write = history.operations().iter().filter(|operation| is_write(operation));
         let first_write =
@@ -107,8 +126,7 @@ impl Checker for Recovery {
             );
             Finding::new(self, Verdict::Unknown, summary)
         } else {
-            let slowest =
-                served.iter().filter(|(node, _)| expected.nodes.contains(node)).max_by_key(|(_, at)| **at);
+            let slowest = served.iter().max_by_key(|(_, at)| **at);
             let valid = slowest.map_or_else(String::new, |(node, &at)| {
                 format!(
                     "{} served requests again, {node} last, {} after the heal",
@@ -119,14 +137,31 @@ impl Checker for Recovery {
             let found = late.len();
             Finding::from_anomalies(self, late, found, valid)
         };
-        expected.nodes.iter().filter_map(|node| served.get_key_value(node)).fold(
-            finding.with_checked("nodes", expected.nodes.len()),
-            |finding, (node, at)| {
-                finding
-                    .with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
-            },
-        )
+        let finding = match only_writer {
+            Some(node) => {
+                let missing = format!("before the first fault, only {node} accepted writes");
+                finding.without("every node accepts writes again", &missing)
+            }
+            None => finding,
+        };
+        served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
+            finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
+        })
     }
+}
+
+/// Returns the only node that accepted writes before the first fault, if other nodes refused them. The followers of such a
+/// system do not forward writes.
+fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
+    let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
+    let operations = evidence.history.operations().iter();
+    let early = operations.take_while(|operation| operation.invoked_at < first_fault);
+    let updates =
+        early.filter(|update| is_update(update) && update.completed_at.is_some_and(|at| at < first_fault));
+    let asked: BTreeSet<NodeId> = updates.clone().filter_map(|update| update.node).collect();
+    let accepted = updates.filter(|update| update.reply().is_some());
+    let writers: BTreeSet<NodeId> = accepted.filter_map(|update| update.node).collect();
+    writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
 }
 
 /// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
@@ -157,7 +192,7 @@ enum Served {
 impl Deadline<'_> {
     fn judge(&self, at: Option<Time>) -> Served {
         match at {
-            Some(at) if at - self.healed_at <= self.limit => Served::InTime,
+            Some(at) if counted_between(self.history, self.healed_at, at) <= self.limit => Served::InTime,
             Some(at) => Served::Late(at - self.healed_at),
             None if self.cut_short => Served::Undecided,
             None => Served::Never,

@@ -24,11 +24,19 @@ impl Checker for LoggedOnce {
         "the system's own log contains no operation more often than clients invoked it"
     }
 
+    fn promise(&self) -> &'static str {
+        "no operation is logged twice"
+    }
+
+    /// With complete traces, `at-most-once` checks the same promise.
     fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.traces.iter().flat_map(logged).next().is_some()
+        !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence)
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if !has_logs(evidence) {
+            return Finding::skipped(self, "no `log.command` listed the committed operations");
+        }
         let mut invoked: FastMap<&Op, Vec<&Operation>> = FastMap::default();
         for operation in evidence.history.operations() {
             invoked.entry(&operation.op).or_default().push(operation);
@@ -62,6 +70,10 @@ impl Checker for LoggedOnce {
         Finding::from_anomalies(self, anomalies.collect(), repeated.len(), valid)
             .with_checked("entries", entries)
     }
+}
+
+fn has_logs(evidence: &Evidence) -> bool {
+    evidence.traces.iter().flat_map(logged).next().is_some()
 }
 
 fn logged(trace: &Trace) -> impl Iterator<Item = (LogIndex, &Op)> {

@@ -195,6 +195,11 @@ fn anomaly(
         String::new()
     };
     let title = format!("{} of {} acknowledged writes{of_keys} were lost", lost.len(), checked.writes);
-    let events = [first.complete_event, read.complete_event].into_iter().flatten();
+    // The first read that misses the write shows when it was lost.
+    let of_key = evidence.history.operations().iter().filter(|operation| operation.op.key() == Some(key));
+    let (of_key, value) = (of_key.collect::<Vec<_>>(), written(first)?);
+    let mut later = of_key.iter().copied().filter(|read| read.invoked_at > acknowledged_at(first));
+    let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
+    let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();
     Some(Anomaly { title, text, events: events.map(|event| evidence.history.locate(event)).collect() })
 }

@@ -50,7 +50,7 @@ pub(crate) use stable_leader::StableLeader;
 pub(crate) use state_machine_safety::StateMachineSafety;
 
 use self::wipes::Wipes;
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{ANOMALIES_MAX, Anomaly, Checker, Finding, Verdict};
 use crate::hash::{BuildMix, FastMap};
 use crate::history::NodeId;
@@ -83,16 +83,30 @@ fn silent_nodes(evidence: &Evidence) -> Vec<String> {
     evidence.expectations.nodes.iter().filter(|node| !has_events(node)).map(NodeId::to_string).collect()
 }
 
-/// Returns a finding with the verdict unknown if no node left a trace. Otherwise, returns `None`.
-fn without_traces(checker: &dyn Checker, evidence: &Evidence) -> Option<Finding> {
+const NO_TRACE: &str = "the system writes no trace of its votes and log entries";
+const NOT_SIMULATED: &str = "only a simulated run has exact times";
+
+/// Returns the finding of a checker if the traces of this system do not contain the events that it needs, or if no node left
+/// a trace. Otherwise, returns `None`.
+fn without_traces(checker: &dyn Checker, evidence: &Evidence, needed: TraceCoverage) -> Option<Finding> {
+    if !evidence.expectations.trace_coverage.covers(needed) {
+        let missing =
+            if needed.is_everything() { NO_TRACE } else { "no log patterns show leaders and terms" };
+        return Some(Finding::skipped(checker, missing));
+    }
     let has_events = |trace: &&Trace| !trace.lines().is_empty();
     let traced = evidence.traces.iter().filter(has_events).count();
     (traced == 0).then(|| Finding::new(checker, Verdict::Unknown, "no node left a trace"))
 }
 
-/// Returns the finding of a checker that was called although the run lacks the Raft settings that it needs.
-fn without_settings(checker: &dyn Checker) -> Finding {
-    Finding::new(checker, Verdict::Unknown, "not checked: the Raft settings of the run are unknown")
+/// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
+fn without_settings(checker: &dyn Checker, evidence: &Evidence) -> Finding {
+    let missing = match evidence.expectations.raft {
+        _ if !evidence.expectations.trace_coverage.is_everything() => NO_TRACE,
+        Some(settings) if !settings.approximate => "the run ended early",
+        Some(_) | None => "the exact timers of the system are unknown",
+    };
+    Finding::skipped(checker, missing)
 }
 
 /// Formats nodes for a report: `n1 n2`.

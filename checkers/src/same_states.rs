@@ -22,11 +22,19 @@ impl Checker for SameStates {
         "nodes report the same digest of their state at the same index"
     }
 
+    fn promise(&self) -> &'static str {
+        "nodes end in the same state"
+    }
+
+    /// With complete traces, `state-machine-safety` compares the states after each entry.
     fn applies(&self, evidence: &Evidence) -> bool {
-        reported_states(evidence).next().is_some()
+        !evidence.expectations.trace_coverage.is_everything() || reported_states(evidence).next().is_some()
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if reported_states(evidence).next().is_none() {
+            return Finding::skipped(self, "no node reported a digest of its state");
+        }
         let mut by_index: BTreeMap<LogIndex, Vec<(Place<'_>, Digest)>> = BTreeMap::new();
         for (place, index, state) in reported_states(evidence) {
             by_index.entry(index).or_default().push((place, state));

@@ -9,6 +9,7 @@ use crate::evidence::{Evidence, MajorityService, ServiceTimes};
 use crate::excuse::{Excuse, Outage};
 use crate::finding::{Anomaly, seconds};
 use crate::history::{Completion, MicroOp, NodeId, Op, OpKind, Operation, Phase, Time};
+use crate::overload::{counted, counted_between};
 use crate::unserved::{ClientTimes, Unserved};
 
 const MILLISECOND: Time = 1_000_000;
@@ -27,6 +28,12 @@ pub(crate) struct Service<'a> {
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
     unserved: Vec<&'a Operation>,
+    /// The outages that violate the promise.
+    pub(crate) anomalies: Vec<Anomaly>,
+    /// An outage that is within the limit only because the machine was overloaded.
+    pub(crate) overloaded: Option<String>,
+    /// The longest outage above the limit for each excuse that applied.
+    pub(crate) excused: BTreeMap<Excuse, Time>,
 }
 
 impl<'a> Service<'a> {
@@ -41,7 +48,7 @@ impl<'a> Service<'a> {
         };
         let operations = evidence.history.operations().iter();
         let unserved = operations.filter(|operation| !times.is_served(operation)).collect();
-        Self { evidence, times, unserved }
+        Self { evidence, times, unserved, anomalies: Vec::new(), overloaded: None, excused: BTreeMap::new() }
     }
 
     /// Returns the completion times of the successful operations that `counts` accepts, in order.
@@ -54,62 +61,59 @@ impl<'a> Service<'a> {
     }
 
     /// Checks whether a connected majority served clients while faults were injected. The checker `recovery` checks the
-    /// service after the heal. Returns the anomalies, and the longest time without service for each excuse that
-    /// applied.
-    pub(crate) fn of_majority(&self) -> (Vec<Anomaly>, BTreeMap<&'static str, (&'static Excuse, Time)>) {
-        let (mut anomalies, mut excused) = (Vec::new(), BTreeMap::new());
-        let expected = &self.evidence.expectations;
-        let limit_ms = match (&expected.majority_service, expected.unavailable_max_ms) {
-            (MajorityService::NotJudged(_), _) | (MajorityService::Unspecified, None) => {
-                return (anomalies, excused);
-            }
-            (_, Some(limit_ms)) => limit_ms,
-            (MajorityService::Required(times), None) => times.limit_ms,
-        };
-        let history = &self.evidence.history;
+    /// service after the heal. Returns the number of periods in which an outage would have been a violation.
+    pub(crate) fn judge_majority(&mut self, limit: Time) -> usize {
+        let (evidence, history) = (self.evidence, &self.evidence.history);
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
-        let served = self.served(is_update);
-        // No time without service is longer than its period, or than the gap between two successful updates.
-        let reported_min = limit_ms.saturating_mul(MILLISECOND).min(2 * self.times.answer);
-        let starts = [began].into_iter().chain(served.iter().copied());
-        let ends = served.iter().copied().chain([history.last_time()]);
-        if starts.zip(ends).all(|(from, until)| until.min(healed).saturating_sub(from) <= reported_min) {
-            return (anomalies, excused);
-        }
-        let connectivity = Connectivity::longer_than(self.evidence, reported_min);
+        let (served, has_faults) = (self.served(is_update), !disturbances(evidence).is_empty());
         let driven = |period: &&Period| period.settled && period.from >= began && period.until <= healed;
-        for period in connectivity.periods().iter().filter(driven) {
-            let limit = limit_ms.saturating_mul(MILLISECOND) + TIMERS * self.delay(period);
-            let longest = |includes: &dyn Fn(NodeId) -> bool, over: Time| {
-                let updates = self.unserved.iter().copied().filter(|operation| {
-                    is_update(operation)
-                        && operation.node.is_some_and(|node| period.serves(node) && includes(node))
-                });
-                let span = (period.from, period.until);
-                self.times.longest_unserved(updates, &served, span).filter(|known| known.length() > over)
+        let mut judged = 0;
+        for period in Connectivity::longer_than(evidence, limit).periods().iter().filter(driven) {
+            let limit = limit + TIMERS * self.delay(period);
+            let majority = period.connected_majority().or_else(|| period.star());
+            let must_serve = |node: NodeId| {
+                period.serves(node)
+                    && period.is_voter(node)
+                    && majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
             };
-            let excused_min = limit.min(2 * self.times.answer);
-            let Some(anywhere) = longest(&|_| true, excused_min) else { continue };
-            let majority = period.connected_majority();
-            let unserved = match &majority {
-                Some(majority) => longest(&|node| majority.contains(&node) && period.is_voter(node), limit),
-                // Without a connected majority, no service is required. The excuse is reported if the time without
-                // service was longer than `excused_min`.
-                None => Some(anywhere),
-            };
-            let Some(unserved) = unserved else { continue };
-            let Unserved { from, until, .. } = unserved;
-            let outage = Outage { evidence: self.evidence, period, majority, from, until };
-            match outage.excuse() {
-                Some(excuse) => {
-                    let (_, longest) = excused.entry(excuse.name).or_insert((excuse, 0));
-                    *longest = unserved.length().max(*longest);
+            let is_due =
+                |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
+            let updates = self.unserved.iter().copied().filter(is_due);
+            let unserved = self.times.longest_unserved(updates, &served, (period.from, period.until));
+            let unserved = unserved.filter(|unserved| unserved.length() > limit);
+            let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
+            let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
+            let (from, until) =
+                unserved.map_or((period.from, period.until), |known| (known.from, known.until));
+            let outage = Outage { evidence, period, majority, from, until, election: self.times.answer };
+            match (outage.excuse(), unserved) {
+                (Some(excuse), Some(_)) => {
+                    let longest = self.excused.entry(excuse).or_default();
+                    *longest = (until - from).max(*longest);
                 }
-                None => anomalies.push(self.no_service(&outage, &unserved, limit)),
+                (None, Some(unserved)) => {
+                    self.add(self.no_service(&outage, &unserved, limit), &unserved, limit)
+                }
+                // Service between the faults shows nothing about service under faults.
+                (None, None) if is_requested && until - from > limit && period.disturbed == has_faults => {
+                    judged += 1
+                }
+                (_, None) => {}
             }
         }
-        (anomalies, excused)
+        judged
+    }
+
+    fn add(&mut self, anomaly: Anomaly, unserved: &Unserved, limit: Time) {
+        // A fault cannot be extended like the recovery. So a short overload must not hide an outage that is barely too long.
+        let half_overloaded = counted(unserved.length(), unserved.length() / 2);
+        if counted_between(&self.evidence.history, unserved.from, unserved.until) > limit.min(half_overloaded)
+        {
+            self.anomalies.push(anomaly);
+        } else {
+            self.overloaded = anomaly.text.into_iter().next();
+        }
     }
 
     /// Returns the delay that a busy machine caused: the longest time between the timeout of a request and the moment
@@ -126,9 +130,13 @@ impl<'a> Service<'a> {
 
     fn no_service(&self, outage: &Outage<'_>, unserved: &Unserved, limit: Time) -> Anomaly {
         let majority = outage.majority.iter().flatten().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let nodes = match outage.period.centre().filter(|_| outage.period.connected_majority().is_none()) {
+            Some(centre) => format!("{centre} is connected with all nodes"),
+            None => format!("{majority} are a connected majority"),
+        };
         let mut text = vec![
             format!(
-                "{majority} are a connected majority, but no update succeeded for {}, the limit is {}",
+                "{nodes}, but no update succeeded for {}, the limit is {}",
                 seconds(unserved.length()),
                 seconds(limit)
             ),
@@ -153,7 +161,7 @@ impl<'a> Service<'a> {
     }
 
     /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.
-    pub(crate) fn of_nodes(&self, limit: Time) -> Vec<Anomaly> {
+    pub(crate) fn judge_nodes(&mut self, limit: Time) {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
         for &operation in &self.unserved {
             // A watch waits for the updates of other clients, so it can time out on a node that serves.
@@ -161,7 +169,6 @@ impl<'a> Service<'a> {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }
-        let mut anomalies = Vec::new();
         let connectivity = Connectivity::longer_than(self.evidence, limit);
         for ((kind, node), requests) in groups {
             let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
@@ -188,9 +195,12 @@ impl<'a> Service<'a> {
             ];
             text.extend(self.in_force(&unserved));
             let events = vec![self.evidence.history.locate(unserved.event)];
-            anomalies.push(Anomaly { title: "unavailable for too long".to_owned(), text, events });
+            self.add(
+                Anomaly { title: "unavailable for too long".to_owned(), text, events },
+                &unserved,
+                limit,
+            );
         }
-        anomalies
     }
 }
 
@@ -215,7 +225,7 @@ impl Period {
 
 /// Returns whether the operation changes the state and succeeds whenever the cluster serves clients. Operations on
 /// locks and elections are excluded, because a client may have to wait for another client.
-fn is_update(operation: &Operation) -> bool {
+pub(crate) fn is_update(operation: &Operation) -> bool {
     match &operation.op {
         Op::Read { .. }
         | Op::Acquire { .. }

@@ -3,7 +3,8 @@
 //! ```text
 //! # What the story shows and why it matters.
 //! check linearizable            (for a situation: look split-vote)
-//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete)
+//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete | successor)
+//! expect known-limit faulty-disk the reason
 //! expect situation split-vote   (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership      (which events the traces contain; default: all)
@@ -26,13 +27,15 @@
 //! fault kill inject installed n1      (a partition separates these nodes from all other nodes of the story)
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
+//! fault slow-fsync inject installed delay 800 n1   (in milliseconds)
+//! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
 //! n1: boot term=1 vote=n2 snapshot=0 last=3@1
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
-//! n1: members 5 n1 n2 | members-committed 5 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | expire 2000 | exit | group-leader g2 1
+//! n1: members 5 n1 n2 | members-committed 5 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | expire 2000 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
 //! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
@@ -249,10 +252,21 @@ impl<'a> Words<'a> {
                 let (heartbeat_ms, election_ms) = (self.number(), self.number());
                 let [pre_vote, check_quorum, punctual] =
                     ["pre-vote", "check-quorum", "punctual"].map(|word| self.words.contains(&word));
-                expectations.raft =
-                    Some(RaftSettings { heartbeat_ms, election_ms, pre_vote, check_quorum, punctual });
+                expectations.raft = Some(RaftSettings {
+                    heartbeat_ms,
+                    election_ms,
+                    pre_vote,
+                    check_quorum,
+                    punctual,
+                    approximate: false,
+                });
             }
             "complete" => expectations.complete = true,
+            "successor" => expectations.successor = true,
+            "known-limit" => {
+                let limit = serde_json::from_value(self.next().into()).expect("a known limit");
+                expectations.known_limits.insert(limit, self.rest());
+            }
             "traces" => {
                 expectations.trace_coverage = match self.next() {
                     "leadership" => TraceCoverage::Leadership,
@@ -308,18 +322,26 @@ impl<'a> Words<'a> {
                     self.next();
                     Backup { began_ns: self.time(), ended_ns: self.time() }
                 });
+                let sync_delay_ms = (self.peek() == "delay").then(|| {
+                    self.next();
+                    self.number()
+                });
                 let (nodes, cut) = self.nodes_and_cut(&fault);
                 let effect = match phase {
                     FaultPhase::Inject if cut.is_empty() => FaultEffect::of_named(&fault, &nodes, &receipt),
                     FaultPhase::Inject => FaultEffect { cut, ..FaultEffect::default() },
                     FaultPhase::Heal => FaultEffect::default(),
                 };
-                let effect = Box::new(FaultEffect { backup, ..effect });
+                let effect = Box::new(FaultEffect { sync_delay_ms, backup, ..effect });
                 Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
             }
             "overload" => {
                 self.next();
                 Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") }
+            }
+            "error" | "panic" => {
+                let panic = self.next() == "panic";
+                Event::NodeError { time, node: self.parse("a node"), panic, text: self.rest() }
             }
             "death" => {
                 self.next();
@@ -664,6 +686,7 @@ impl<'a> Words<'a> {
                 TraceEvent::Diagnostic(DiagnosticEvent::SecondResponse(Box::new(responses)))
             }
             "failpoint" => TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name: self.rest() }),
+            "reset" => TraceEvent::Diagnostic(DiagnosticEvent::Reset),
             "exit" => TraceEvent::Diagnostic(DiagnosticEvent::Exit),
             _ => self.fail("a trace event"),
         }

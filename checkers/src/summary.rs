@@ -73,16 +73,19 @@ fn count_operations(history: &History) -> OperationCounts {
 }
 
 fn count_leaders(traces: &[Trace]) -> (u64, Term) {
-    let mut elections: u64 = 0;
-    let mut highest = 0;
-    for line in traces.iter().flat_map(Trace::lines) {
-        match line.event {
-            TraceEvent::Role { role: Role::Leader, term } => {
-                elections += 1;
-                highest = highest.max(term);
+    let (mut elections, mut highest) = (0_u64, 0);
+    for trace in traces {
+        let mut led = None;
+        for line in trace.lines() {
+            match line.event {
+                TraceEvent::Role { role: Role::Leader, term } => {
+                    // A leader that resumes its term after a restart was not elected again.
+                    elections += u64::from(led.replace(term) != Some(term));
+                    highest = highest.max(term);
+                }
+                TraceEvent::Term { term } | TraceEvent::Boot { term, .. } => highest = highest.max(term),
+                _ => {}
             }
-            TraceEvent::Term { term } | TraceEvent::Boot { term, .. } => highest = highest.max(term),
-            _ => {}
         }
     }
     (elections.saturating_sub(1), highest)

@@ -345,6 +345,15 @@ pub enum DiagnosticEvent {
         /// The name of the failpoint.
         name: String,
     },
+    /// The node has discarded its Raft state on purpose, so its terms begin again.
+    Reset,
+    /// The log of the node contains a term below an earlier one, but does not show that the node took a role in it.
+    OlderTerm {
+        /// The lower term.
+        term: Term,
+    },
+    /// The log of the node shows that it leads, but not in which term.
+    LeaderWithoutTerm,
     /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
     /// record its own end.
     Exit,
@@ -655,6 +664,9 @@ fn read_diagnostic(line: &Line<'_>, event: &str) -> Result<Option<DiagnosticEven
             second: line.field("second")?,
         })),
         "failpoint" => DiagnosticEvent::Failpoint { name: line.field("name")? },
+        "reset" => DiagnosticEvent::Reset,
+        "older_term" => DiagnosticEvent::OlderTerm { term: number(line, "term")? },
+        "leader_without_term" => DiagnosticEvent::LeaderWithoutTerm,
         "exit" => DiagnosticEvent::Exit,
         _ => return Ok(None),
     }))

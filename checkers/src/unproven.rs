@@ -5,28 +5,21 @@
 //! because no fault excuses them.
 
 use crate::finding::{Finding, Verdict, seconds};
-use crate::history::{Event, Evidence, FaultPhase, History, Outcome, Phase, Receipt};
-use crate::overload;
+use crate::history::{Event, Evidence, FaultPhase, History, Outcome, Receipt};
 
-/// The checkers whose verdict depends on when the faults ended, and on the speed of the machine.
+/// The checkers whose verdict depends on when the faults ended.
 const OF_OUTAGES: &[&str] = &["disturbance", "message-storm", "recovery", "availability", "bounds"];
 
-/// Changes the findings about outages from invalid to unknown if the harness left a fault in force, or if the machine was
-/// overloaded.
+/// Changes the findings about outages from invalid to unknown if the harness left a fault in force.
 pub(crate) fn excuse_outages(history: &History, findings: &mut [Finding]) {
     let is_outage = |finding: &&mut Finding| {
         finding.verdict == Verdict::Invalid && OF_OUTAGES.contains(&finding.checker.as_str())
     };
     for finding in findings.iter_mut().filter(is_outage) {
-        let phase = if finding.checker == "recovery" { Phase::Recovery } else { Phase::Drive };
-        if let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) {
-            finding.summary = format!("not judged, because {failed}");
-        } else if let Some(overload) = overload::since(history, history.phase_start(phase).unwrap_or(0)) {
-            finding.summary =
-                format!("{overload}; replay the run with less load to confirm this: {}", finding.summary);
-        } else {
-            continue;
-        }
+        let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) else {
+            return;
+        };
+        finding.summary = format!("not judged, because {failed}");
         finding.verdict = Verdict::Unknown;
         finding.anomalies.clear();
     }

@@ -30,6 +30,7 @@ mod audit;
 mod clients;
 mod deaths;
 mod environment;
+mod errors;
 mod failpoints;
 mod machine;
 mod maintenance;
@@ -40,6 +41,7 @@ mod restarts;
 use clients::PausedClients;
 use deaths::UnreportedDeath;
 pub use deaths::{Death, Supervisor};
+use errors::Errors;
 use failpoints::ArmedFailpoints;
 use machine::Machine;
 use maintenance::Maintained;
@@ -68,6 +70,7 @@ struct Shared {
     processes: Mutex<BTreeMap<NodeId, Process>>,
     /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
     unreported: Mutex<Vec<UnreportedDeath>>,
+    errors: BTreeMap<NodeId, Mutex<Errors>>,
     armed_failpoints: ArmedFailpoints,
     restarts: Restarts,
     /// The nodes whose disk was wiped. For each wiped node, this map contains the cluster members that the node finds
@@ -123,6 +126,8 @@ impl Cluster {
             .map_err(|error| Error::harness(format!("failed to start the observer: {error}")))?;
         let clocks = environment::clocks(plan, &nodes)?;
         let processes = Mutex::new(nodes.iter().map(|&node| (node, Process::Down)).collect());
+        let errors =
+            specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
         Ok(Self {
             shared: Arc::new(Shared {
                 system,
@@ -135,6 +140,7 @@ impl Cluster {
                 observer,
                 processes,
                 unreported: Mutex::default(),
+                errors,
                 armed_failpoints: ArmedFailpoints::default(),
                 restarts: Restarts::default(),
                 wiped: Mutex::default(),

@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId, Op, Phase};
+use checkers::overload;
 use nemesis::schedule::Schedule;
 use nemesis::{actor, mutant};
 use rand::{RngExt, SeedableRng};
@@ -264,7 +265,9 @@ impl Process {
         let completion = self.cluster.as_client(self.node, operation).await;
         self.cluster.keep_second_responses(self.node, self.client.take_second_responses());
         match completion {
-            Completion::Ok(_) => self.cluster.observer().acknowledged(self.node),
+            Completion::Ok(_) => {
+                self.cluster.observer().acknowledged(self.node, has_written(op, &completion))
+            }
             Completion::Info { .. } => self.id = self.recorder.new_process(),
             Completion::Fail { .. } => (),
         }
@@ -311,13 +314,15 @@ async fn probe_all_nodes(
             }
         });
     }
-    // Wait no longer than the recovery limit. The checker decides from the history whether every node recovered within
-    // the recovery limit.
-    let limit = Duration::from_millis(plan.recovery_limit_ms);
-    let served = timeout(limit, async { while probes.join_next().await.is_some() {} });
+    // Wait no longer than the recovery limit, which an overload extends. The checker decides from the history whether every
+    // node recovered within the limit.
+    let (began, overloaded) = (Instant::now(), recorder.overloaded());
+    let waited_ms = || {
+        overload::counted(began.elapsed().as_nanos() as u64, recorder.overloaded() - overloaded) / 1_000_000
+    };
     tokio::select! {
-        _ = served => (),
-        () = stop.wait() => (),
+        () = async { while probes.join_next().await.is_some() {} } => (),
+        () = async { while waited_ms() < plan.recovery_limit_ms && stop.sleep(PROBE_PERIOD).await {} } => (),
     }
     // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
     // is unknown.

@@ -13,8 +13,8 @@ use checkers::history::{Event, Format, HistoryReader, NodeId, Phase, Recording};
 use checkers::judge::{Judged, Question};
 use checkers::situations::{self, Observed};
 use checkers::{
-    Budget, CHECKERS, Checker, Diagnosis, Evidence, Expectations, Finding, History, MajorityService,
-    Malformed, Summary, Trace, Verdict, Warning, picture,
+    Budget, CHECKERS, Checker, Diagnosis, Evidence, Expectations, Finding, History, Malformed, Summary,
+    Trace, Verdict, Warning, picture,
 };
 use nemesis::mutant;
 use systems::error::{Error, Result};
@@ -32,11 +32,6 @@ pub struct Judgement {
     pub verdict: Verdict,
     /// One finding per checker.
     pub findings: Vec<Finding>,
-    /// Checkers that did not run because the traces of the system do not contain the events that they need.
-    pub left_out: Vec<&'static str>,
-    /// The reason why the checkers do not judge whether a connected majority serves requests, if the plan excludes this
-    /// check.
-    pub service_not_judged: Option<String>,
     /// Counts of operations, leader changes and faults.
     pub summary: Summary,
     /// The cause of the violation, if the run is invalid.
@@ -104,22 +99,13 @@ pub(crate) fn judge_new_run(run: &RunDir, ledger: Option<Ledger>) -> Result<Judg
     report(run, with_traces(run, plan, history, warnings)?, false)
 }
 
-fn report(
-    run: &RunDir,
-    (mut evidence, warnings): (Evidence, Vec<Warning>),
-    always: bool,
-) -> Result<Judgement> {
+fn report(run: &RunDir, (evidence, warnings): (Evidence, Vec<Warning>), always: bool) -> Result<Judgement> {
     let plan = run.read_plan()?;
-    let left_out = checkers::finding::not_applicable(CHECKERS, &mut evidence);
-    let service_not_judged = match &evidence.expectations.majority_service {
-        MajorityService::NotJudged(reason) => Some(reason.clone()),
-        MajorityService::Required(_) | MajorityService::Unspecified => None,
-    };
     let judgement = thread::scope(|scope| {
         let observing = scope.spawn(|| situations::observe(&evidence));
         let judgement = judge(CHECKERS, &evidence, Budget::default(), warnings);
         let situations = observing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Judgement { situations, left_out, service_not_judged, ..judgement }
+        Judgement { situations, ..judgement }
     });
     let findings = checkers::finding::to_json(&judgement.findings, &evidence);
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
@@ -181,7 +167,7 @@ fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
     let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
     let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
         Event::Fault { nodes, .. } => &nodes[..],
-        Event::Death { node, .. } => std::slice::from_ref(node),
+        Event::Death { node, .. } | Event::NodeError { node, .. } => std::slice::from_ref(node),
         Event::Invoke { .. } | Event::Complete { .. } | Event::Overload { .. } | Event::Phase { .. } => &[],
     });
     let last = operation_nodes.chain(affected_nodes.copied()).max().filter(|node| node.0 > plan.nodes);
@@ -372,8 +358,6 @@ fn judgement(evidence: &Evidence, mut findings: Vec<Finding>, warnings: Vec<Warn
     Judgement {
         verdict,
         findings,
-        left_out: Vec::new(),
-        service_not_judged: None,
         summary,
         diagnosis,
         situations: Vec::new(),
@@ -407,6 +391,8 @@ fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warn
         summary: "the end of the history is missing, so it was not judged".to_owned(),
         anomalies: Vec::new(),
         checked: BTreeMap::new(),
+        not_checked: Vec::new(),
+        is_skipped: false,
     })
 }
 

@@ -22,6 +22,8 @@ pub enum Kind {
     System,
     /// An option that has no effect.
     Option,
+    /// An operation of the workload that the clients do not send.
+    Operation,
     /// A fault that is not injected.
     Fault,
     /// A situation that the run need not reach.

@@ -24,6 +24,7 @@ use systems::Observe;
 
 use crate::logs::BoundedLog;
 use source::Source;
+pub(crate) use source::Tail;
 
 mod source;
 
@@ -65,6 +66,8 @@ struct View {
     newest: Option<(u64, NodeId)>,
     /// Number of leader changes since the first leader.
     changes: u64,
+    /// The term of the newest leader at the time of the last acknowledged write.
+    written_term: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -152,8 +155,11 @@ impl Observer {
     }
 
     /// Counts an operation that a client completed through this node.
-    pub fn acknowledged(&self, node: NodeId) {
+    pub fn acknowledged(&self, node: NodeId, is_write: bool) {
         let mut view = self.view.lock().expect(UNPOISONED);
+        if is_write {
+            view.written_term = view.newest.map_or(0, |(term, _)| term);
+        }
         view.nodes.entry(node).or_default().signals.acknowledged += 1;
     }
 
@@ -164,6 +170,7 @@ impl Observer {
         Signals {
             leader: view.leader().map(|(node, _)| node),
             elections: view.newest.map_or(0, |_| view.changes + 1),
+            written_term: view.written_term,
             nodes: view.nodes.iter().map(|(&node, seen)| (node, seen.signals.clone())).collect(),
         }
     }
@@ -307,7 +314,7 @@ mod tests {
         trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
         wait(Some((NodeId(2), 5)));
         assert_eq!(observer.leader_changes(), 1);
-        observer.acknowledged(NodeId(2));
+        observer.acknowledged(NodeId(2), true);
         let lines = [
             r#"{"event":"append","term":5,"first_index":4,"entries":[[5,"a"],[5,"b"]]}"#,
             r#"{"event":"commit","term":5,"index":4,"entry_term":5}"#,

@@ -1,6 +1,7 @@
 //! Detects an overloaded machine, so that the checkers do not blame the system for it.
 //!
-//! Once per second, a thread computes for 10 ms of processor time, and measures the real time until it is done. Unlike the
+//! Once per second, a thread computes for 10 ms of processor time, and measures the real time until it is done. A few busy
+//! processes per processor are normal during a run, so small slowdowns are not recorded. Unlike the
 //! load average, this also shows the processor quota of a container.
 
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use checkers::overload::SLOWDOWN;
 use nix::time::{ClockId, clock_gettime};
 use systems::error::{Error, Result};
 
@@ -16,8 +18,6 @@ use crate::recorder::Recorder;
 const PERIOD: Duration = Duration::from_secs(1);
 /// This is several time slices long, because the scheduler prefers a thread that has just woken up.
 const WORK: Duration = Duration::from_millis(10);
-/// The lowest slowdown that is recorded. A few busy processes per processor are normal during a run.
-const SLOWDOWN_MIN: u32 = 5;
 
 /// A thread that records overloads in the history, until this value is dropped.
 pub(crate) struct Monitor {
@@ -34,7 +34,7 @@ impl Monitor {
                 compute();
                 let period = began.elapsed();
                 let slowdown = period.saturating_sub(PERIOD).div_duration_f64(WORK) as u32;
-                if slowdown >= SLOWDOWN_MIN {
+                if slowdown >= SLOWDOWN {
                     recorder.overload(period, slowdown);
                 }
                 began = Instant::now();

@@ -104,8 +104,8 @@ impl Report<'_> {
         let about =
             [plan.system_label(), plan.workload.clone(), format!("seed {}", plan.seed), self.run.date()];
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
-        let causes =
-            self.diagnosis.map(|diagnosis| std::iter::once(&diagnosis.cause).chain(&diagnosis.fault));
+        let causes = self.diagnosis.map(Diagnosis::sentences);
+        let not_checked = checkers::finding::not_checked(self.findings);
         html! {
             header id="summary" class=(verdict.to_string()) {
                 p.run { (one_line(&about)) " · harness " (plan.harness) }
@@ -114,6 +114,9 @@ impl Report<'_> {
                     p.cause { (one_line(cause)) }
                 }
                 @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @if verdict == Verdict::Valid && !not_checked.is_empty() {
+                    p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
+                }
                 dl.commands {
                     @for (label, command) in self.commands(verdict) {
                         dt { (label) } dd { code { (one_line(&command)) } }
@@ -124,7 +127,12 @@ impl Report<'_> {
                 h2 { "Findings" }
                 table {
                     thead { tr { th scope="col" { "Verdict" } th scope="col" { "Checker" } th scope="col" { "Finding" } th scope="col" { "Time" } } }
-                    tbody { @for (number, finding) in by_severity(&timeline.findings) { (finding_row(number, finding)) } }
+                    tbody {
+                        @for (number, finding) in by_severity(&timeline.findings) { (finding_row(number, finding)) }
+                        @for item in &not_checked {
+                            tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
+                        }
+                    }
                 }
             }
             @if !timeline.faults.is_empty() {

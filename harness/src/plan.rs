@@ -77,7 +77,7 @@ pub struct Plan {
     pub rate: u32,
     /// Duration of the drive phase, in which clients send requests and the nemesis injects faults.
     pub time_limit_ms: u64,
-    /// The longest extension of the drive phase for faults that had to wait until the nodes served again.
+    /// The longest extension of the drive phase for faults that had to wait for a successor, or until the nodes served again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overtime_ms: Option<u64>,
     /// Time after which a client stops waiting for a response.
@@ -217,7 +217,7 @@ impl Plan {
     #[must_use]
     pub fn in_environment(mut self, simulation: Option<simulation::Environment>) -> Self {
         self.simulation = simulation;
-        self.expectations.raft = raft_settings(&self.system, &self.settings, simulation.is_some());
+        self.expectations.raft = Some(raft_settings(&self.system, &self.settings, simulation.is_some()));
         self
     }
 
@@ -344,7 +344,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let (system, workload, operation_kinds) = check_system(config)?;
     check_consistency(config)?;
     let streams = Streams::draw(seed);
-    let is_check_quorum_requested = config.settings.check_quorum;
+    let is_check_quorum_requested = config.settings.has_check_quorum();
     let mut drawn = config.clone();
     if config.variety == Variety::Swarm {
         drawn = swarm::draw(config, stream(seed, SETTINGS));
@@ -367,25 +367,39 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     }
     maintenance::check(config, &schedule, system)?;
     check_failpoints(&schedule, system)?;
-    let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.check_quorum;
+    let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.has_check_quorum();
+    let mut left_out = left_out(config, &schedule, is_leader_visible);
+    for kind in workload.operation_kinds().iter().filter(|kind| !operation_kinds.contains(kind)) {
+        left_out.add(
+            Kind::Operation,
+            kind.name(),
+            format!("the clients of {} do not support it", system.name()),
+        );
+    }
+    let situations = required_situations(config, system)?;
+    let bounds =
+        config.scenario.as_ref().map(|scenario| scenario.bounds(&config.settings)).unwrap_or_default();
     let expectations = Expectations {
         nodes: (1..=config.nodes).map(NodeId).collect(),
         operation_kinds,
         ok_operations_min: ok_operations_min(config),
         faults: expected_faults(&schedule, config.scenario.is_some()),
-        situations: required_situations(config, system)?,
+        // A scenario states its own purpose by situations or bounds.
+        successor: config.scenario.is_none() || (situations.is_empty() && bounds.is_empty()),
+        situations,
         recovery_limit_ms: config.recovery_limit_ms,
-        raft: raft_settings(&config.system, &config.settings, false),
+        raft: Some(raft_settings(&config.system, &config.settings, false)),
         complete: true,
         consistency: config.consistency,
         trace_coverage: system.facts().trace_coverage,
         unavailable_max_ms: config.unavailable_max_ms.filter(|_| !is_check_quorum_drawn_off),
         majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
-        bounds: config
-            .scenario
-            .as_ref()
-            .map(|scenario| scenario.bounds(&config.settings))
-            .unwrap_or_default(),
+        known_limits: config
+            .described
+            .iter()
+            .flat_map(|file| file.description.known_limits.clone())
+            .collect(),
+        bounds,
     };
     Ok(Plan {
         format: FORMAT,
@@ -403,29 +417,28 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         concurrency: config.concurrency,
         rate: config.rate,
         time_limit_ms: config.time_limit_ms,
-        overtime_ms: (config.described.is_some() && config.scenario.is_none())
-            .then_some(config.time_limit_ms),
+        overtime_ms: (config.program.is_some() && config.scenario.is_none()).then_some(config.time_limit_ms),
         operation_timeout_ms: config.operation_timeout_ms,
         recovery_limit_ms: config.recovery_limit_ms,
         tcp: config.tcp.clone(),
         streams,
-        left_out: left_out(config, &schedule, is_leader_visible),
+        left_out,
         schedule,
         expectations,
         simulation: None,
     })
 }
 
-/// The settings for the checkers of timers and messages. Only the traces of raft-kv contain the necessary events.
-fn raft_settings(system: &str, settings: &Settings, punctual: bool) -> Option<RaftSettings> {
-    let Settings { heartbeat_ms, election_ms, pre_vote, check_quorum, .. } = *settings;
-    (system == RaftKv.name()).then_some(RaftSettings {
-        heartbeat_ms,
-        election_ms,
-        pre_vote,
-        check_quorum,
+/// The settings for the checkers of timers and messages. Only the timers of raft-kv are known exactly.
+fn raft_settings(system: &str, settings: &Settings, punctual: bool) -> RaftSettings {
+    RaftSettings {
+        heartbeat_ms: settings.heartbeat_ms,
+        election_ms: settings.election_ms,
+        pre_vote: settings.has_pre_vote(),
+        check_quorum: settings.has_check_quorum(),
         punctual,
-    })
+        approximate: system != RaftKv.name(),
+    }
 }
 
 /// Returns the system, the workload, and those operations of the workload that the clients of the system support. Fails
@@ -486,13 +499,17 @@ fn schedule_spec(config: &RunConfig, is_leader_visible: bool) -> ScheduleSpec<'_
 }
 
 fn random(config: &RunConfig, seed: u64, is_leader_visible: bool) -> Result<Schedule> {
-    let drawn =
-        draw(&schedule_spec(config, is_leader_visible), seed).map(|schedule| match &config.described {
-            // The recovery time of a system that a user describes is not known. So each fault waits until all nodes serve
-            // clients again. Without waits between the faults, the cluster could be unavailable for most of the run.
-            Some(_) => schedule.between_service(config.recovery_limit_ms),
-            None => schedule,
-        });
+    // The usual durations suit the failover of raft-kv. That of another program may take much longer.
+    let drawn = draw(&schedule_spec(config, is_leader_visible), seed).map(|schedule| match config.program {
+        Some(_) => schedule.with_successor(config.time_limit_ms / 2),
+        None => schedule,
+    });
+    let drawn = drawn.map(|schedule| match &config.described {
+        // The recovery time of a system that a user describes is not known. So each fault waits until all nodes serve
+        // clients again. Without waits between the faults, the cluster could be unavailable for most of the run.
+        Some(_) => schedule.between_service(config.recovery_limit_ms),
+        None => schedule,
+    });
     drawn.map_err(|error| {
         let usage = Error::usage(&error);
         match error {
@@ -554,20 +571,23 @@ fn majority_service(
             format!("updates of {} fail without a lease, also in a healthy cluster", workload.name());
         return MajorityService::NotJudged(reason);
     }
-    let Some(elections) = system.facts().elects_within else {
-        return MajorityService::NotJudged(format!(
-            "{} has no documented limit for elections",
-            system.name()
-        ));
+    let stated_ms = config.described.as_ref().and_then(|file| file.description.settings.failover_ms);
+    let elections_ms =
+        system.facts().elects_within.map(|timeouts| config.settings.election_ms.saturating_mul(timeouts));
+    let Some(failover_ms) = stated_ms.or(elections_ms).or(config.unavailable_max_ms) else {
+        return MajorityService::NotJudged(match config.described {
+            Some(_) => {
+                "the description states neither `settings.election_ms` nor `settings.failover_ms`".to_owned()
+            }
+            None => {
+                format!("{} has no documented limit for a failover; see --unavailable-max-ms", system.name())
+            }
+        });
     };
     let unobserved_ms =
         if config.operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS { config.operation_timeout_ms } else { 0 };
     MajorityService::Required(ServiceTimes {
-        limit_ms: config
-            .settings
-            .election_ms
-            .saturating_mul(elections)
-            .saturating_add(schedule.packet_delay_ms() + unobserved_ms),
+        limit_ms: failover_ms.saturating_add(schedule.packet_delay_ms() + unobserved_ms),
         answer_ms: config.settings.election_ms,
         operation_timeout_ms: config.operation_timeout_ms,
     })

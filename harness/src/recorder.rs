@@ -34,6 +34,7 @@ pub struct Recorder {
     writer: Mutex<Writer>,
     next_process: AtomicU32,
     counts: Counts,
+    overloaded: AtomicU64,
     ledger: Ledger,
     in_force: Mutex<Vec<ActiveFault>>,
     /// The first write error. A write error ends the run, because the checkers cannot judge events that are not
@@ -89,6 +90,7 @@ impl Recorder {
             writer: Mutex::new(Writer { file, stream_checker: None, violation: None }),
             next_process: AtomicU32::new(0),
             counts: Counts::default(),
+            overloaded: AtomicU64::new(0),
             ledger,
             in_force: Mutex::default(),
             write_error: Mutex::new(None),
@@ -154,8 +156,19 @@ impl Recorder {
         self.record(|time| Event::Death { time, node, status: status.to_owned(), crash, log: log.to_vec() });
     }
 
+    /// Records an error or a panic in the log of a node.
+    pub(crate) fn node_error(&self, node: NodeId, panic: bool, text: String) {
+        self.record(|time| Event::NodeError { time, node, panic, text });
+    }
+
+    /// The total time for which the machine has been overloaded, in nanoseconds.
+    pub(crate) fn overloaded(&self) -> Time {
+        self.overloaded.load(Ordering::Relaxed)
+    }
+
     /// Records that the machine was overloaded during the `period` that ends now.
     pub(crate) fn overload(&self, period: Duration, slowdown: u32) {
+        self.overloaded.fetch_add(period.as_nanos() as Time, Ordering::Relaxed);
         self.record(|time| Event::Overload {
             time,
             began: time.saturating_sub(period.as_nanos() as Time),

@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use checkers::{Finding, Verdict};
+use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 use systems::error::{Error, Result};
 use systems::file;
@@ -102,6 +102,9 @@ pub struct Found {
     pub verdict: Verdict,
     /// One finding per checker.
     pub findings: Vec<Finding>,
+    /// The promises that the verdict does not cover.
+    #[serde(default)]
+    pub not_checked: Vec<NotChecked>,
 }
 
 /// Reads the saved findings of a failure.

@@ -40,8 +40,8 @@ pub(crate) fn draw(config: &RunConfig, seed: u64) -> RunConfig {
         snapshot_entries: draw_or_keep(base.snapshot_entries, SNAPSHOT_ENTRIES, &mut rng),
         // PreVote and CheckQuorum are optional in Raft. Without these mechanisms, terms increase and leaders are
         // deposed more often, but safety must still hold.
-        pre_vote: base.pre_vote && draw_or_keep(true, &[true, false], &mut rng),
-        check_quorum: base.check_quorum && draw_or_keep(true, &[true, false], &mut rng),
+        pre_vote: base.pre_vote.map(|is_on| is_on && draw_or_keep(true, &[true, false], &mut rng)),
+        check_quorum: base.check_quorum.map(|is_on| is_on && draw_or_keep(true, &[true, false], &mut rng)),
         ..base.clone()
     };
     let percent = draw_or_keep(100, RATE_PERCENT, &mut rng);
@@ -96,10 +96,13 @@ mod tests {
         let plans = (0..50).map(|seed| plan(&base, seed).expect("it can run")).collect::<Vec<_>>();
         for plan in &plans {
             let is_judged = matches!(plan.expectations.majority_service, MajorityService::Required(_));
-            assert_eq!(is_judged, plan.settings.check_quorum, "seed {}", plan.seed);
+            assert_eq!(is_judged, plan.settings.has_check_quorum(), "seed {}", plan.seed);
         }
-        assert!(plans.iter().any(|plan| !plan.settings.check_quorum), "the swarm disables it in some runs");
-        let settings = Settings { check_quorum: false, ..Settings::default() };
+        assert!(
+            plans.iter().any(|plan| !plan.settings.has_check_quorum()),
+            "the swarm disables it in some runs"
+        );
+        let settings = Settings { check_quorum: Some(false), ..Settings::default() };
         let asked = plan(&RunConfig { settings, ..base }, 1).expect("it can run");
         assert!(matches!(asked.expectations.majority_service, MajorityService::Required(_)));
     }
@@ -157,7 +160,7 @@ mod tests {
         for config in &drawn {
             config.check().expect("drawn values are within the limits");
         }
-        let off = drawn.iter().filter(|config| !config.settings.pre_vote).count();
+        let off = drawn.iter().filter(|config| !config.settings.has_pre_vote()).count();
         assert!((20..90).contains(&off), "PreVote is off in {off} of 200, expected about 50");
         let as_asked = drawn.iter().filter(|config| config.nodes == 5).count();
         assert!((100..170).contains(&as_asked), "{as_asked} of 200 have five nodes, expected about 133");

@@ -18,6 +18,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::actor::NemesisError;
+use crate::draw::BASIC_FAULTS;
 use crate::faults::{self, Fault, Needs};
 use crate::params::Params;
 use crate::target::{Roles, Target, roles};
@@ -157,6 +158,18 @@ impl Schedule {
                 step.trigger = Some(Trigger { when, within_ms, otherwise: Otherwise::Skip });
             }
             last_end_ms = last_end_ms.max(step.end_ms());
+        }
+        self
+    }
+
+    /// Returns a schedule in which one fault on the leader lasts until a successor has acknowledged a write, but at most
+    /// `within_ms` longer than planned. This is the first partition or pause, because the old leader then misses the write.
+    #[must_use]
+    pub fn with_successor(mut self, within_ms: u64) -> Self {
+        let of_leader = self.steps.iter_mut().filter(|step| step.target == Target::Leader);
+        let basic = of_leader.filter(|step| BASIC_FAULTS.contains(&step.fault.as_str()));
+        if let Some(step) = basic.min_by_key(|step| step.fault == "kill") {
+            step.until = Some(Until { when: Condition::SuccessorWrote, within_ms });
         }
         self
     }

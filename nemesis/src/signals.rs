@@ -16,6 +16,8 @@ pub struct Signals {
     /// The number of leaders that were elected since the start of the run. A node that is elected again in a later term
     /// is counted again.
     pub elections: u64,
+    /// The highest term in which a client has received the acknowledgement of a write.
+    pub written_term: u64,
     /// The observed state of each node.
     pub nodes: BTreeMap<NodeId, NodeSignals>,
 }

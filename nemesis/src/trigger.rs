@@ -74,6 +74,8 @@ pub enum Condition {
         #[serde(default)]
         since: Since,
     },
+    /// Since the time that [`Since::Step`] describes, a leader was elected, and a write was acknowledged in its term.
+    SuccessorWrote,
     /// At least `operations` operations were acknowledged to clients.
     Acknowledged {
         /// The number of operations.
@@ -239,6 +241,9 @@ impl Condition {
         match self {
             Self::LeaderKnown => now.leader.is_some(),
             Self::LeaderElected { times, since } => now.elections - view.since(*since).elections >= *times,
+            Self::SuccessorWrote => {
+                now.elections > view.step.elections && now.written_term > view.step.written_term
+            }
             Self::Acknowledged { operations, since } => {
                 now.acknowledged() - view.since(*since).acknowledged() >= *operations
             }
@@ -268,6 +273,7 @@ impl Condition {
         Some(match self {
             Self::LeaderKnown
             | Self::LeaderElected { .. }
+            | Self::SuccessorWrote
             | Self::Acknowledged { .. }
             | Self::CommitsDiffer { .. } => self.clone(),
             Self::UncommittedTail { of, entries } => {
@@ -315,6 +321,7 @@ impl Condition {
         match self {
             Self::LeaderKnown
             | Self::LeaderElected { .. }
+            | Self::SuccessorWrote
             | Self::Acknowledged { .. }
             | Self::CommitsDiffer { .. } => Ok(()),
             Self::UncommittedTail { of, .. } => target(of),
@@ -352,6 +359,7 @@ impl fmt::Display for Condition {
         };
         match self {
             Self::LeaderKnown => f.write_str("a leader is known"),
+            Self::SuccessorWrote => f.write_str("a new leader has acknowledged a write"),
             Self::LeaderElected { times, since } => {
                 write!(f, "{} elected{}", counted(*times, "leader"), in_words(since))
             }
@@ -399,7 +407,7 @@ mod tests {
             let events = [("role leader".to_owned(), elections)].into_iter().collect();
             (NodeId(number), NodeSignals { acknowledged, last_index, commit_index, events })
         });
-        Signals { leader: leader.map(NodeId), elections, nodes: nodes.collect() }
+        Signals { leader: leader.map(NodeId), elections, written_term: elections, nodes: nodes.collect() }
     }
 
     fn holds(json: &str, now: &Signals, step: &Signals, steps: &[Progress]) -> bool {
@@ -419,6 +427,8 @@ mod tests {
         yes(r#"{"leader-elected":{"times":1}}"#);
         no(r#"{"leader-elected":{"times":2}}"#);
         yes(r#"{"leader-elected":{"times":3,"since":"start"}}"#);
+        yes(r#""successor-wrote""#);
+        assert!(!holds(r#""successor-wrote""#, &Signals { written_term: 2, ..now.clone() }, &before, &steps));
         yes(r#"{"acknowledged":{"operations":6}}"#);
         no(r#"{"acknowledged":{"operations":7}}"#);
         yes(r#"{"acknowledged":{"operations":36,"since":"start"}}"#);

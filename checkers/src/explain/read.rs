@@ -80,12 +80,13 @@ impl Case<'_> {
         new.term > old.term && new.from >= old.from && nodes > 0 && 2 * votes > nodes
     }
 
-    /// Returns whether the system under test uses Raft.
-    fn is_raft(&self) -> bool {
-        matches!(
-            self.evidence.expectations.trace_coverage,
-            TraceCoverage::Everything | TraceCoverage::Leadership
-        )
+    /// Returns whether the anomaly breaks the rules for reads of a system that uses Raft.
+    fn breaks_rules_for_reads(&self) -> bool {
+        self.is_stale_read
+            && matches!(
+                self.evidence.expectations.trace_coverage,
+                TraceCoverage::Everything | TraceCoverage::Leadership
+            )
     }
 
     /// Describes the role that the node considered itself to have when it received or answered a read.
@@ -98,7 +99,7 @@ impl Case<'_> {
                 new.term,
                 seconds(invoked - new.from)
             )];
-            if self.is_raft() {
+            if self.breaks_rules_for_reads() {
                 lines.push("A leader may have been replaced without noticing. Before it answers a read, it must confirm with a".to_owned());
                 lines.push("majority that it still leads (Raft paper §8; thesis §6.4, read index), or hold a lease that excludes a new leader.".to_owned());
             }
@@ -124,11 +125,10 @@ impl Case<'_> {
             Role::PreCandidate | Role::Candidate => "a candidate",
         };
         let leader = self.newest(invoked).map(|newest| format!("; {} led term {}", newest.node, newest.term));
-        let mut lines = vec![format!(
-            "When {node} answered, it was {role} in term {term}{}.",
-            leader.unwrap_or_default()
-        )];
-        if self.is_raft() {
+        let term = if term == 0 { String::new() } else { format!(" in term {term}") };
+        let mut lines =
+            vec![format!("When {node} answered, it was {role}{term}{}.", leader.unwrap_or_default())];
+        if self.breaks_rules_for_reads() {
             lines.push("The state of a follower may be old. To answer a read, it must request the commit index of the leader, the leader".to_owned());
             lines.push("must confirm with a majority that it still leads, and the follower must have applied the log up to that index (thesis §6.4).".to_owned());
         }

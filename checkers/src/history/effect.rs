@@ -34,6 +34,9 @@ pub struct FaultEffect {
     /// Nodes whose disks fail, are full, are slow or return wrong data.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub faulty_disk: BTreeSet<NodeId>,
+    /// The time by which the faulty disks delay each sync, in milliseconds; `None` if they are not slow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sync_delay_ms: Option<u64>,
     /// Nodes that lost data which they had written but not synced.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_unsynced: BTreeSet<NodeId>,

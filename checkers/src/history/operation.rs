@@ -230,6 +230,7 @@ impl Event {
             | Event::Complete { time, .. }
             | Event::Fault { time, .. }
             | Event::Death { time, .. }
+            | Event::NodeError { time, .. }
             | Event::Overload { time, .. }
             | Event::Phase { time, .. } => time,
         }
@@ -363,7 +364,11 @@ impl Pairing {
                 operation.complete_event = Some(event_index);
                 completions.push(u32::try_from(open).expect("operations in memory are counted in 32 bits"));
             }
-            Event::Fault { .. } | Event::Death { .. } | Event::Overload { .. } | Event::Phase { .. } => {
+            Event::Fault { .. }
+            | Event::Death { .. }
+            | Event::NodeError { .. }
+            | Event::Overload { .. }
+            | Event::Phase { .. } => {
                 incidents.push((event_index, event));
             }
         }

@@ -110,6 +110,13 @@ enum EventLine<'a> {
         crash: bool,
         log: &'a [String],
     },
+    NodeError {
+        time: Time,
+        r#type: &'static str,
+        node: NodeId,
+        panic: bool,
+        text: &'a str,
+    },
     Overload {
         time: Time,
         began: Time,
@@ -140,6 +147,9 @@ impl<'a> From<&'a Event> for EventLine<'a> {
             }
             Event::Death { time, node, ref status, crash, ref log } => {
                 EventLine::Death { time, r#type: "death", node, status, crash, log }
+            }
+            Event::NodeError { time, node, panic, ref text } => {
+                EventLine::NodeError { time, r#type: "node-error", node, panic, text }
             }
             Event::Overload { time, began, slowdown } => {
                 EventLine::Overload { time, began, r#type: "overload", slowdown }
@@ -275,6 +285,12 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             crash: line.field("crash")?,
             log: line.field("log")?,
         }),
+        "node-error" => Ok(Event::NodeError {
+            time,
+            node: line.field("node")?,
+            panic: line.field("panic")?,
+            text: line.field("text")?,
+        }),
         "overload" => {
             Ok(Event::Overload { time, began: line.field("began")?, slowdown: line.field("slowdown")? })
         }
@@ -282,7 +298,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
         unknown => Err(line.malformed(
             "type",
             format!(
-                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, overload or phase"
+                "`{unknown}` is not a type; expected invoke, ok, fail, info, fault, death, node-error, overload or phase"
             ),
         )),
     }

@@ -203,7 +203,11 @@ impl Stream {
                 self.state = State::Violated;
                 Some(Violation { key: self.key.clone(), time: *time, process: *process, problem })
             }
-            Event::Fault { .. } | Event::Death { .. } | Event::Overload { .. } | Event::Phase { .. } => None,
+            Event::Fault { .. }
+            | Event::Death { .. }
+            | Event::NodeError { .. }
+            | Event::Overload { .. }
+            | Event::Phase { .. } => None,
         }
     }
 

@@ -5,7 +5,7 @@
 //! index again after a restart is correct.
 
 use super::{Anomalies, entry_map, events, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::trace::{Digest, LogIndex, Place, TraceEvent};
 
@@ -20,12 +20,12 @@ impl Checker for AtMostOnce {
         "a request of a client is applied at no more than one index (Raft thesis, 6.3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "each request is applied once"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut anomalies = Anomalies::new();
@@ -45,11 +45,9 @@ impl Checker for AtMostOnce {
                 });
             }
         }
-        let valid = match requests {
-            0 => "no applied entry names a request".to_owned(),
-            requests => format!("{}, each applied at one index", count(requests, "request")),
-        };
-        anomalies.finding(self, evidence, valid).with_checked("requests", requests)
+        let valid = format!("{}, each applied at one index", count(requests, "request"));
+        let finding = anomalies.finding(self, evidence, valid).with_checked("requests", requests);
+        finding.skipped_if(self, || requests == 0, "no applied entry names a request")
     }
 }
 

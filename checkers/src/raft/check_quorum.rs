@@ -3,12 +3,12 @@
 //! A leader counts the replies once per election timeout. The first count after the loss of the majority may still
 //! include replies, so the leader must step down at the second count.
 
-use super::conditions::{Conditions, Period, settings};
+use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node, Tenure};
 use super::{Anomalies, names, when, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, count, seconds};
-use crate::history::NodeId;
+use crate::history::{NodeId, Time};
 use crate::trace::TraceEvent;
 
 pub(crate) struct CheckQuorum;
@@ -22,12 +22,16 @@ impl Checker for CheckQuorum {
         "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)"
     }
 
+    fn promise(&self) -> &'static str {
+        "a leader without a quorum steps down"
+    }
+
     fn applies(&self, evidence: &Evidence) -> bool {
-        settings(evidence).is_some_and(|settings| settings.check_quorum)
+        evidence.expectations.raft.is_some_and(|settings| settings.check_quorum)
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
         let mut anomalies = Anomalies::new();
         for tenure in &run.steps().tenures {
             let Some((period, silent)) = overstay(run, tenure) else { continue };
@@ -48,15 +52,22 @@ impl Checker for CheckQuorum {
         }
         let leaders = run.steps().tenures.len();
         let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
-        anomalies.finding(self, evidence, valid).with_checked("leaders", leaders)
+        let missing = format!("no leader was cut off for {}", seconds(limit(run)));
+        let finding = anomalies.finding(self, evidence, valid).with_checked("leaders", leaders);
+        finding.skipped_if(self, || !run.isolates_leader(limit(run)), &missing)
     }
+}
+
+/// Returns the time within which a leader without a majority must step down.
+fn limit(run: &Conditions<'_>) -> Time {
+    2 * run.election + run.slack
 }
 
 /// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
 /// commits has a majority, so only the gaps between its commits are searched.
 fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Period, Vec<NodeId>)> {
     let leader = run.steps().node(tenure.leader())?;
-    let limit = 2 * run.election + run.slack;
+    let limit = limit(run);
     let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
     let lines = run.lines(leader.trace, Period { from, until }).iter();
     let commits = lines.filter(|line| matches!(line.event, TraceEvent::Commit { .. }));

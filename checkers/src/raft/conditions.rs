@@ -5,7 +5,8 @@
 
 use std::cell::OnceCell;
 
-use super::steps::{Kind, Step, Steps};
+use super::steps::{Kind, Step, Steps, Tenure};
+use crate::connectivity::Connectivity;
 use crate::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, RaftSettings};
 use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
@@ -25,13 +26,12 @@ const REAL_SLACK_MIN: Time = 10 * SECOND;
 
 /// Returns the Raft settings of a run, if they are known, the traces contain all events, and the history contains all
 /// faults. A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
-pub(super) fn settings(evidence: &Evidence) -> Option<RaftSettings> {
+fn settings(evidence: &Evidence) -> Option<RaftSettings> {
     let has = |phase| evidence.history.phase_start(phase).is_some();
     let has_all_faults = has(Phase::Recovery) || !has(Phase::Drive);
-    evidence
-        .expectations
-        .raft
-        .filter(|_| has_all_faults && evidence.expectations.trace_coverage.is_everything())
+    evidence.expectations.raft.filter(|settings| {
+        !settings.approximate && has_all_faults && evidence.expectations.trace_coverage.is_everything()
+    })
 }
 
 /// A period on the clock of the history, including both ends.
@@ -75,6 +75,20 @@ impl<'a> Conditions<'a> {
             slack,
             steps: OnceCell::new(),
             faults: OnceCell::new(),
+        })
+    }
+
+    /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
+    pub(super) fn isolates_leader(&self, length: Time) -> bool {
+        Connectivity::longer_than(self.evidence, length).periods().iter().any(|period| {
+            // The injection of a fault ends shortly after it has begun to act.
+            let (from, until) = (period.from.saturating_sub(self.election), period.from);
+            let led =
+                self.steps().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
+            let mut running = led
+                .map(Tenure::leader)
+                .filter(|leader| period.running.contains(leader) && !period.faulty.contains(leader));
+            running.any(|leader| period.could_lead().all(|node| node != leader))
         })
     }
 

@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use self::commits::{Commit, Commits};
 use super::log_view::LogView;
 use super::{Anomalies, entry_map, label, silent_nodes, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::hash::FastMap;
 use crate::history::NodeId;
@@ -42,12 +42,12 @@ impl Checker for DurableCommit {
         "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "commits are on a majority of disks"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let disks: Vec<Disk<'_>> = evidence.traces.iter().map(Disk::of).collect();

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use super::{Anomalies, Wipes, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::hash::FastMap;
 use crate::history::NodeId;
@@ -24,12 +24,12 @@ impl Checker for DurableVotes {
         "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "one durable vote per term"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut anomalies = Anomalies::new();
@@ -43,10 +43,9 @@ impl Checker for DurableVotes {
             return Finding::new(self, Verdict::Unknown, "not checked: no node voted");
         }
         let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-        anomalies
-            .finding(self, evidence, valid)
-            .with_checked("votes", votes)
-            .with_checked("restarts", restarts)
+        let finding = anomalies.finding(self, evidence, valid);
+        let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
+        if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
     }
 }
 

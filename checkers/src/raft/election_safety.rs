@@ -1,10 +1,12 @@
 //! Election safety: at most one leader can be elected in a given term (Figure 3).
 //!
-//! Two elections of the same node in one term are also a violation. A leader that has stepped down or died must not be
-//! elected again in the same term, because its log may have changed since the first election.
+//! Two elections of the same node in one term are also a violation, because its log may have changed since the first
+//! election. But a leader may resume its term after a restart, without a campaign, as those of openraft and Redis do. And a
+//! node that has discarded its Raft state on purpose may lead a term that was used before.
 //!
 //! In a system with several Raft groups, each group has its own elections and its own terms.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use super::{Anomalies, events, when, without_traces};
@@ -27,12 +29,12 @@ impl Checker for ElectionSafety {
         "at most one leader per term (Raft, Figure 3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage != TraceCoverage::Nothing
+    fn promise(&self) -> &'static str {
+        "one leader per term"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Leaders) {
             return finding;
         }
         // A cluster that was restored from a backup counts its terms from the beginning.
@@ -45,24 +47,41 @@ impl Checker for ElectionSafety {
         // The term that each leader currently leads. If a leader records the same role and term again, this is not a
         // second election.
         let mut leading: BTreeMap<(NodeId, Group<'_>), Term> = BTreeMap::new();
-        let survives_restarts = evidence.expectations.trace_coverage == TraceCoverage::LastingLeadership;
+        // The leaders that have restarted, and have not campaigned since.
+        let mut restarted = BTreeMap::new();
         for (place, event) in events(evidence) {
             let (group, role, term) = match event {
                 TraceEvent::Role { role, term } => (None, *role, *term),
                 TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term }) => {
                     (Some(group.as_str()), *role, *term)
                 }
-                TraceEvent::Boot { .. } if !survives_restarts => {
-                    leading.retain(|(node, _), _| *node != place.node());
+                TraceEvent::Boot { .. } => {
+                    restarted.extend(leading.extract_if(.., |(node, _), _| *node == place.node()));
                     continue;
                 }
                 _ => continue,
             };
+            let key = (place.node(), group);
+            let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
             if role != Role::Leader {
-                leading.remove(&(place.node(), group));
-            } else if leading.insert((place.node(), group), term) != Some(term) {
+                leading.remove(&key);
+            } else if leading.insert(key, term).or(resumed) != Some(term) {
                 leaders.entry((cluster(place), group, term)).or_default().push(place);
             }
+        }
+        let places_of = |wanted: DiagnosticEvent| {
+            let wanted = TraceEvent::Diagnostic(wanted);
+            events(evidence).filter(move |(_, event)| **event == wanted).map(|(place, _)| place)
+        };
+        let resets = LazyCell::new(|| places_of(DiagnosticEvent::Reset).collect::<Vec<_>>());
+        for places in leaders.values_mut().filter(|places| places.len() > 1) {
+            places.sort_by_key(Place::at_ns);
+            let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
+                let between = earlier.at_ns()..=later.at_ns();
+                resets.iter().any(|reset| reset.node() == later.node() && between.contains(&reset.at_ns()))
+            };
+            let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
+            *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
         }
         if leaders.is_empty() {
             // Without this check, a run without leader events in its traces would be valid.
@@ -88,7 +107,16 @@ impl Checker for ElectionSafety {
             });
         }
         let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-        anomalies.finding(self, evidence, valid).with_checked("terms", leaders.len())
+        let finding = anomalies.finding(self, evidence, valid).with_checked("terms", leaders.len());
+        let is_logged = !evidence.expectations.trace_coverage.is_everything();
+        match is_logged.then(|| places_of(DiagnosticEvent::LeaderWithoutTerm).next()).flatten() {
+            Some(place) => {
+                let missing =
+                    format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
+                finding.skipped_if(self, || true, &missing)
+            }
+            None => finding,
+        }
     }
 }
 

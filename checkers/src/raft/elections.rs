@@ -5,7 +5,7 @@
 
 use super::steps::{Kind, LogEnd, Reason, Step, Steps};
 use super::{Anomalies, names, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::history::NodeId;
 use crate::trace::{Role, Term, TraceEvent};
@@ -21,12 +21,12 @@ impl Checker for Elections {
         "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "leaders have a majority of votes"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let steps = &Steps::new(evidence);

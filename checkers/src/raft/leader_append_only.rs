@@ -8,7 +8,7 @@
 
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 
@@ -23,12 +23,12 @@ impl Checker for LeaderAppendOnly {
         "a leader never overwrites or deletes entries in its log (Raft, Figure 3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "leaders only append"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut anomalies = Anomalies::new();

@@ -3,7 +3,7 @@
 
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, entry_map, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::trace::{LogIndex, Place, Role, Term, TraceEvent};
 
@@ -18,12 +18,12 @@ impl Checker for LeaderCompleteness {
         "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "new leaders have all commits"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let committed = committed(evidence);
@@ -51,6 +51,7 @@ impl Checker for LeaderCompleteness {
             .finding(self, evidence, valid)
             .with_checked("leaders", leaders)
             .with_checked("committed", committed.len())
+            .skipped_if(self, || leaders == 1, "the leader did not change")
     }
 }
 

@@ -15,7 +15,7 @@ use std::cell::OnceCell;
 use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, entry_map, label, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::hash::FastMap;
 use crate::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
@@ -41,12 +41,12 @@ impl Checker for LogMatching {
         "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "logs match"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };

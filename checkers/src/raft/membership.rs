@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 use super::lineage::{Configuration, Lineage};
 use super::{Anomalies, ends_process, names, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::history::NodeId;
 use crate::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
@@ -32,12 +32,12 @@ impl Checker for Membership {
         "membership changes one voter at a time, each change after the previous one is committed, and nodes use their latest configuration (Raft thesis, 4.1)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "safe membership changes"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut anomalies = Anomalies::new();
@@ -51,11 +51,9 @@ impl Checker for Membership {
                 latest::judge(evidence, &lineage, trace, &mut anomalies);
             }
         }
-        let valid = match changes {
-            0 => "the membership did not change".to_owned(),
-            changes => format!("{} of the membership, one voter at a time", count(changes, "change")),
-        };
-        anomalies.finding(self, evidence, valid).with_checked("changes", changes)
+        let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
+        let finding = anomalies.finding(self, evidence, valid).with_checked("changes", changes);
+        finding.skipped_if(self, || changes == 0, "the membership did not change")
     }
 }
 

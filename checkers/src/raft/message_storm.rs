@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::conditions::{Conditions, Period, SECOND, affects_link, settings};
+use super::conditions::{Conditions, Period, SECOND, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, seconds};
@@ -40,12 +40,12 @@ impl Checker for MessageStorm {
         "no node sends far more messages than heartbeats, operations, entries and snapshots explain"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        settings(evidence).is_some()
+    fn promise(&self) -> &'static str {
+        "no message storm"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
         let (mut anomalies, mut reported) = (Anomalies::new(), BTreeSet::new());
         let links = links(evidence);
         for (&(from, to), marks) in &links {

@@ -5,13 +5,21 @@
 //! recorded as durable: the last snapshot, and all durable log entries that it had not truncated. If a fault wiped the
 //! disk, the loss of durable data is no violation.
 //!
-//! The checker `durable-votes` checks whether votes and terms are durable. The checker `state-machine-safety` checks
-//! that entries are applied in order.
+//! With complete traces, the checker `durable-votes` checks whether terms are durable. A log does not show when a node
+//! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
+//! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
 
-use super::{Anomalies, Wipes, label, when, without_traces};
+use super::{Anomalies, Wipes, events, label, when, without_traces};
+use crate::disturbance::disturbances;
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, count};
-use crate::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use crate::history::Time;
+use crate::liveness::is_write;
+use crate::restoration::clusters::restorations;
+use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+
+/// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
+const STORE_NS: Time = 200_000_000;
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
 pub struct Monotone;
@@ -25,30 +33,40 @@ impl Checker for Monotone {
         "terms and commit indexes never decrease, and durable logs and snapshots survive restarts (Raft, Figure 2)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage != TraceCoverage::Nothing
+    fn promise(&self) -> &'static str {
+        "terms never decrease"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Leaders) {
             return finding;
         }
         let mut anomalies = Anomalies::new();
-        let (mut restarts, mut steps) = (0, 0);
+        let (mut restarts, mut steps, mut compared) = (0, 0, 0);
         for trace in &evidence.traces {
             let mut node = Progress::new(evidence);
             node.judge(trace, &mut anomalies);
             restarts += node.boots.saturating_sub(1);
             steps += node.steps;
+            compared += node.compared;
         }
-        let valid = format!(
-            "terms and commit indexes increased {steps} times and never decreased, with {}",
-            count(restarts, "restart")
-        );
-        anomalies
-            .finding(self, evidence, valid)
-            .with_checked("restarts", restarts)
-            .with_checked("steps", steps)
+        let is_logged = !evidence.expectations.trace_coverage.is_everything();
+        let what = if is_logged { "terms" } else { "terms and commit indexes" };
+        let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
+        let finding = anomalies.finding(self, evidence, valid);
+        let finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
+        let older = events(evidence).take_while(|_| is_logged).find_map(|(place, event)| match event {
+            TraceEvent::Diagnostic(DiagnosticEvent::OlderTerm { term }) => Some(format!(
+                "{} logged the older term {term} without a role; `leader.term` must match only a node's own, current term",
+                when(evidence, place)
+            )),
+            _ => None,
+        });
+        finding.skipped_if(self, || older.is_some(), older.as_deref().unwrap_or_default()).skipped_if(
+            self,
+            || is_logged && compared == 0,
+            "no log shows a second term",
+        )
     }
 }
 
@@ -58,8 +76,12 @@ struct Progress<'a> {
     boots: usize,
     /// The number of terms that the node entered, plus the number of changes of its commit index.
     steps: usize,
-    /// The last term that the node has recorded since its last boot.
-    term: Term,
+    /// The number of times that a term changed, or was compared with the term before a restart.
+    compared: usize,
+    /// The terms that the node has entered since its last boot, each with the first event in it.
+    terms: Vec<(Term, Place<'a>)>,
+    /// A logged term that the node had stored before its last boot. `None` once it was compared with a later term.
+    stored: Option<(Term, Place<'a>)>,
     /// The last commit index that the node has recorded since its last boot, and the event that recorded it.
     commit: Option<(LogIndex, Place<'a>)>,
     /// The index of the last log entry that must still exist after a restart, and the event that recorded the entry.
@@ -70,7 +92,17 @@ struct Progress<'a> {
 
 impl<'a> Progress<'a> {
     fn new(evidence: &'a Evidence) -> Self {
-        Progress { evidence, boots: 0, steps: 0, term: 0, commit: None, durable: None, snapshot: None }
+        Progress {
+            evidence,
+            boots: 0,
+            steps: 0,
+            compared: 0,
+            terms: Vec::new(),
+            stored: None,
+            commit: None,
+            durable: None,
+            snapshot: None,
+        }
     }
 
     fn judge(&mut self, trace: &'a Trace, anomalies: &mut Anomalies) {
@@ -80,10 +112,12 @@ impl<'a> Progress<'a> {
             match *event {
                 TraceEvent::Boot { term, snapshot_index, last_index, .. } => {
                     self.boots += 1;
+                    self.stored = self.stored_term(place).or(self.stored);
                     if is_wiped {
-                        (self.durable, self.snapshot) = (None, None);
+                        (self.durable, self.snapshot, self.stored) = (None, None, None);
                     }
-                    self.term = term;
+                    self.terms.clear();
+                    self.enter(place, anomalies, term, false);
                     self.commit = None;
                     // If the traces do not contain truncations, a shorter log can be correct.
                     if self.evidence.expectations.trace_coverage.is_everything() {
@@ -97,13 +131,13 @@ impl<'a> Progress<'a> {
                 }
                 TraceEvent::Term { term } => {
                     self.steps += 1;
-                    self.enter(place, anomalies, term);
+                    self.enter(place, anomalies, term, true);
                 }
                 TraceEvent::Role { term, .. } | TraceEvent::Append { term, .. } => {
-                    self.enter(place, anomalies, term);
+                    self.enter(place, anomalies, term, false);
                 }
                 TraceEvent::Commit { term, index, .. } => {
-                    self.enter(place, anomalies, term);
+                    self.enter(place, anomalies, term, false);
                     self.steps += 1;
                     self.commit(place, anomalies, index);
                 }
@@ -123,6 +157,9 @@ impl<'a> Progress<'a> {
                         self.snapshot = Some((index, place));
                     }
                 }
+                TraceEvent::Diagnostic(DiagnosticEvent::Reset) => {
+                    (self.terms, self.stored) = (Vec::new(), None)
+                }
                 TraceEvent::Vote { .. }
                 | TraceEvent::Apply { .. }
                 | TraceEvent::Restore { .. }
@@ -132,13 +169,49 @@ impl<'a> Progress<'a> {
         }
     }
 
-    fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies, term: Term) {
-        let from = std::mem::replace(&mut self.term, term);
-        if term < from {
-            anomalies.add("term decreased", &[place], || {
-                vec![format!("{} returned from term {from} to {term}", when(self.evidence, place))]
-            });
+    /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
+    /// the event `is_exact`.
+    fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies, term: Term, is_exact: bool) {
+        if term == 0 && !is_exact && !self.evidence.expectations.trace_coverage.is_everything() {
+            return;
         }
+        let (last, evidence) = (self.terms.last().copied(), self.evidence);
+        if last.is_none_or(|(last, _)| last != term) {
+            self.terms.push((term, place));
+        }
+        let Some((from, entered)) = last.or(self.stored.take()) else { return };
+        self.compared += usize::from(term != from || last.is_none());
+        if term < from && last.is_some() {
+            anomalies.add("term decreased", &[place], || {
+                vec![format!("{} returned from term {from} to {term}", when(evidence, place))]
+            });
+        } else if term < from {
+            let wrong = (place, format!("was in term {term} after a restart, but had been in term {from}"));
+            let proof = (entered, format!("had entered term {from}, and acknowledged writes in it"));
+            anomalies.add_step(evidence, "term lost in a restart", wrong, [proof]);
+        }
+    }
+
+    /// Returns the last logged term that the node must have stored before this boot.
+    fn stored_term(&self, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
+        let (evidence, history) = (self.evidence, &self.evidence.history);
+        if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
+            return None;
+        }
+        let time = |place: Place<'_>| place.at_ns().saturating_sub(history.header().origin_ns);
+        let (node, booted, faults) = (boot.node(), time(boot), disturbances(evidence));
+        let is_stored = |entered: Time| {
+            let writes =
+                history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));
+            let later = writes.filter(|write| write.invoked_at > entered + STORE_NS);
+            let Some(written) = later.filter_map(|write| write.completed_at).min() else { return false };
+            let mut on_its_disk = faults.iter().filter(|fault| fault.effect.faulty_disk.contains(&node));
+            // A cluster that was restored from a backup counts its terms from the beginning.
+            written < booted
+                && !on_its_disk.any(|fault| fault.touches(entered, written))
+                && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
+        };
+        self.terms.iter().copied().rfind(|&(_, entered)| is_stored(time(entered)))
     }
 
     fn commit(&mut self, place: Place<'a>, anomalies: &mut Anomalies, index: LogIndex) {

@@ -3,7 +3,7 @@
 //! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain neither
 //! heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other explanations.
 
-use super::conditions::{Conditions, MILLISECOND, Period, affects_link, settings};
+use super::conditions::{Conditions, MILLISECOND, Period, affects_link};
 use super::steps::{Kind, Reason, Step};
 use super::{Anomalies, names, time, without_settings};
 use crate::evidence::Evidence;
@@ -25,12 +25,16 @@ impl Checker for PreVote {
         "a campaign follows fresh PreVotes of a majority, which nodes grant only while they have no leader (Raft thesis, 9.6)"
     }
 
+    fn promise(&self) -> &'static str {
+        "the rules of PreVote"
+    }
+
     fn applies(&self, evidence: &Evidence) -> bool {
-        settings(evidence).is_some_and(|settings| settings.pre_vote)
+        evidence.expectations.raft.is_some_and(|settings| settings.pre_vote)
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
         let mut judge = Judge { run, anomalies: Anomalies::new() };
         let (mut campaigns, mut answers) = (0, 0);
         for node in &run.steps().nodes {

@@ -4,7 +4,7 @@
 //! rare. This checker reports the missing support itself.
 
 use super::check_quorum::lacking_voters;
-use super::conditions::{Conditions, Period, settings};
+use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node};
 use super::{Anomalies, names, without_settings};
 use crate::evidence::Evidence;
@@ -22,12 +22,12 @@ impl Checker for ReadQuorum {
         "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        settings(evidence).is_some()
+    fn promise(&self) -> &'static str {
+        "reads need a quorum"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
         let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(), 0, false);
         for node in &run.steps().nodes {
             // A commit shows that the leader has a majority, so most reads need no closer look.
@@ -60,7 +60,15 @@ impl Checker for ReadQuorum {
         }
         run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
         let valid = format!("{}, none without a quorum", count(reads, "read"));
-        anomalies.finding(self, evidence, valid).with_checked("reads", reads)
+        anomalies
+            .finding(self, evidence, valid)
+            .with_checked("reads", reads)
+            .skipped_if(self, || reads == 0, "no node recorded a read")
+            .skipped_if(
+                self,
+                || !run.isolates_leader(run.slack),
+                &format!("no leader was cut off for {}", seconds(run.slack)),
+            )
     }
 }
 

@@ -8,7 +8,7 @@
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
 
 use super::{Anomalies, events, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
 
@@ -23,12 +23,12 @@ impl Checker for Reads {
         "reads wait for the no-op of a new leader and for the state before a restart; a transfer ends the lease (Raft thesis, 6.4)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "reads wait for the commit index"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut anomalies = Anomalies::new();
@@ -36,9 +36,7 @@ impl Checker for Reads {
         if !events(evidence)
             .any(|(_, event)| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Read { .. })))
         {
-            return anomalies
-                .finding(self, evidence, "no node recorded a read".to_owned())
-                .with_checked("reads", 0);
+            return Finding::skipped(self, "no node recorded a read");
         }
         let mut reads = 0;
         for trace in &evidence.traces {

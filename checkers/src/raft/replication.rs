@@ -4,9 +4,9 @@
 //! `availability` and `recovery` rarely notice it. On real processes, load can explain any delay, so only punctual runs
 //! are judged.
 
-use super::conditions::{Conditions, Period, settings};
+use super::conditions::{Conditions, Period};
 use super::steps::{Node, Tenure};
-use super::{Anomalies, without_settings};
+use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, count, seconds};
 use crate::history::Time;
@@ -26,12 +26,15 @@ impl Checker for Replication {
         "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        settings(evidence).is_some_and(|settings| settings.punctual)
+    fn promise(&self) -> &'static str {
+        "followers catch up"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
+        if !run.settings.punctual {
+            return Finding::skipped(self, NOT_SIMULATED);
+        }
         let (mut anomalies, steps) = (Anomalies::new(), run.steps());
         for tenure in &steps.tenures {
             for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {

@@ -10,8 +10,8 @@ use std::cell::OnceCell;
 
 use super::lineage::{Configuration, Lineage};
 use super::{Anomalies, entry_map, events, label, when, without_traces};
-use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
+use crate::evidence::{Evidence, TraceCoverage};
+use crate::finding::{Budget, Checker, Finding, count};
 use crate::hash::FastMap;
 use crate::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 
@@ -26,12 +26,12 @@ impl Checker for SnapshotMatchesLog {
         "a snapshot has the last index, the last term, the membership and the state of the entries that it replaces (Raft, section 7)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "snapshots match the log"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut check = Check {
@@ -52,8 +52,7 @@ impl Checker for SnapshotMatchesLog {
         }
         let (snapshots, restores) = (check.snapshots, check.restores);
         if snapshots + restores == 0 {
-            // A run without snapshots is valid, because the rule restricts only the content of snapshots.
-            return Finding::new(self, Verdict::Valid, "no snapshot was taken").with_checked("snapshots", 0);
+            return Finding::skipped(self, "no snapshot was taken");
         }
         let valid = format!(
             "{} and {} match the applied entries",

@@ -4,9 +4,9 @@
 //! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
 //! processes, load can explain any timeout, so only punctual runs are judged.
 
-use super::conditions::{Conditions, Period, settings};
+use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Reason, Step, Tenure};
-use super::{Anomalies, without_settings};
+use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{Budget, Checker, Finding, count};
 use crate::trace::{Place, PreVoteAnswer, Term};
@@ -25,14 +25,18 @@ impl Checker for StableLeader {
         "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        // With rarer heartbeats, normal latency can cause an election timeout.
-        settings(evidence)
-            .is_some_and(|settings| settings.punctual && settings.heartbeat_ms <= settings.election_ms / 2)
+    fn promise(&self) -> &'static str {
+        "no needless elections"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self) };
+        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
+        if !run.settings.punctual {
+            return Finding::skipped(self, NOT_SIMULATED);
+        }
+        if run.heartbeat > run.election / 2 {
+            return Finding::skipped(self, "with so few heartbeats, normal latency can cause an election");
+        }
         let mut anomalies = Anomalies::new();
         for tenure in &run.steps().tenures {
             step_down(run, tenure, &mut anomalies);

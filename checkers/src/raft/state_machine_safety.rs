@@ -4,7 +4,7 @@
 //! `snapshot-matches-log` checks the content of snapshots.
 
 use super::{Anomalies, entry_map, label, when, without_traces};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
 use crate::hash::FastMap;
 use crate::trace::{Digest, LogIndex, Place, Term, TraceEvent};
@@ -20,12 +20,12 @@ impl Checker for StateMachineSafety {
         "all nodes apply the same entries in the same order and reach the same states (Raft, Figure 3)"
     }
 
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.trace_coverage.is_everything()
+    fn promise(&self) -> &'static str {
+        "nodes apply the same entries"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence) {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
             return finding;
         }
         let mut check = Check {

@@ -233,7 +233,8 @@ impl<'a> Cluster<'a> {
             }
             // All remaining faults are healed before the recovery phase begins.
             Event::Phase { phase: Phase::Recovery, .. } => self.faults.clear(),
-            Event::Overload { .. }
+            Event::NodeError { .. }
+            | Event::Overload { .. }
             | Event::Phase { .. }
             | Event::Death { .. }
             | Event::Invoke { .. }

@@ -42,7 +42,13 @@ fn render_observed(observed: &Observed) -> String {
 }
 
 fn render(finding: &Finding) -> String {
+    if finding.is_skipped {
+        return format!("not checked: {}\n", finding.summary);
+    }
     let mut text = format!("{}: {}\n", finding.verdict, finding.summary);
+    for part in &finding.not_checked {
+        text.push_str(&format!("not checked: {} ({})\n", part.promise, part.missing));
+    }
     for anomaly in &finding.anomalies {
         text.push_str(&format!("\n{}\n", anomaly.title));
         for line in &anomaly.text {

@@ -50,7 +50,8 @@ stories! {
         transfer;
     message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
     election_safety: elected_twice, no_traces, nobody_led, one_leader_a_term, several_groups, silent_node,
-        terms_after_a_restoration, two_leaders_in_a_group, two_leaders_in_a_term, without_a_fault;
+        terms_after_a_restoration, two_leaders_in_a_group, two_leaders_in_a_term, without_a_fault,
+        resumed_after_a_restart, terms_after_a_reset, two_leaders_after_a_reset;
     log_matching: append_before_the_snapshot_is_durable, committed_entry_removed, gap, no_entries,
         overwritten_tail, prev_log_check_skipped, removed_after_a_snapshot, removed_for_a_snapshot,
         removed_without_a_conflict, same_term_other_entry, snapshot_replaces_the_log, terms_decrease,
@@ -78,16 +79,22 @@ stories! {
         one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
     leader_completeness: held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
     recovery: after_a_slow_boot, all_serve, cut_short, no_recovery_phase, one_node_silent, reads_only, slow_one_first,
-        too_late;
-    bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within;
+        too_late,
+        one_node_only_reads, followers_never_write, late_on_an_overloaded_machine,
+        never_on_an_overloaded_machine;
+    bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within,
+        overload_excuses_no_term;
     crashes: a_death_is_judged_by_when_it_happened, a_node_may_stop_where_its_disk_refuses,
         a_node_needs_a_moment_to_stop,
         a_panic_is_a_crash_also_where_the_disk_refuses, disk_full, nobody_died, panic,
-        the_disk_of_another_node_is_no_reason_to_stop;
-    coverage: aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed;
+        the_disk_of_another_node_is_no_reason_to_stop,
+        thread_panics, panic_and_crash_are_one;
+    coverage: aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
+        no_successor, idle_successor, successor_writes;
     leader_append_only: appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;
     monotone: commit_index_goes_back, cut_before_the_crash, disk_emptied, durable_entries_lost,
-        durable_snapshot_lost, forward, term_goes_back;
+        durable_snapshot_lost, forward, term_goes_back,
+        logged_term_lost, logged_term_not_stored, logged_once;
     durable_commit: old_acknowledgement,
         acknowledged_in_memory, after_a_majority, earlier_term_counted, earlier_term_included,
         entry_of_another_term, fewer_voters_need_fewer_copies, follower_ahead, follower_with_another_entry,
@@ -98,7 +105,8 @@ stories! {
     availability: constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,
         leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
         nobody_asked, old_leader_blocks_a_majority, one_node_down_is_no_excuse, the_minority_side,
-        told_without_a_bound;
+        leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star, overloaded_outage,
+        short_faults, served_under_a_fault;
     sequential: keys_contradict, lost_update, nothing_shown, out_of_budget, own_write_missed,
         queue_out_of_order, read_goes_back, repeated_values, stale_read, swapped_value_returns,
         value_from_nowhere, wrong_object;

@@ -83,8 +83,13 @@ fn evidence(trace_coverage: TraceCoverage, roles: &[(Role, u64)]) -> Evidence {
 #[test]
 fn checkers_without_the_necessary_events_are_left_out() {
     let roles = [(Role::Follower, 1), (Role::Leader, 2)];
-    let names = |trace_coverage| finding::not_applicable(CHECKERS, &mut evidence(trace_coverage, &roles));
-    assert!(names(TraceCoverage::Everything).is_empty());
+    let names = |trace_coverage| {
+        let findings = check(CHECKERS, &evidence(trace_coverage, &roles), Budget::default());
+        finding::not_checked(&findings)
+            .iter()
+            .map(|item| item.checker.clone().leak() as &str)
+            .collect::<Vec<_>>()
+    };
     let judged_by_leadership = ["election-safety", "monotone"];
     let of_logs = names(TraceCoverage::Leadership);
     assert!(of_logs.contains(&"log-matching") && of_logs.contains(&"durable-votes"), "{of_logs:?}");
@@ -147,19 +152,4 @@ fn roles_and_terms_of_a_log_are_judged() {
     assert_eq!(verdicts(&[(Role::Leader, 2), (Role::Follower, 3)]), of(valid, valid));
     assert_eq!(verdicts(&[(Role::Leader, 3), (Role::Follower, 2)]), of(valid, invalid));
     assert_eq!(verdicts(&[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)]), of(invalid, valid));
-}
-
-/// A Redis master may still be the master after a restart, without a second election.
-#[test]
-fn leadership_may_continue_after_a_restart() {
-    let judged = |trace_coverage| {
-        let mut evidence = evidence(trace_coverage, &[(Role::Leader, 2)]);
-        let life = evidence.traces[0].lines().to_vec();
-        let next = life.iter().cloned().map(|line| TraceLine { at_ns: line.at_ns + 10, ..line });
-        let lines = life.iter().cloned().chain(next).collect();
-        evidence.traces = vec![Trace::new("trace.jsonl", NODE, lines)];
-        raft::ElectionSafety.check(&evidence, Budget::default()).verdict
-    };
-    assert_eq!(judged(TraceCoverage::LastingLeadership), Verdict::Valid);
-    assert_eq!(judged(TraceCoverage::Leadership), Verdict::Invalid);
 }

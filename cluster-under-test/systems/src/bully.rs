@@ -33,7 +33,7 @@ impl System for Bully {
         Facts {
             about: "the running node with the highest ID leads (Garcia-Molina 1982); a partition causes two leaders",
             // The Bully algorithm has no votes and no log. A node reports the number of its group as the term.
-            trace_coverage: TraceCoverage::Leadership,
+            trace_coverage: TraceCoverage::Roles,
             client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
             ..Facts::default()
         }
@@ -42,19 +42,19 @@ impl System for Bully {
 
 impl StartNode for Bully {
     fn settings(&self) -> Settings {
-        Settings { pre_vote: false, check_quorum: false, ..Settings::default() }
+        Settings { pre_vote: Some(false), check_quorum: Some(false), ..Settings::default() }
     }
 
     fn adapt(&self, settings: &mut Settings) {
-        (settings.pre_vote, settings.check_quorum) = (false, false);
+        (settings.pre_vote, settings.check_quorum) = (Some(false), Some(false));
     }
 
     fn check(&self, _nodes: u16, _program: Option<&Program>, settings: &Settings) -> Result<()> {
         let refuse = |option: &str, reason: &str| Err(Error::usage(format!("{option}: {reason}")));
-        if settings.pre_vote {
+        if settings.has_pre_vote() {
             return refuse("--pre-vote on", "the Bully algorithm has no votes");
         }
-        if settings.check_quorum {
+        if settings.has_check_quorum() {
             return refuse("--check-quorum on", "the Bully algorithm has no quorum");
         }
         if settings.reads == Reads::Lease {

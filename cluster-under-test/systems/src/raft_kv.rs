@@ -69,6 +69,7 @@ impl System for RaftKv {
             // An old leader steps down within two election timeouts. A follower then becomes candidate within two more
             // election timeouts. The last two election timeouts allow for one election that ends in a split vote.
             elects_within: Some(6),
+            aborts_on_disk_error: false,
             client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
             failpoints: Some(Points { all: &ALL_POINTS, usual: &USUAL_POINTS, exit_status: EXIT_FAILPOINT }),
             members: Some(&EtcdMembers {
@@ -121,8 +122,8 @@ impl StartNode for RaftKv {
             .arg(&node.data_dir)
             .arg("--trace")
             .arg(&node.trace)
-            .args(["--pre-vote", on_off(settings.pre_vote)])
-            .args(["--check-quorum", on_off(settings.check_quorum)])
+            .args(["--pre-vote", on_off(settings.has_pre_vote())])
+            .args(["--check-quorum", on_off(settings.has_check_quorum())])
             .args(["--heartbeat-ms", &settings.heartbeat_ms.to_string()])
             .args(["--election-ms", &settings.election_ms.to_string()])
             .args(["--snapshot-entries", &settings.snapshot_entries.to_string()])

@@ -16,10 +16,11 @@ const SNAPSHOT_ENTRIES_MAX: u64 = 1_000_000_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
-    /// PreVote: a node requests pre-votes before it increments its term (Raft thesis, §9.6).
-    pub pre_vote: bool,
-    /// CheckQuorum: a leader that loses contact with a quorum steps down (Raft thesis, §6.2).
-    pub check_quorum: bool,
+    /// PreVote: a node requests pre-votes before it increments its term (Raft thesis, §9.6). `None` if the description of the
+    /// system does not state whether it has PreVote.
+    pub pre_vote: Option<bool>,
+    /// CheckQuorum: a leader that loses contact with a quorum steps down (Raft thesis, §6.2). `None` as for `pre_vote`.
+    pub check_quorum: Option<bool>,
     /// The time between two heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
     /// The minimum election timeout, in milliseconds.
@@ -77,8 +78,8 @@ fn default_lease_margin() -> u32 {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            pre_vote: true,
-            check_quorum: true,
+            pre_vote: Some(true),
+            check_quorum: Some(true),
             heartbeat_ms: 100,
             election_ms: 1000,
             snapshot_entries: 1000,
@@ -94,15 +95,21 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Checks that the values are in range and consistent with each other.
-    pub fn check(&self) -> Result<()> {
+    /// Returns whether the nodes are known to use PreVote.
+    pub fn has_pre_vote(&self) -> bool {
+        self.pre_vote == Some(true)
+    }
+
+    /// Returns whether the nodes are known to use CheckQuorum.
+    pub fn has_check_quorum(&self) -> bool {
+        self.check_quorum == Some(true)
+    }
+
+    /// Checks that the heartbeat interval suits the election timeout of a built-in system. A described system may have any
+    /// timing.
+    pub fn check_timing(&self) -> Result<()> {
         if self.heartbeat_ms < 10 {
             return Err(Error::usage("--heartbeat-ms must be at least 10 ms, the length of a tick"));
-        }
-        if self.heartbeat_ms > TIMEOUT_MAX_MS || self.election_ms > TIMEOUT_MAX_MS {
-            return Err(Error::usage(format!(
-                "--heartbeat-ms and --election-ms must be at most {TIMEOUT_MAX_MS} ms"
-            )));
         }
         if self.election_ms < 3 * self.heartbeat_ms {
             return Err(Error::usage(format!(
@@ -111,7 +118,18 @@ impl Settings {
             ))
             .help("the election timeout must be at least three heartbeat intervals; ten are typical"));
         }
-        if self.reads == Reads::Lease && !self.check_quorum {
+        Ok(())
+    }
+
+    /// Checks that the values are in range and consistent with each other.
+    pub fn check(&self) -> Result<()> {
+        if [self.heartbeat_ms, self.election_ms].iter().any(|time_ms| !(1..=TIMEOUT_MAX_MS).contains(time_ms))
+        {
+            return Err(Error::usage(format!(
+                "--heartbeat-ms and --election-ms must be 1 to {TIMEOUT_MAX_MS} ms"
+            )));
+        }
+        if self.reads == Reads::Lease && self.check_quorum == Some(false) {
             return Err(Error::usage("--reads lease needs --check-quorum on").help(
                 "a lease is safe only if nodes do not vote while they receive heartbeats from a leader",
             ));

@@ -109,8 +109,10 @@ pub struct Facts {
     pub restarts: bool,
     /// The exit status of the node's program after a panic, for example 101 for Rust programs.
     pub panic_status: i32,
-    /// Texts in the last lines of the log which show that a panic was a deliberate stop, and no crash.
-    pub deliberate_panics: &'static [&'static str],
+    /// A pattern for the line that a node logs when one of its threads panics.
+    pub panic_pattern: &'static str,
+    /// Whether a node may stop on purpose by a panic or an abort, after its disk has returned an error.
+    pub aborts_on_disk_error: bool,
     /// The time limit for the boot: the boot fails if a node does not serve clients within this time.
     pub boot_limit: Duration,
     /// The number of election timeouts within which a connected majority elects a leader and serves clients. `None` if
@@ -167,7 +169,9 @@ impl Default for Facts {
             starts_in_order: false,
             restarts: false,
             panic_status: 101,
-            deliberate_panics: &[],
+            // Rust, Go, and Java or Python.
+            panic_pattern: r"thread '.*' (\(\d+\) )?panicked at |^(panic|fatal error): |^Exception in thread ",
+            aborts_on_disk_error: true,
             boot_limit: Duration::from_secs(30),
             elects_within: None,
             trace_coverage: TraceCoverage::Everything,

@@ -172,7 +172,7 @@ fn describe(plan: &Plan) -> String {
 /// The settings that `--swarm` varies.
 fn describe_settings(plan: &Plan) -> String {
     let Settings { pre_vote, check_quorum, heartbeat_ms, election_ms, snapshot_entries, .. } = &plan.settings;
-    let on = |on: bool| if on { "on" } else { "off" };
+    let on = |on: Option<bool>| on.map_or("unknown", |on| if on { "on" } else { "off" });
     let mut faults = plan.expectations.faults.iter().map(|fault| fault.name.as_str()).collect::<Vec<_>>();
     faults.sort_unstable();
     format!(

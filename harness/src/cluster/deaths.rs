@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use checkers::history::NodeId;
 use nemesis::cluster::{ClusterError, Processes};
+use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
 use systems::Observe;
 use systems::error::{Error, Result};
 
+use super::errors::Errors;
 use super::machine::End;
 use super::{Cluster, Process};
 use crate::logs;
@@ -57,11 +59,9 @@ impl Cluster {
             }
         }
         let deaths = std::mem::take(&mut *self.unreported());
-        let report = |UnreportedDeath { death, log_bytes }| {
-            let log = self.last_lines(death.node, log_bytes);
-            let mut reasons = self.shared.system.facts().deliberate_panics.iter();
-            let is_deliberate = reasons.any(|reason| log.iter().any(|line| line.contains(reason)));
-            Death { crash: death.crash && !is_deliberate, log, ..death }
+        let report = |UnreportedDeath { death, log_bytes }| Death {
+            log: self.last_lines(death.node, log_bytes),
+            ..death
         };
         deaths.into_iter().map(report).collect()
     }
@@ -105,7 +105,11 @@ impl Cluster {
             let death = Death {
                 node,
                 status: status_seen,
-                crash: is_crash(status, self.shared.system.facts().panic_status),
+                crash: is_crash(
+                    status,
+                    self.shared.system.facts().panic_status,
+                    self.errors(node).may_abort(),
+                ),
                 log: Vec::new(),
             };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
@@ -114,7 +118,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a thread that records each node that ends by itself. The thread runs until the returned guard is dropped.
+    /// Starts a thread that records the errors of the nodes, and each node that ends by itself. The thread runs until the returned guard is dropped.
     pub fn supervise(&self, recorder: Arc<Recorder>) -> Result<Supervisor> {
         let end = Arc::new(AtomicBool::new(false));
         let thread = thread::Builder::new().name("supervisor".into()).spawn({
@@ -124,6 +128,10 @@ impl Cluster {
                     // Load the stop flag first, so that the thread checks the nodes once more after the request to
                     // stop.
                     let last = end.load(Ordering::Relaxed);
+                    for node in cluster.node_ids() {
+                        let lines = cluster.errors(node).take(last);
+                        lines.into_iter().for_each(|(panic, text)| recorder.node_error(node, panic, text));
+                    }
                     for death in cluster.deaths() {
                         tracing::warn!(node = %death.node, status = death.status, "node died by itself");
                         recorder.death(death.node, &death.status, death.crash, &death.log);
@@ -138,6 +146,13 @@ impl Cluster {
         let thread =
             thread.map_err(|error| Error::harness(format!("failed to start the supervisor: {error}")))?;
         Ok(Supervisor { end, thread: Some(thread) })
+    }
+
+    /// Returns the errors of a node, after reading its logs to their end.
+    pub(super) fn errors(&self, node: NodeId) -> MutexGuard<'_, Errors> {
+        let mut errors = self.shared.errors[&node].lock().expect("no thread panics while holding this lock");
+        errors.read(|| self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
+        errors
     }
 
     /// Returns the last lines of the node's log. Ignores text after the first `log_bytes` bytes.
@@ -193,12 +208,13 @@ pub(super) fn describe_status(status: ExitStatus) -> String {
 /// Returns `true` if the node panicked, or if a signal that indicates a crash ended the node. A node that panics exits
 /// with `panic_status`. SIGKILL does not indicate a crash: if the harness did not send this signal, it usually comes
 /// from the kernel's out-of-memory killer. Any other exit status means that the node itself reported an error, such as
-/// an invalid configuration.
-fn is_crash(status: ExitStatus, panic_status: i32) -> bool {
-    const CRASH_SIGNALS: [Signal; 6] =
-        [Signal::SIGABRT, Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGTRAP];
-    status.code() == Some(panic_status)
-        || CRASH_SIGNALS.iter().any(|&fault| status.signal() == Some(fault as i32))
+/// an invalid configuration. With `may_abort`, a panic or an abort is a deliberate stop.
+fn is_crash(status: ExitStatus, panic_status: i32, may_abort: bool) -> bool {
+    const CRASH_SIGNALS: [Signal; 5] =
+        [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGTRAP];
+    let is_ended_by = |signal: Signal| status.signal() == Some(signal as i32);
+    let is_aborted = status.code() == Some(panic_status) || is_ended_by(Signal::SIGABRT);
+    (is_aborted && !may_abort) || CRASH_SIGNALS.into_iter().any(is_ended_by)
 }
 
 #[cfg(test)]
@@ -212,9 +228,10 @@ mod tests {
         };
         let aborted = ends("kill -ABRT $$");
         assert_eq!(describe_status(aborted), "signal 6 (SIGABRT)");
-        assert!(is_crash(aborted, 101));
-        assert!(is_crash(ends("exit 101"), 101));
-        assert!(!is_crash(ends("exit 74"), 101));
-        assert!(!is_crash(ends("kill -KILL $$"), 101));
+        assert!(is_crash(aborted, 101, false));
+        assert!(!is_crash(aborted, 101, true) && is_crash(ends("kill -SEGV $$"), 101, true));
+        assert!(is_crash(ends("exit 101"), 101, false));
+        assert!(!is_crash(ends("exit 74"), 101, false));
+        assert!(!is_crash(ends("kill -KILL $$"), 101, false));
     }
 }

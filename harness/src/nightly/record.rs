@@ -6,7 +6,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use checkers::{CHECKERS, Evidence, Summary, Verdict};
+use checkers::{Evidence, NotChecked, Summary, Verdict};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
@@ -61,7 +61,7 @@ pub(crate) struct Tested {
     /// The number of installed injections of each fault. A fault that was planned but never installed has the number 0.
     pub faults: BTreeMap<String, u64>,
     pub leader_changes: u64,
-    /// The number of runs in which each checker lacked its evidence.
+    /// The number of runs in which each promise was not checked. A key is the checker with its promise.
     pub not_checked: BTreeMap<String, u64>,
     /// What all of the runs have left out. `None` if there is no run.
     pub left_out: Option<LeftOut>,
@@ -69,15 +69,15 @@ pub(crate) struct Tested {
 
 impl Tested {
     /// What one run has tested.
-    pub(crate) fn of(plan: &Plan, evidence: &mut Evidence) -> Self {
+    pub(crate) fn of(plan: &Plan, evidence: &Evidence, not_checked: &[&NotChecked]) -> Self {
         let summary = Summary::of(evidence);
         let planned = plan.schedule.steps.iter().map(|step| (step.fault.clone(), 0));
         let installed = summary.faults.into_iter().map(|fault| (fault.name, fault.installed));
-        let not_checked = checkers::finding::not_applicable(CHECKERS, evidence);
+        let not_checked = not_checked.iter();
         Self {
             faults: planned.chain(installed).collect(),
             leader_changes: summary.leader_changes,
-            not_checked: not_checked.into_iter().map(|checker| (checker.to_owned(), 1)).collect(),
+            not_checked: not_checked.map(|item| (format!("{}: {}", item.checker, item.promise), 1)).collect(),
             left_out: Some(plan.left_out.clone()),
         }
     }

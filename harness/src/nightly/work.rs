@@ -126,7 +126,11 @@ impl<'a> Worker<'a> {
     fn run(&self, config: &RunConfig, seed: u64) -> Result<Outcome> {
         let plan = plan(config, seed)?;
         let ran = self.runner.run_child(self.children, &plan)?;
-        let tested = Tested::of(&plan, &mut read_evidence(&ran.run)?.0);
+        let tested = Tested::of(
+            &plan,
+            &read_evidence(&ran.run)?.0,
+            &Vec::from_iter(&found(ran.run.path())?.not_checked),
+        );
         let failures = signature::failure(&ran.run, &plan.system_label(), seed)?.into_iter().collect();
         let run = Some(ran.run.path().to_owned());
         // An interrupted run does not count, and is performed again when the night continues.
@@ -143,9 +147,14 @@ impl<'a> Worker<'a> {
         let planner = Planner::new(spec.clone())?;
         for seed in unit.seed..unit.seed + outcome.runs {
             let plan = planner.plan(seed)?;
-            let mut recording = simulate(&plan)?;
-            outcome.tested.add(Tested::of(&plan, &mut recording.evidence));
-            if checkers::verdict(&recording.judge()) == Verdict::Valid {
+            let recording = simulate(&plan)?;
+            let findings = recording.judge();
+            outcome.tested.add(Tested::of(
+                &plan,
+                &recording.evidence,
+                &checkers::finding::not_checked(&findings),
+            ));
+            if checkers::verdict(&findings) == Verdict::Valid {
                 continue;
             }
             let run = save_in(&self.runner.results.join("simulated"), &plan)?;
@@ -181,7 +190,7 @@ pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
         let saved = found(&place)?;
         let (evidence, _) = read_evidence(&RunDir::open(&place)?)?;
         let findings = checkers::check(CHECKERS, &evidence, Budget::default());
-        let current = Found { verdict: checkers::verdict(&findings), findings };
+        let current = Found { verdict: checkers::verdict(&findings), findings, not_checked: Vec::new() };
         if current.failed_checkers() != saved.failed_checkers() {
             changed.push(format!(
                 "{}: found by {} when it was saved, now by {}",

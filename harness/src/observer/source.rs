@@ -87,7 +87,7 @@ impl Source {
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Reads the lines that are appended to a growing file.
-struct Tail {
+pub(crate) struct Tail {
     path: PathBuf,
     file: Option<File>,
     /// The beginning of a line that is not complete yet.
@@ -97,11 +97,12 @@ struct Tail {
 }
 
 impl Tail {
-    fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, file: None, partial_line: Vec::new(), complete_bytes: 0 }
     }
 
-    fn read(&mut self) -> io::Result<Vec<u8>> {
+    /// Returns the complete lines that were added since the last read.
+    pub(crate) fn read(&mut self) -> io::Result<Vec<u8>> {
         if self.file.is_none() {
             // A node that was never started has no trace and no log.
             self.file = File::open(&self.path).ok();

@@ -59,8 +59,7 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
         "faults": judgement.summary.faults,
         "left_out": run.map(|run| &run.plan.left_out),
         "situations": judgement.situations.iter().map(situation).collect::<Vec<_>>(),
-        "skipped_checkers": judgement.left_out,
-        "majority_service_not_judged": judgement.service_not_judged,
+        "not_checked": checkers::finding::not_checked(&judgement.findings),
         "findings": judgement.findings.iter().map(finding).collect::<Vec<_>>(),
     })
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use checkers::plain::one_line;
-use checkers::{Finding, Verdict};
+use checkers::{Finding, NotChecked, Verdict};
 
 use super::counted;
 use crate::judge::Judgement;
@@ -57,10 +57,6 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
     }
     if verbose {
         details(&mut text, judgement);
-    } else if !judgement.left_out.is_empty() {
-        let skipped = counted(judgement.left_out.len() as u64, "checker");
-        let reason = "the traces of this system do not contain the events that they need";
-        line(&mut text, "skipped", &format!("{skipped}: {reason} (--verbose lists them)"));
     }
     text.push('\n');
     verdict(&mut text, judgement, next);
@@ -74,6 +70,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             line(text, "INVALID", &format!("{} ({})", diagnosis.title, diagnosis.checker));
             let fault = diagnosis.fault.as_ref().map(|fault| format!(" {fault}")).unwrap_or_default();
             line(text, "cause", &format!("{}{fault}", diagnosis.cause));
+            diagnosis.errors.iter().for_each(|error| line(text, "", error));
             // `harness explain` needs a run directory, so show the explanation of a history here.
             if run.is_none() {
                 proof(text, judgement);
@@ -91,15 +88,19 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             reasons.for_each(|reason| line(text, "", &reason));
         }
         (Verdict::Valid, _) => {
-            let (ran, skipped) = (judgement.findings.len(), judgement.left_out.len());
-            let checkers = match skipped {
-                0 => counted(ran as u64, "checker"),
-                skipped => format!("{ran} of {} checkers", ran + skipped),
-            };
-            match (run, judgement.findings.as_slice()) {
+            let held = match (run, judgement.findings.as_slice()) {
                 // For a history, the summary shows what was checked.
-                (None, [finding]) => line(text, "VALID", &finding.summary),
-                _ => line(text, "VALID", &format!("({checkers})")),
+                (None, [finding]) => finding.summary.clone(),
+                (_, findings) => format!("{} found no violation", counted(findings.len() as u64, "checker")),
+            };
+            match &not_checked(&judgement.findings)[..] {
+                [] => line(text, "VALID", &held),
+                groups => {
+                    let words = format!("{held}. Not checked: {}.", groups.join("; "));
+                    for (at, part) in wrapped(words.split(' ').map(str::to_owned), " ").iter().enumerate() {
+                        line(text, if at == 0 { "VALID" } else { "" }, part);
+                    }
+                }
             }
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
                 let shown_by = format!("this command searches for it: {} bugs {}", next.program, bug.name);
@@ -129,6 +130,18 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     }
 }
 
+/// Returns the promises that were not checked, grouped by the missing evidence: `logs match, … (the system writes no trace)`.
+fn not_checked(findings: &[Finding]) -> Vec<String> {
+    let mut groups: Vec<(Vec<&str>, &str)> = Vec::new();
+    for NotChecked { promise, missing, .. } in checkers::finding::not_checked(findings) {
+        match groups.iter_mut().find(|(_, known)| known == missing) {
+            Some((promises, _)) => promises.push(promise),
+            None => groups.push((vec![promise], missing)),
+        }
+    }
+    groups.into_iter().map(|(promises, missing)| format!("{} ({missing})", promises.join(", "))).collect()
+}
+
 /// Appends the operations that prove the violation, and the reasons.
 fn proof(text: &mut String, judgement: &Judgement) {
     let invalid = judgement.findings.iter().find(|finding| finding.verdict == Verdict::Invalid);
@@ -143,19 +156,16 @@ fn proof(text: &mut String, judgement: &Judgement) {
 fn details(text: &mut String, judgement: &Judgement) {
     // Show how often the run reached each situation, because readers look for rare situations.
     let reached = judgement.situations.iter().filter(|situation| situation.reached());
-    for situations in wrapped(reached.map(|situation| format!("{} {}", situation.name, situation.times))) {
+    for situations in
+        wrapped(reached.map(|situation| format!("{} {}", situation.name, situation.times)), "   ")
+    {
         line(text, "reached", &situations);
     }
-    for checks in wrapped(judgement.findings.iter().map(mark)) {
+    for checks in wrapped(judgement.findings.iter().map(mark), "   ") {
         line(text, "checked", &checks);
     }
-    // Show the checkers that could not run, because the verdict does not cover their rules. For example, the checkers
-    // of the Raft log cannot run if the traces contain no log entries.
-    for names in wrapped(judgement.left_out.iter().map(|&name| name.to_owned())) {
-        line(text, "no data", &names);
-    }
-    if let Some(reason) = &judgement.service_not_judged {
-        line(text, "skipped", &format!("availability of a connected majority: {reason}"));
+    for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
+        line(text, "no data", &format!("{checker}: {promise} ({missing})"));
     }
     for finding in judgement.findings.iter().filter(|finding| finding.verdict != Verdict::Valid) {
         line(text, &finding.verdict.to_string(), &format!("{}: {}", finding.checker, finding.summary));
@@ -208,12 +218,12 @@ fn mark(finding: &Finding) -> String {
     format!("{} {mark}", finding.checker)
 }
 
-fn wrapped(marks: impl Iterator<Item = String>) -> Vec<String> {
+fn wrapped(marks: impl Iterator<Item = String>, separator: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for mark in marks {
         match lines.last_mut() {
             Some(line) if line.chars().count() + mark.chars().count() < LINE_COLUMNS_MAX => {
-                line.push_str("   ");
+                line.push_str(separator);
                 line.push_str(&mark);
             }
             _ => lines.push(mark),

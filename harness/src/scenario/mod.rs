@@ -216,10 +216,10 @@ pub enum When {
 impl When {
     fn holds(self, settings: &Settings) -> bool {
         match self {
-            Self::PreVote => settings.pre_vote,
-            Self::NoPreVote => !settings.pre_vote,
-            Self::CheckQuorum => settings.check_quorum,
-            Self::NoCheckQuorum => !settings.check_quorum,
+            Self::PreVote => settings.pre_vote == Some(true),
+            Self::NoPreVote => settings.pre_vote == Some(false),
+            Self::CheckQuorum => settings.check_quorum == Some(true),
+            Self::NoCheckQuorum => settings.check_quorum == Some(false),
         }
     }
 }
@@ -361,8 +361,8 @@ mod tests {
             let schedule = scenario.schedule(scenario.nodes, Duration::from_secs(scenario.time_limit_s));
             assert!(schedule.is_ok(), "{schedule:?}");
             assert!(scenario.steps.iter().any(|step| step.trigger.is_some()), "{}", built_in.name);
-            for pre_vote in [true, false] {
-                for check_quorum in [true, false] {
+            for pre_vote in [Some(true), Some(false)] {
+                for check_quorum in [Some(true), Some(false)] {
                     let settings = Settings { pre_vote, check_quorum, ..Settings::default() };
                     let checks = scenario.situations(&settings).len() + scenario.bounds(&settings).len();
                     assert!(checks > 0, "{} checks nothing with {settings:?}", built_in.name);
@@ -387,7 +387,7 @@ mod tests {
     fn situations_and_bounds_depend_on_the_settings() {
         let star = find("quorum-loss-star").expect("a built-in scenario");
         let with = Settings::default();
-        let without = Settings { check_quorum: false, ..Settings::default() };
+        let without = Settings { check_quorum: Some(false), ..Settings::default() };
         assert_eq!(star.situations(&with), ["leader-stepped-down"]);
         assert_eq!(star.situations(&without), Vec::<String>::new());
         let measures = |settings| star.bounds(settings).into_iter().map(|bound| bound.measure);

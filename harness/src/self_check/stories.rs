@@ -27,11 +27,13 @@ fn test(checker: &dyn Checker) -> std::result::Result<(), String> {
         if !checker.applies(&story.evidence) {
             continue;
         }
-        let verdict = checkers::verdict(&judge::findings(&[checker], &story.evidence, story.budget));
-        if verdict.to_string() != expected {
+        let findings = judge::findings(&[checker], &story.evidence, story.budget);
+        let verdict =
+            findings.first().map_or_else(|| "not checked".to_owned(), |finding| finding.verdict.to_string());
+        if verdict != expected {
             return Err(format!("judges its built-in example {name} as {verdict}, but it is {expected}"));
         }
-        has_rejected |= verdict != Verdict::Valid;
+        has_rejected |= findings.iter().any(|finding| finding.verdict != Verdict::Valid);
     }
     if has_rejected { Ok(()) } else { Err("rejects none of its built-in examples".to_owned()) }
 }

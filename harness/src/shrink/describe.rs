@@ -131,9 +131,10 @@ pub(crate) fn options(plan: &Plan) -> String {
         (!settings.tuning.is_default()).then(|| settings.tuning.options().join(" ")),
         settings.bug.as_ref().map(|bug| format!("--bug {bug}")),
         (plan.workload != "register").then(|| format!("--workload {}", plan.workload)),
-        (settings.pre_vote != defaults.pre_vote).then(|| format!("--pre-vote {}", switch(settings.pre_vote))),
+        (settings.pre_vote != defaults.pre_vote)
+            .then(|| format!("--pre-vote {}", switch(settings.has_pre_vote()))),
         (settings.check_quorum != defaults.check_quorum)
-            .then(|| format!("--check-quorum {}", switch(settings.check_quorum))),
+            .then(|| format!("--check-quorum {}", switch(settings.has_check_quorum()))),
         (settings.heartbeat_ms != defaults.heartbeat_ms)
             .then(|| format!("--heartbeat-ms {}", settings.heartbeat_ms)),
         (settings.election_ms != defaults.election_ms)

@@ -67,6 +67,8 @@ pub(super) struct Client {
     pub(super) access: Access,
     /// The number of successful operations.
     pub(super) acknowledged: u64,
+    /// The term of the node at the last acknowledged write.
+    pub(super) written_term: u64,
     pub(super) alarm: Time,
     process: ProcessId,
     generator: Arc<dyn Generator>,
@@ -111,6 +113,7 @@ impl Client {
             job,
             access: Access::Open,
             acknowledged: 0,
+            written_term: 0,
             alarm: due,
             process: shared.new_process(),
             generator: Arc::clone(&shared.generator),
@@ -153,6 +156,9 @@ impl Client {
                 Poll::Pending => self.send(machine, shared),
                 Poll::Ready((client, op, completion)) => {
                     (self.idle, self.operation) = (Some(client), None);
+                    if let Some(raft) = machine.raft().filter(|_| has_written(&op, &completion)) {
+                        self.written_term = raft.term();
+                    }
                     self.complete(&op, completion, shared);
                 }
             }

@@ -161,7 +161,7 @@ impl Draft<'_> {
     pub(super) fn tolerates(&self, fault: &dyn Fault) -> bool {
         let plan = self.plan;
         // Without these settings, a removed node can depose every leader that would add it again (Raft thesis, §4.2.3).
-        let tolerates_removal = plan.settings.pre_vote && plan.settings.check_quorum;
+        let tolerates_removal = plan.settings.has_pre_vote() && plan.settings.has_check_quorum();
         plan.nodes >= fault.nodes_min()
             && (tolerates_removal || !matches!(fault.name(), "remove-member" | "wipe"))
     }

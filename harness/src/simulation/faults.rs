@@ -110,6 +110,7 @@ impl World {
             Model::Remove | Model::Demote | Model::Wipe => &mut effect.removed,
             Model::Disk(rule) => {
                 rules.push((node, machine.disk.lock().rules.arm(rule.clone())));
+                effect.sync_delay_ms = rule.delay_ms();
                 &mut effect.faulty_disk
             }
             Model::BitFlip(pattern) => {

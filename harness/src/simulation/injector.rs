@@ -87,7 +87,8 @@ impl Injector for Simulated<'_> {
 
     fn signals(&mut self) -> Signals {
         let world = self.0.borrow();
-        let mut signals = Signals { leader: world.leader(), ..Signals::default() };
+        let written_term = world.clients.iter().map(|client| client.written_term).max().unwrap_or(0);
+        let mut signals = Signals { leader: world.leader(), written_term, ..Signals::default() };
         for machine in &world.machines {
             let tracer = &machine.devices.tracer;
             let clients = world.clients.iter().filter(|client| client.node == tracer.node);

@@ -122,7 +122,8 @@ impl Planner {
         }
         // Faults may leave no quorum until the recovery phase.
         (plan.expectations.operation_kinds, plan.expectations.ok_operations_min) = (Vec::new(), 1);
-        if !plan.settings.check_quorum || !plan.settings.pre_vote {
+        plan.expectations.successor = false;
+        if !plan.settings.has_check_quorum() || !plan.settings.has_pre_vote() {
             let reason = "without PreVote or CheckQuorum, partial partitions can prevent a stable leader";
             plan.expectations.majority_service = MajorityService::NotJudged(reason.to_owned());
         }
@@ -144,10 +145,12 @@ impl Planner {
         let mut config = RunConfig { faults: Vec::new(), variety: Variety::Every, ..self.config.clone() };
         let settings = &mut config.settings;
         let election_ms = settings.election_ms;
-        settings.pre_vote &= rng.random_ratio(4, 5) || cluster.pre_vote.is_some();
-        settings.check_quorum &=
+        let keeps = rng.random_ratio(4, 5) || cluster.pre_vote.is_some();
+        settings.pre_vote = Some(keeps && settings.has_pre_vote());
+        let keeps =
             rng.random_ratio(4, 5) || cluster.check_quorum.is_some() || settings.reads == Reads::Lease;
-        if rng.random_ratio(1, 4) && settings.check_quorum && cluster.reads.is_none() {
+        settings.check_quorum = Some(keeps && settings.has_check_quorum());
+        if rng.random_ratio(1, 4) && settings.has_check_quorum() && cluster.reads.is_none() {
             settings.reads = Reads::Lease;
         }
         settings.heartbeat_ms = cluster.heartbeat_ms.unwrap_or(election_ms / pick(&[4, 4, 5, 10], rng));

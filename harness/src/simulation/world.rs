@@ -277,8 +277,8 @@ fn settings(plan: &Plan, node: u16) -> Settings {
     Settings {
         membership: Membership { id: node.into(), peers, founders: ids.collect(), cluster: CLUSTER },
         joins: false,
-        pre_vote: settings.pre_vote,
-        check_quorum: settings.check_quorum,
+        pre_vote: settings.has_pre_vote(),
+        check_quorum: settings.has_check_quorum(),
         lease_margin: (settings.reads == Reads::Lease)
             .then(|| f64::from(settings.lease_margin_percent) / 100.0),
         heartbeat_ms: settings.heartbeat_ms as u32,

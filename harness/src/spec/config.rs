@@ -147,6 +147,9 @@ impl RunConfig {
     /// Checks that all values are in range.
     pub fn check(&self) -> Result<()> {
         self.settings.check()?;
+        if self.described.is_none() {
+            self.settings.check_timing()?;
+        }
         if !self.settings.tuning.is_default() && self.system != "raft-kv" {
             return Err(Error::usage(format!(
                 "{}: only raft-kv has this setting",
@@ -252,7 +255,8 @@ mod tests {
         assert!(error(timeout).starts_with("--operation-timeout-ms"));
         let settings = Settings { heartbeat_ms: max, ..Settings::default() };
         assert!(error(RunConfig { settings, ..default_config() }).starts_with("--heartbeat-ms"));
-        let settings = Settings { reads: systems::Reads::Lease, check_quorum: false, ..Settings::default() };
+        let settings =
+            Settings { reads: systems::Reads::Lease, check_quorum: Some(false), ..Settings::default() };
         assert!(error(RunConfig { settings, ..default_config() }).starts_with("--reads lease"));
     }
 }

@@ -286,7 +286,7 @@ impl ClusterSpec {
     /// system.
     pub fn settings(&self, system: &dyn System) -> Settings {
         let defaults = system.settings();
-        let is_on = |switch: Option<Switch>, default| switch.map_or(default, |switch| switch == Switch::On);
+        let is_on = |switch: Option<Switch>, default| switch.map(|switch| switch == Switch::On).or(default);
         Settings {
             pre_vote: is_on(self.pre_vote, defaults.pre_vote),
             check_quorum: is_on(self.check_quorum, defaults.check_quorum),
@@ -314,8 +314,8 @@ impl ClusterSpec {
             binary: self.binary.clone(),
             nodes: Some(nodes),
             param: Some(settings.parameters.clone()).filter(|values| !values.is_empty()),
-            pre_vote: Some(settings.pre_vote.into()),
-            check_quorum: Some(settings.check_quorum.into()),
+            pre_vote: settings.pre_vote.map(Switch::from),
+            check_quorum: settings.check_quorum.map(Switch::from),
             heartbeat_ms: Some(settings.heartbeat_ms),
             election_ms: Some(settings.election_ms),
             snapshot_entries: Some(settings.snapshot_entries),

@@ -19,8 +19,8 @@ fn etcd_survives_the_death_of_its_leader() {
         assert!(is_valid(name), "{name}: {object}");
     }
     // The traces of etcd contain no log entries, so log-matching is not checked.
-    let not_covered = object["skipped_checkers"].as_array().expect("a list");
-    assert!(not_covered.iter().any(|name| name == "log-matching"), "{object}");
+    let not_covered = object["not_checked"].as_array().expect("a list");
+    assert!(not_covered.iter().any(|item| item["checker"] == "log-matching"), "{object}");
     assert!(!judged.iter().any(|finding| finding["checker"] == "log-matching"), "{object}");
     assert!(object["leader_changes"].as_u64() >= Some(1), "{object}");
 }

@@ -46,7 +46,7 @@ fn a_system_without_traces_is_judged_by_the_responses_to_its_clients() {
     assert_eq!(status, Some(0), "{object}");
     assert!(names(&object["findings"], Some("checker")).contains(&"linearizable"), "{object}");
     for name in ["election-safety", "log-matching"] {
-        assert!(names(&object["skipped_checkers"], None).contains(&name), "{object}");
+        assert!(names(&object["not_checked"], Some("checker")).contains(&name), "{object}");
     }
     // The plan contains the description, so `check` and `replay` do not need the file.
     std::fs::remove_file(&file).expect("our own file");
@@ -114,7 +114,7 @@ fn a_system_with_log_patterns_and_its_own_client_program_is_tested() {
     let (status, object) = run(&scratch, &file, &["--faults", "kill:leader"]);
     assert_eq!(status, Some(0), "{object}");
     assert!(names(&object["findings"], Some("checker")).contains(&"election-safety"), "{object}");
-    assert!(names(&object["skipped_checkers"], None).contains(&"log-matching"), "{object}");
+    assert!(names(&object["not_checked"], Some("checker")).contains(&"log-matching"), "{object}");
     assert!(object["leader_changes"].as_u64() >= Some(1), "{object}");
 }
 

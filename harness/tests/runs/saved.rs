@@ -42,7 +42,8 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
         let original = saved::found(place).expect("findings are saved with the failure");
         let judgement =
             judge_run(&RunDir::open(&copied).expect("it has a history")).expect("it can be judged");
-        let current = Found { verdict: judgement.verdict, findings: judgement.findings };
+        let current =
+            Found { verdict: judgement.verdict, findings: judgement.findings, not_checked: Vec::new() };
         assert_eq!(current.verdict, original.verdict, "{}", place.display());
         assert_eq!(current.anomalies(), original.anomalies(), "{}", place.display());
     }

@@ -151,6 +151,14 @@ pub struct Rule {
     pub seed: u64,
 }
 
+impl Rule {
+    /// Returns the time by which the rule delays a sync, in milliseconds; `None` if it has another action.
+    pub fn delay_ms(&self) -> Option<u64> {
+        let Action::Delay(delay) = self.action else { return None };
+        u64::try_from(delay.as_millis()).ok()
+    }
+}
+
 /// Identifies an armed rule on its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleId(pub u64);

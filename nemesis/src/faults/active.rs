@@ -40,6 +40,8 @@ pub struct ActiveFault {
     pub cut: BTreeMap<Link, LinkCounters>,
     /// The fault rules that are armed on the nodes' disks, each with its pattern for the paths of the affected files.
     pub disk_rules: BTreeMap<(NodeId, RuleId), Pattern>,
+    /// The time by which these rules delay each sync, in milliseconds.
+    pub(crate) sync_delay_ms: Option<u64>,
     /// Bits that were flipped on the nodes' disks.
     pub flips: BTreeSet<Flip>,
     /// Links that are impaired, each with the rule that this injection has added. After a [`union`](Self::union), each
@@ -154,6 +156,7 @@ impl ActiveFault {
             unreachable: self.clients.clone(),
             skewed: self.skewed.keys().map(|&(node, _)| node).collect(),
             faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),
+            sync_delay_ms: self.sync_delay_ms.filter(|_| !self.disk_rules.is_empty()),
             lost_unsynced: self.lost_unsynced.clone(),
             lost_by_strict_mode: self.lost_by_strict_mode.clone(),
             wiped: self.wiped.clone(),

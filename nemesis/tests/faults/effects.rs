@@ -65,6 +65,10 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 "lose-majority" => {
                     assert_eq!(effect, FaultEffect { backup: Some(BACKUP), ..shown(&cluster) });
                 }
+                "slow-fsync" => {
+                    assert!(effect.sync_delay_ms >= Some(10));
+                    assert_eq!(FaultEffect { sync_delay_ms: None, ..effect }, shown(&cluster));
+                }
                 "transfer-leadership" => assert!(effect.is_empty(), "it is over at once"),
                 _ => {
                     assert!(!effect.is_empty(), "{name} did nothing: {receipt:?}");

@@ -64,7 +64,11 @@ impl StreamChecker {
                 stream
             }
             Event::Complete { process, .. } => self.active.remove(process)?,
-            Event::Fault { .. } | Event::Death { .. } | Event::Overload { .. } | Event::Phase { .. } => {
+            Event::Fault { .. }
+            | Event::Death { .. }
+            | Event::NodeError { .. }
+            | Event::Overload { .. }
+            | Event::Phase { .. } => {
                 return None;
             }
         };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use checkers::KnownLimit;
 use serde::{Deserialize, Serialize};
 
 use super::leader::Leader;
@@ -18,7 +19,7 @@ use crate::fetch::Package;
 use crate::names::{NAME_BYTES_MAX, is_plain_name};
 use crate::parameters::{Parameter, Parameters};
 use crate::redis::client::RedisOptions;
-use crate::settings::Settings;
+use crate::settings::{Settings, TIMEOUT_MAX_MS};
 use crate::shell;
 
 /// The path and the contents of a description file. The plan of a run contains the description, so that the run can be
@@ -70,6 +71,9 @@ pub struct Description {
     /// key is the name of a fault, and its value is the reason for the exclusion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded_faults: BTreeMap<String, String>,
+    /// The conditions under which the system is known not to serve clients, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub known_limits: BTreeMap<KnownLimit, String>,
     /// How clients send operations to a node.
     pub client: Protocol,
 }
@@ -99,6 +103,10 @@ pub struct Node {
     /// Whether the harness, like a service manager, restarts a node that exits by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
+    /// A pattern for the line that the node logs when one of its threads panics. The default recognizes the panics of Rust
+    /// and Go, and uncaught exceptions in threads of Java and Python.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub panic: Option<String>,
     /// The time limit for the boot, in seconds. The boot fails if a node does not serve clients within this time.
     #[serde(default = "default_boot_limit_s")]
     pub boot_limit_s: u64,
@@ -141,6 +149,10 @@ pub struct NodeSettings {
     /// The default of `--election-ms`. The durations of faults are multiples of the election timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u64>,
+    /// The time within which a connected majority serves clients again after a fault begins, in milliseconds. The default
+    /// is 12 election timeouts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_ms: Option<u64>,
     /// The default of `--snapshot-entries`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
@@ -333,6 +345,15 @@ impl Description {
                 ));
             }
         }
+        if self.known_limits.values().any(|reason| reason.trim().is_empty()) {
+            return Err(
+                "known_limits: a reason is empty; write why the system does not serve clients".to_owned()
+            );
+        }
+        if self.settings.failover_ms.is_some_and(|time_ms| !(1..=TIMEOUT_MAX_MS).contains(&time_ms)) {
+            return Err(format!("settings.failover_ms: use 1 to {TIMEOUT_MAX_MS} milliseconds"));
+        }
+        self.node.panic.iter().try_for_each(|text| super::pattern("node.panic", text).map(drop))?;
         match &self.client {
             Protocol::EtcdV3 { .. } | Protocol::ZooKeeper { .. } | Protocol::Redis(_) => Ok(()),
             Protocol::HttpKv(options) => options.compile().map(|_| ()),
@@ -382,7 +403,8 @@ impl Description {
         arguments.chain(others).any(|text| text::names(text).any(|used| used == name))
     }
 
-    /// Returns the default settings of the nodes, which command-line options override.
+    /// Returns the default settings of the nodes, which command-line options override. PreVote and CheckQuorum are
+    /// unknown unless the description states them or passes them to the nodes.
     pub(super) fn default_settings(&self) -> Settings {
         let defaults = Settings::default();
         let set = &self.settings;
@@ -390,8 +412,10 @@ impl Description {
             heartbeat_ms: set.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
             election_ms: set.election_ms.unwrap_or(defaults.election_ms),
             snapshot_entries: set.snapshot_entries.unwrap_or(defaults.snapshot_entries),
-            pre_vote: set.pre_vote.unwrap_or(defaults.pre_vote),
-            check_quorum: set.check_quorum.unwrap_or(defaults.check_quorum),
+            pre_vote: set.pre_vote.or(defaults.pre_vote.filter(|_| self.uses_placeholder("pre_vote"))),
+            check_quorum: set
+                .check_quorum
+                .or(defaults.check_quorum.filter(|_| self.uses_placeholder("check_quorum"))),
             ..defaults
         }
     }

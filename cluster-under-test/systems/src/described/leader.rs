@@ -167,7 +167,7 @@ impl Patterns {
 /// The translator for the log that a node writes over all of its restarts.
 struct Reader {
     patterns: Patterns,
-    /// The state of the node in each Raft group, according to the log since the last start of the node. The key is
+    /// The state of the node in each Raft group, according to the log. The key is
     /// `None` if the system has only one Raft group.
     groups: HashMap<Option<String>, GroupState>,
     /// The thread that polls the status endpoint until this `Reader` is dropped.
@@ -178,32 +178,71 @@ struct Reader {
 /// The state of a node in a Raft group.
 #[derive(Clone, Copy)]
 struct GroupState {
-    /// The highest term of this Raft group in the log so far.
-    term: Term,
+    /// The term that the node is in. `None` until the node has logged a term since its start.
+    term: Option<Term>,
+    /// The last term that the node has been in, also before a restart.
+    last: Term,
+    /// The last term in the log, if it is lower than `last`, and no role has confirmed it yet.
+    older: Option<Term>,
     /// The last role of the node, and the term in which the node took this role.
     role: (Role, Term),
 }
 
 /// The state of a node that has started, but has not logged a term or a role yet.
-const UNKNOWN: GroupState = GroupState { term: 0, role: (Role::Follower, 0) };
+const UNKNOWN: GroupState = GroupState { term: None, last: 0, older: None, role: (Role::Follower, 0) };
+
+impl GroupState {
+    /// Follows a line with a term, a role, or both.
+    ///
+    /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a lower term counts
+    /// only if its line shows a role, or if the node campaigns or leads before it logs another term.
+    fn follow(&mut self, logged: Option<Term>, role: Option<Role>) -> Vec<TraceEvent> {
+        let is_acting = matches!(role, Some(Role::Candidate | Role::Leader));
+        let entered = match logged {
+            Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
+                let is_new = self.older.replace(term) != Some(term);
+                return Vec::from_iter(
+                    is_new.then_some(TraceEvent::Diagnostic(DiagnosticEvent::OlderTerm { term })),
+                );
+            }
+            Some(term) => Some(term),
+            None => self.older.filter(|_| is_acting),
+        };
+        let mut events = Vec::new();
+        if let Some(term) = entered {
+            (self.older, self.last) = (None, term);
+            events.extend((self.term.replace(term) != Some(term)).then_some(TraceEvent::Term { term }));
+        }
+        match role.map(|role| (role, self.term.unwrap_or(0))) {
+            // Two leaders with unknown terms would appear to lead the same term.
+            Some((Role::Leader, 0)) => {
+                events.push(TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm))
+            }
+            Some((role, term)) if (role, term) != self.role => {
+                self.role = (role, term);
+                events.push(TraceEvent::Role { role, term });
+            }
+            Some(_) | None => {}
+        }
+        events
+    }
+}
 
 impl Translator for Reader {
     fn read(&mut self, line: &str) -> LogLine {
         let patterns = &self.patterns;
         let mut events = Vec::new();
-        if line == START_MARKER || patterns.reset.as_ref().is_some_and(|reset| reset.is_match(line)) {
-            // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
+        let is_reset = patterns.reset.as_ref().is_some_and(|reset| reset.is_match(line));
+        if is_reset {
             self.groups.clear();
-            let (vote, torn_bytes) = (None, 0);
-            events.push(TraceEvent::Boot {
-                term: 0,
-                vote,
-                snapshot_index: 0,
-                last_index: 0,
-                last_term: 0,
-                torn_bytes,
-            });
-            events.push(TraceEvent::Role { role: Role::Follower, term: 0 });
+            events.push(TraceEvent::Diagnostic(DiagnosticEvent::Reset));
+        }
+        if is_reset || line == START_MARKER {
+            self.groups.values_mut().for_each(|state| *state = GroupState { last: state.last, ..UNKNOWN });
+            // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
+            let (term, vote, snapshot_index, last_index, last_term, torn_bytes) = (0, None, 0, 0, 0, 0);
+            events.push(TraceEvent::Boot { term, vote, snapshot_index, last_index, last_term, torn_bytes });
+            events.push(TraceEvent::Role { role: Role::Follower, term });
         }
         let group = patterns.group.as_ref().map(|group| captured(group, line));
         // Terms of different Raft groups are unrelated. So if the system has several Raft groups, a line that does not
@@ -211,19 +250,12 @@ impl Translator for Reader {
         let Some(group) = group.map_or(Some(None), |name| name.map(|name| Some(name.to_owned()))) else {
             return LogLine { stamp_ns: None, events };
         };
-        let state = self.groups.entry(group.clone()).or_insert(UNKNOWN);
         let term = captured(&patterns.term, line).and_then(|term| term.parse().ok());
-        let new_term = term.filter(|&term| term > state.term);
-        state.term = new_term.unwrap_or(state.term);
-        let role = patterns.roles.iter().find(|(_, pattern)| pattern.is_match(line));
-        // Ignore a leader whose term is still unknown. Two leaders with unknown terms would appear to lead the same
-        // term.
-        let now = role.map(|&(role, _)| (role, state.term)).filter(|&now| now != (Role::Leader, 0));
-        let changed = now.filter(|&now| now != state.role);
-        state.role = changed.unwrap_or(state.role);
+        let role = patterns.roles.iter().find(|(_, pattern)| pattern.is_match(line)).map(|&(role, _)| role);
+        let changes = self.groups.entry(group.clone()).or_insert(UNKNOWN).follow(term, role);
 
         let other_group = group.filter(|group| {
-            let is_elected = matches!(changed, Some((Role::Leader, _)));
+            let is_elected = matches!(changes.last(), Some(TraceEvent::Role { role: Role::Leader, .. }));
             let main = if is_elected {
                 Some(patterns.main_group.get_or_init(|| group.clone()))
             } else {
@@ -231,15 +263,15 @@ impl Translator for Reader {
             };
             main != Some(group)
         });
-        match other_group {
-            Some(group) => events.extend(changed.map(|(role, term)| {
-                TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term })
-            })),
-            None => {
-                events.extend(new_term.map(|term| TraceEvent::Term { term }));
-                events.extend(changed.map(|(role, term)| TraceEvent::Role { role, term }));
+        events.extend(changes.into_iter().filter_map(|event| match (event, other_group.clone()) {
+            (TraceEvent::Role { role, term }, Some(group)) => {
+                Some(TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term }))
             }
-        }
+            (event @ TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm), _) | (event, None) => {
+                Some(event)
+            }
+            (_, Some(_)) => None,
+        }));
         LogLine { stamp_ns: None, events }
     }
 }
@@ -281,7 +313,7 @@ mod tests {
             "vote for me T2",
             "I lead",
             "an old message, T1",
-            "I lead still",
+            "I lead still T2",
             START_MARKER,
             "I follow",
         ];
@@ -290,10 +322,12 @@ mod tests {
         let expected = [
             boot,
             "Role { role: Follower, term: 0 }",
+            "Diagnostic(LeaderWithoutTerm)",
             "Term { term: 1 }",
             "Term { term: 2 }",
             "Role { role: Candidate, term: 2 }",
             "Role { role: Leader, term: 2 }",
+            "Diagnostic(OlderTerm { term: 1 })",
             boot,
             "Role { role: Follower, term: 0 }",
         ];
@@ -326,6 +360,17 @@ mod tests {
             "Role { role: Leader, term: 3 }",
         ];
         assert_eq!(read(&mut n2, &["[b] T2 I lead", "[a] T3 I lead"]), expected);
+    }
+
+    #[test]
+    fn a_lower_term_counts_if_a_role_confirms_it() {
+        let last = |lines: &[&str]| events_of(lines).pop().expect("there are events");
+        assert_eq!(last(&["I lead T4", "I follow T2"]), "Role { role: Follower, term: 2 }");
+        assert_eq!(last(&["I lead T4", START_MARKER, "T1", "I lead"]), "Role { role: Leader, term: 1 }");
+        assert_eq!(
+            last(&["I lead T4", "an old message, T1", "I follow"]),
+            "Role { role: Follower, term: 4 }"
+        );
     }
 
     #[test]

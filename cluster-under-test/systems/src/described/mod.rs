@@ -156,6 +156,8 @@ impl System for Described {
         let node = &self.description().node;
         let uses_etcd_api = matches!(self.client, ClientProtocol::EtcdV3 { .. });
         let trace_coverage = self.trace_coverage();
+        let has_timeout = self.description().settings.election_ms.is_some()
+            || self.description().uses_placeholder("election_ms");
         Facts {
             about: &self.description().about,
             packages: &self.description().download,
@@ -164,6 +166,9 @@ impl System for Described {
             starts_in_order: self.description().uses_placeholder("earlier"),
             restarts: node.restart,
             boot_limit: Duration::from_secs(node.boot_limit_s),
+            panic_pattern: node.panic.as_deref().unwrap_or(Facts::default().panic_pattern),
+            // Six for the election, and six for the nodes to reconnect.
+            elects_within: has_timeout.then_some(12),
             trace_coverage,
             shows_leader: self.leader.is_some() || trace_coverage != TraceCoverage::Nothing,
             // The API of etcd has leases. If a server with this API does not support leases, it rejects the first lease

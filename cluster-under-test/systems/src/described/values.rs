@@ -97,8 +97,8 @@ impl Values<'_> {
             "heartbeat_ms" => settings?.heartbeat_ms.to_string(),
             "election_ms" => settings?.election_ms.to_string(),
             "snapshot_entries" => settings?.snapshot_entries.to_string(),
-            "pre_vote" => settings?.pre_vote.to_string(),
-            "check_quorum" => settings?.check_quorum.to_string(),
+            "pre_vote" => settings?.pre_vote?.to_string(),
+            "check_quorum" => settings?.check_quorum?.to_string(),
             _ if file.description.parameters.contains_key(name) => {
                 settings?.parameters.resolve(&file.description.parameters, name, node.members.len())?
             }

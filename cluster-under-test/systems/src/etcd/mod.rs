@@ -73,8 +73,6 @@ impl System for Etcd {
             version_of: Some(version_of),
             // The exit status of a Go program after a panic.
             panic_status: 2,
-            // etcd stops after a disk error, in some places with a panic.
-            deliberate_panics: &["no space left on device", "input/output error"],
             // As in raft-kv, an election takes at most six election timeouts. After a partition, the members need up to
             // six more election timeouts to reconnect.
             elects_within: Some(12),
@@ -109,7 +107,7 @@ impl StartNode for Etcd {
     }
 
     fn adapt(&self, settings: &mut Settings) {
-        settings.check_quorum = true;
+        settings.check_quorum = Some(true);
     }
 
     fn check(&self, _nodes: u16, program: Option<&Program>, settings: &Settings) -> Result<()> {
@@ -120,7 +118,7 @@ impl StartNode for Etcd {
         if settings.bug.is_some() {
             return refuse("--bug", "etcd has no planted bugs; only raft-kv has them");
         }
-        if !settings.check_quorum {
+        if !settings.has_check_quorum() {
             return refuse("--check-quorum off", "an etcd leader always steps down without a quorum");
         }
         if settings.reads == Reads::Lease {
@@ -171,7 +169,7 @@ impl StartNode for Etcd {
             // By default, etcd refuses a change of members for 5 s after a node has reconnected. That is longer than the
             // time between two faults.
             .arg("--strict-reconfig-check=false")
-            .arg(format!("--pre-vote={}", settings.pre_vote));
+            .arg(format!("--pre-vote={}", settings.has_pre_vote()));
         if let Some(option) = catch_up_option(&program.version) {
             command.args([option, &settings.snapshot_entries.div_ceil(10).to_string()]);
         }
@@ -262,7 +260,7 @@ mod tests {
             "--reads lease"
         );
         assert_eq!(
-            rejected_option("3.4.23", &Settings { check_quorum: false, ..defaults() }),
+            rejected_option("3.4.23", &Settings { check_quorum: Some(false), ..defaults() }),
             "--check-quorum off"
         );
         assert_eq!(

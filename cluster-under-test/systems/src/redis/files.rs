@@ -50,7 +50,7 @@ pub(super) fn server(node: &NodeSpec, settings: &Settings) -> String {
         let value = settings.parameters.resolve(&PARAMETERS, name, node.members.len());
         line(&mut text, &format!("{name} {}", value.expect("the plan was checked")));
     }
-    if settings.check_quorum && majority > 1 {
+    if settings.has_check_quorum() && majority > 1 {
         let lag_s = settings.election_ms.div_ceil(1000);
         line(&mut text, &format!("min-replicas-to-write {}", majority - 1));
         line(&mut text, &format!("min-replicas-max-lag {lag_s}"));
@@ -65,7 +65,7 @@ pub(super) fn server(node: &NodeSpec, settings: &Settings) -> String {
 /// this list, the sentinels would discover the replicas and each other through the master, which takes several seconds.
 pub(super) fn sentinel(node: &NodeSpec, settings: &Settings) -> String {
     let (_, master) = node.members[0];
-    let quorum = if settings.pre_vote { node.members.len() / 2 + 1 } else { 1 };
+    let quorum = if settings.has_pre_vote() { node.members.len() / 2 + 1 } else { 1 };
     let mut text = format!(
         "port {SENTINEL_PORT}\n\
          protected-mode no\n\

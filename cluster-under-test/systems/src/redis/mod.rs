@@ -104,7 +104,7 @@ impl System for Redis {
             // A replica cannot load the RDB file of a newer master, and a failover can make any node the master.
             version_changes: VersionChanges::SameMinor,
             version_of: Some(version_of),
-            trace_coverage: TraceCoverage::LastingLeadership,
+            trace_coverage: TraceCoverage::Roles,
             client_endpoint: Some(ClientEndpoint::Tcp(SERVER_PORT)),
             parameters: &PARAMETERS,
             ..Facts::default()
@@ -114,7 +114,7 @@ impl System for Redis {
 
 impl StartNode for Redis {
     fn settings(&self) -> Settings {
-        Settings { check_quorum: false, ..Settings::default() }
+        Settings { check_quorum: Some(false), ..Settings::default() }
     }
 
     fn adapt(&self, settings: &mut Settings) {

@@ -123,8 +123,8 @@ impl StartNode for ZooKeeper {
     }
 
     fn adapt(&self, settings: &mut Settings) {
-        settings.pre_vote = true;
-        settings.check_quorum = true;
+        settings.pre_vote = Some(true);
+        settings.check_quorum = Some(true);
         settings.election_ms = settings.election_ms.next_multiple_of(settings.heartbeat_ms);
     }
 
@@ -140,13 +140,13 @@ impl StartNode for ZooKeeper {
         if settings.bug.is_some() {
             return refuse("--bug", "ZooKeeper has no planted bugs; only raft-kv has them");
         }
-        if !settings.pre_vote {
+        if !settings.has_pre_vote() {
             return refuse(
                 "--pre-vote off",
                 "a ZooKeeper server always looks for an existing leader before an election",
             );
         }
-        if !settings.check_quorum {
+        if !settings.has_check_quorum() {
             return refuse("--check-quorum off", "a ZooKeeper leader always steps down without a quorum");
         }
         if settings.lease_margin_percent != Settings::default().lease_margin_percent {
@@ -334,8 +334,8 @@ mod tests {
         assert_eq!(rejection(3, &Settings { reads: Reads::Lease, ..defaults() }), None);
         assert!(rejection(1, &defaults()).is_some_and(|message| message.starts_with("--nodes 1")));
         let mut random = Settings {
-            pre_vote: false,
-            check_quorum: false,
+            pre_vote: Some(false),
+            check_quorum: Some(false),
             heartbeat_ms: 150,
             election_ms: 1000,
             ..defaults()

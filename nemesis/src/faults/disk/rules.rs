@@ -164,7 +164,8 @@ impl Fault for RuleFault {
             let rule = Rule { seed: rng.random(), ..(self.rule)(injection.params) };
             let id = disk.arm(rule.clone());
             active.disk_rules.insert((node, id), rule.path.clone());
-            let delay = if let Action::Delay(delay) = rule.action { delay } else { Duration::ZERO };
+            active.sync_delay_ms = rule.delay_ms();
+            let delay = Duration::from_millis(rule.delay_ms().unwrap_or(0));
             let path = rule.path.clone();
             let probe = move || match disk.probe(&path, delay)? {
                 // When a node ends, all delayed syncs on its disk fail, including that of the probe.

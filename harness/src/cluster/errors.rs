@@ -1,0 +1,99 @@
+//! Finds panics and errors in the logs of the nodes, while the nodes run.
+//!
+//! A thread can panic without ending its process, so the exit status does not show every panic. Errors do not affect the
+//! verdict; reports quote them.
+
+use std::time::{Duration, Instant};
+
+use checkers::log_lines::{is_error, printable};
+use regex::Regex;
+use systems::{Facts, NodeSpec};
+
+use crate::observer::Tail;
+
+/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
+const ERROR_PERIOD: Duration = Duration::from_secs(1);
+/// The maximum number of panics that are reported for a node.
+const PANICS_MAX: usize = 10;
+/// The time within which a node stops on purpose after an error of its disk. It may print a backtrace first.
+const STOP_LIMIT: Duration = Duration::from_secs(5);
+const LINE_CHARS: usize = 400;
+
+/// A line of a log, and whether it reports a panic.
+pub(super) type Line = (bool, String);
+
+/// The errors of one node.
+pub(super) struct Errors {
+    logs: [Tail; 2],
+    panic: Regex,
+    aborts_on_disk_error: bool,
+    /// The number of operations that the disk of the node has refused.
+    disk_errors: u64,
+    /// When the disk last refused an operation of the current process.
+    disk_error_at: Option<Instant>,
+    panics: usize,
+    unreported_panics: Vec<String>,
+    unreported_error: Option<String>,
+    reported_at: Option<Instant>,
+}
+
+impl Errors {
+    pub(super) fn new(node: &NodeSpec, facts: &Facts) -> Self {
+        Self {
+            logs: [node.stdout(), node.stderr()].map(Tail::new),
+            panic: Regex::new(facts.panic_pattern).expect("descriptions are checked when they are read"),
+            aborts_on_disk_error: facts.aborts_on_disk_error,
+            disk_errors: 0,
+            disk_error_at: None,
+            panics: 0,
+            unreported_panics: Vec::new(),
+            unreported_error: None,
+            reported_at: None,
+        }
+    }
+
+    /// Reads the new lines of the logs. `disk_errors` returns the number of operations that the disk has refused so far.
+    pub(super) fn read(&mut self, disk_errors: impl FnOnce() -> u64) {
+        // The observer reports a log that cannot be read.
+        let added = self.logs.iter_mut().flat_map(|log| log.read().unwrap_or_default()).collect::<Vec<_>>();
+        // A disk error precedes the panic that it causes, so the counter must be read after the logs.
+        let disk_errors = disk_errors();
+        if std::mem::replace(&mut self.disk_errors, disk_errors) < disk_errors {
+            self.disk_error_at = Some(Instant::now());
+        }
+        let added = String::from_utf8_lossy(&added);
+        let lines = added.lines().collect::<Vec<_>>();
+        let mut error = lines.iter().rfind(|line| is_error(line)).map(|line| printable(line, LINE_CHARS));
+        for (at, _) in lines.iter().enumerate().filter(|(_, line)| self.panic.is_match(line)) {
+            // Rust prints the message of a panic in the next line.
+            let text = printable(lines[at..lines.len().min(at + 2)].join(" ").trim(), LINE_CHARS);
+            if self.may_abort() {
+                error = Some(text);
+            } else if self.panics < PANICS_MAX {
+                self.panics += 1;
+                self.unreported_panics.push(text);
+            }
+        }
+        self.unreported_error = error.or(self.unreported_error.take());
+    }
+
+    /// Returns whether a panic or an abort would now be a deliberate stop.
+    pub(super) fn may_abort(&self) -> bool {
+        self.aborts_on_disk_error && self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
+    }
+
+    /// Notes that the node starts again. An error that the previous process received does not excuse the new one.
+    pub(super) fn restart(&mut self) {
+        self.disk_error_at = None;
+    }
+
+    /// Returns the lines that must be recorded now. With `is_last`, no error is held back.
+    pub(super) fn take(&mut self, is_last: bool) -> Vec<Line> {
+        let is_due = is_last || self.reported_at.is_none_or(|at| at.elapsed() >= ERROR_PERIOD);
+        let error = self.unreported_error.take_if(|_| is_due).map(|error| (false, error));
+        if error.is_some() {
+            self.reported_at = Some(Instant::now());
+        }
+        self.unreported_panics.drain(..).map(|panic| (true, panic)).chain(error).collect()
+    }
+}

@@ -1,0 +1,103 @@
+//! Tests verdicts and causes for described systems on real processes. The nodes are shell scripts that log what a Raft node
+//! would log, and all clients share one directory as their store.
+
+use std::thread;
+
+use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
+
+/// `FIRST` runs at the first start of a node, and `AGAIN` after a restart. A node refuses writes while its file `broken` exists.
+const DESCRIPTION: &str = r#"
+    name = "scripted"
+    about = "nodes that only log"
+    settings = { heartbeat_ms = 400, election_ms = 1000 }
+    node.command = ["sh", "-c", """
+        exec >&2
+        if [ -e started ]; then AGAIN; else touch started; FIRST; fi
+        exec sleep 600"""]
+    leader = { term = 'term (\d+)', leader = 'leader in', follower = 'follower in', reset = 'reset' }
+    client.lines.operations = ["read", "write"]
+    client.lines.command = ["sh", "-c", '''
+        echo '{"type":"ready"}'
+        while read -r op; do
+            key=${op#*'"key":"'}; key=../../store-${key%%'"'*}
+            case $op in
+                *'"read"'*) value=null; [ -e $key ] && value=$(cat $key)
+                    echo '{"type":"ok","reply":"read","value":'$value'}';;
+                *) [ -e broken ] && { echo '{"type":"fail","reason":"not the leader"}'; continue; }
+                    value=${op##*:}; echo ${value%?} > new$$; mv new$$ $key
+                    echo '{"type":"ok","reply":"write"}';;
+            esac
+        done''']"#;
+
+/// n1 restarts after it has acknowledged writes.
+const SCENARIO: &str = r#"
+    about = "n1 restarts"
+    must = "-"
+    may = "-"
+    must_not = "-"
+    nodes = 2
+    time_limit_s = 4
+    rate = 20
+    concurrency = 2
+    [[steps]]
+    at_ms = 1500
+    duration_ms = 100
+    fault = "kill"
+    target = "n1"
+    trigger = { when = { acknowledged = { operations = 20, since = "start" } }, within_ms = 2000, otherwise = "go-on" }
+"#;
+
+/// Returns the JSON report and the text of `harness check` for a run in which n1 leads term 4 and restarts.
+fn run(name: &str, again: &str) -> (Json, String) {
+    let scratch = Scratch::new(&format!("verdict-{name}"));
+    let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
+    let first = "[ {id} = 1 ] && echo leader in term 4 || echo follower in term 4";
+    std::fs::write(&system, DESCRIPTION.replace("FIRST", first).replace("AGAIN", again))
+        .expect("our own file");
+    std::fs::write(&scenario, SCENARIO).expect("our own file");
+    let mut test = harness(scratch.path(), &["test", "--json", "--seed=1", "--recovery-limit=3"]);
+    let output =
+        test.arg("--system").arg(system).arg("--scenario").arg(scenario).output().expect("it starts");
+    assert!(output.status.code() < Some(254), "{}", shown(&output));
+    let mut check = std::process::Command::new(env!("CARGO_BIN_EXE_harness"));
+    let text = check.arg("check").arg(scratch.path().join("latest")).output().expect("it starts").stdout;
+    (object(&output), String::from_utf8_lossy(&text).split_whitespace().collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
+    let panic = "echo leader in term 5; echo \\\"thread 'raft' panicked at node.rs:1:1: no entry\\\"";
+    let cases: [(&str, &str, Option<&str>, &[&str]); 5] = [
+        ("forgets", "echo leader in term 1", Some("monotone"), &["had been in term 4", "kill of n1"]),
+        (
+            "resumes",
+            "echo leader in term 4",
+            None,
+            &["Not checked:", "logs match", "a connected majority serves"],
+        ),
+        ("resets", "echo reset; echo leader in term 1", None, &[]),
+        ("panics", panic, Some("crashes"), &["panicked at node.rs:1:1: no entry"]),
+        (
+            "reads",
+            "touch broken; echo follower in term 4; echo error: no quorum",
+            Some("recovery"),
+            &["n1 served 0 of", "kill of n1", "error: no quorum", "not the leader"],
+        ),
+    ];
+    thread::scope(|scope| {
+        for (name, again, checker, phrases) in cases {
+            scope.spawn(move || {
+                let (report, text) = run(name, again);
+                assert_eq!(
+                    report["verdict"],
+                    if checker.is_some() { "invalid" } else { "valid" },
+                    "{name}: {text}"
+                );
+                assert_eq!(report["cause"]["checker"].as_str(), checker, "{name}: {text}");
+                phrases.iter().for_each(|phrase| assert!(text.contains(phrase), "{name}: {phrase}: {text}"));
+            });
+        }
+    });
+}
