@@ -21,6 +21,8 @@ use systems::Settings;
 use systems::error::{Error, Result};
 use systems::{file, names};
 
+use crate::left_out::{Kind, LeftOut};
+
 /// A built-in scenario.
 #[derive(Clone, Copy, Debug)]
 pub struct BuiltIn {
@@ -214,13 +216,16 @@ pub enum When {
 }
 
 impl When {
-    fn holds(self, settings: &Settings) -> bool {
+    /// The name and the value of the setting to which this condition refers.
+    fn setting(self, settings: &Settings) -> (&'static str, Option<bool>) {
         match self {
-            Self::PreVote => settings.pre_vote == Some(true),
-            Self::NoPreVote => settings.pre_vote == Some(false),
-            Self::CheckQuorum => settings.check_quorum == Some(true),
-            Self::NoCheckQuorum => settings.check_quorum == Some(false),
+            Self::PreVote | Self::NoPreVote => ("pre_vote", settings.pre_vote),
+            Self::CheckQuorum | Self::NoCheckQuorum => ("check_quorum", settings.check_quorum),
         }
+    }
+
+    fn holds(self, settings: &Settings) -> bool {
+        self.setting(settings).1 == Some(matches!(self, Self::PreVote | Self::CheckQuorum))
     }
 }
 
@@ -331,6 +336,22 @@ impl Scenario {
     pub fn bounds(&self, settings: &Settings) -> Vec<Bound> {
         let holds = |bound: &&ScenarioBound| bound.when.iter().all(|when| when.holds(settings));
         self.bounds.iter().filter(holds).map(|bound| bound.bound.clone()).collect()
+    }
+
+    /// Records the situations and bounds that depend on a setting which the description of the system does not state.
+    pub(crate) fn leave_out_unstated(&self, settings: &Settings, left_out: &mut LeftOut) {
+        let situations = self.situations.iter().filter_map(|goal| match goal {
+            Goal::Always(_) => None,
+            Goal::Under { reach, when } => Some((Kind::Situation, reach, when)),
+        });
+        let bounds = self.bounds.iter().map(|bound| (Kind::Bound, &bound.bound.measure, &bound.when));
+        for (kind, name, when) in situations.chain(bounds) {
+            for (field, _) in
+                when.iter().map(|when| when.setting(settings)).filter(|(_, value)| value.is_none())
+            {
+                left_out.add(kind, name, format!("the description does not state `settings.{field}`"));
+            }
+        }
     }
 
     /// The scenario in the format of a scenario file.

@@ -529,7 +529,8 @@ impl RunSpec {
                 format!("{} does not record the necessary events", system.name()),
             );
         }
-        if scenario.is_some() {
+        if let Some(scenario) = &scenario {
+            scenario.leave_out_unstated(&settings, &mut left_out);
             self.leave_out_fault_options(&mut left_out, "a scenario has its own schedule");
         }
         required_situations.extend(

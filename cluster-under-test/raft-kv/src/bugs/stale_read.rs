@@ -22,8 +22,4 @@ impl Rules for StaleRead {
     fn confirms_leadership_for_reads(&self) -> bool {
         false
     }
-
-    fn reads_wait_for_commit_of_term(&self) -> bool {
-        false
-    }
 }

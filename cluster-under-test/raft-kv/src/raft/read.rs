@@ -105,7 +105,7 @@ impl Raft {
         let lease_age_ms = self.lease_age_ms().filter(|_| ready);
         let State::Leader(leader) = &mut self.state else { return };
         let rounds = &mut leader.rounds;
-        if lease_age_ms.is_some() || !self.rules.confirms_leadership_for_reads() {
+        if lease_age_ms.is_some() || (ready && !self.rules.confirms_leadership_for_reads()) {
             self.answer_read(request, commit, lease_age_ms);
         } else if rounds.len() >= READS_MAX {
             self.reject(request, if ready { RejectReason::Busy } else { RejectReason::NotReady });
