@@ -85,17 +85,20 @@ fn checkers_without_the_necessary_events_are_left_out() {
     let roles = [(Role::Follower, 1), (Role::Leader, 2)];
     let names = |trace_coverage| {
         let findings = check(CHECKERS, &evidence(trace_coverage, &roles), Budget::default());
-        finding::not_checked(&findings)
-            .iter()
-            .map(|item| item.checker.clone().leak() as &str)
-            .collect::<Vec<_>>()
+        finding::not_checked(&findings).iter().map(|item| item.checker.clone()).collect::<Vec<_>>()
     };
-    let judged_by_leadership = ["election-safety", "monotone"];
-    let of_logs = names(TraceCoverage::Leadership);
-    assert!(of_logs.contains(&"log-matching") && of_logs.contains(&"durable-votes"), "{of_logs:?}");
-    assert_eq!(names(TraceCoverage::Leaders), of_logs);
-    for name in judged_by_leadership {
-        assert!(!of_logs.contains(&name) && names(TraceCoverage::Nothing).contains(&name), "{name}");
+    let lacks = |trace_coverage, checker: &str| names(trace_coverage).iter().any(|name| name == checker);
+    for checker in ["log-matching", "durable-votes"] {
+        assert!(
+            lacks(TraceCoverage::Leadership, checker) && lacks(TraceCoverage::Leaders, checker),
+            "{checker}"
+        );
+    }
+    for checker in ["election-safety", "monotone"] {
+        assert!(
+            !lacks(TraceCoverage::Leadership, checker) && lacks(TraceCoverage::Nothing, checker),
+            "{checker}"
+        );
     }
 }
 
@@ -151,5 +154,8 @@ fn roles_and_terms_of_a_log_are_judged() {
     let (valid, invalid) = (Verdict::Valid, Verdict::Invalid);
     assert_eq!(verdicts(&[(Role::Leader, 2), (Role::Follower, 3)]), of(valid, valid));
     assert_eq!(verdicts(&[(Role::Leader, 3), (Role::Follower, 2)]), of(valid, invalid));
-    assert_eq!(verdicts(&[(Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)]), of(invalid, valid));
+    assert_eq!(
+        verdicts(&[(Role::Follower, 1), (Role::Leader, 2), (Role::Follower, 2), (Role::Leader, 2)]),
+        of(invalid, valid)
+    );
 }

@@ -460,6 +460,7 @@ fn programs_of_foreign_plans_need_consent() {
     plan["described"] = json!({ "path": scratch.0.join("mine.toml"), "says": {
         "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
     plan["expectations"]["trace_coverage"] = json!("nothing");
+    (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
     fs::write(scratch.0.join("plan.json"), plan.to_string()).expect("a scratch file");
     let arguments = |more: &[&str]| {
         let all = ["test", NO_TUN, "--plan", "plan.json"].iter().chain(more);

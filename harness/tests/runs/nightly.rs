@@ -137,7 +137,7 @@ fn a_missing_repeated_foreign_or_unfinished_shard_is_never_green() {
 fn a_night_with_other_entries_starts_again() {
     let scratch = Scratch::new("nightly-again");
     for fault in ["kill", "pause"] {
-        write_entry(scratch.path(), fault);
+        write_entry(scratch.path(), &format!("{fault}:follower"));
         assert_ends(&night(scratch.path(), &[]), 0, &format!("Installed faults: {fault} "));
     }
     assert!(scratch.path().join("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
