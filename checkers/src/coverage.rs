@@ -3,12 +3,17 @@
 //! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
 //! less than expected, its verdict is unknown, and the finding lists what is missing.
 
+use std::collections::BTreeMap;
+
 use crate::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
-use crate::history::{Event, FaultPhase, History, NodeId, Outcome, Phase, Time};
+use crate::history::{
+    Completion, Event, FaultPhase, History, INVALID_RESPONSE, NodeId, Op, Outcome, Phase, Time,
+};
 use crate::leadership::leadership_intervals;
 use crate::liveness::is_write;
+use crate::log_lines::printable;
 use crate::summary::{FaultCounts, OperationCounts, Summary};
 use crate::{situations, unproven};
 
@@ -58,6 +63,7 @@ impl Checker for Coverage {
                 missing_items.extend(not_injected(history, counts));
             }
         }
+        missing_items.extend(invalid_responses(history));
         missing_items.extend(missed_situations(evidence));
         if expected.successor && history.phase_start(Phase::Recovery).is_some() {
             missing_items.extend(no_successor(evidence));
@@ -65,6 +71,7 @@ impl Checker for Coverage {
         missing_items.extend(history.incidents().iter().filter_map(|(_, event)| unproven::heal(event)));
         if history.phase_start(Phase::End).is_some() {
             missing_items.extend(never_healed(history));
+            missing_items.extend(unread_keys(history));
         }
         if expected.complete && history.phase_start(Phase::End).is_none() {
             missing_items.push("the run ended early".to_owned());
@@ -76,13 +83,50 @@ impl Checker for Coverage {
             exercised.insert(1, format!("{changes} up to term {}", summary.terms));
         }
         if missing_items.is_empty() {
-            return with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
+            let finding = with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
+            let is_unseen = expected.successor
+                && !expected.faults.is_empty()
+                && leadership_intervals(evidence).is_empty();
+            return if is_unseen {
+                finding.without("a successor takes over", "no log patterns show leaders and terms")
+            } else {
+                finding
+            };
         }
         let finding = Finding::new(self, Verdict::Unknown, missing_items.join("; "));
         let anomaly =
             Anomaly { title: "what the run exercised".to_owned(), text: exercised, events: Vec::new() };
         with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
     }
+}
+
+/// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
+fn invalid_responses(history: &History) -> Option<String> {
+    let mut invalid = history.operations().iter().filter_map(|operation| match &operation.completion {
+        Some(Completion::Fail { reason } | Completion::Info { reason })
+            if reason.starts_with(INVALID_RESPONSE) =>
+        {
+            Some((history.locate(operation.complete_event?), reason))
+        }
+        _ => None,
+    });
+    let (first, reason) = invalid.next()?;
+    let responses = count(1 + invalid.count(), "response");
+    Some(format!("{responses} could not be judged; the first is at {first}: {}", printable(reason, 200)))
+}
+
+/// Reports the keys whose final reads have all failed. Their data may be lost.
+fn unread_keys(history: &History) -> Option<String> {
+    let from = history.phase_start(Phase::FinalReads)?;
+    let mut is_read = BTreeMap::<&str, bool>::new();
+    for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
+        if let Op::Read { key } = &read.op {
+            *is_read.entry(key).or_default() |= read.reply().is_some();
+        }
+    }
+    is_read.retain(|_, is_read| !*is_read);
+    let first = is_read.keys().next()?;
+    Some(format!("no node answered the final reads of {}, such as {first}", count(is_read.len(), "key")))
 }
 
 /// Returns the situations that the run was meant to reach but did not reach. Even a run without violations proves

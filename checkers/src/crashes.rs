@@ -4,7 +4,7 @@
 //! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
 //! proves nothing about the node, and the verdict is unknown.
 //!
-//! A node may shut itself down while a fault affects its disk: after a failed sync, the node cannot know what the disk
+//! A node may shut itself down while a fault makes its disk fail: after a failed sync, the node cannot know what the disk
 //! contains. The history states whether such an end was deliberate or a crash.
 
 use std::cell::LazyCell;
@@ -50,7 +50,9 @@ impl Checker for Crashes {
             // The harness may notice the death of a node only after a disk fault was healed. So use the time at which
             // the node died.
             let died = known.iter().find(|death| death.event == index).map_or(*time, |death| death.began);
-            let mut on_its_disk = known.iter().filter(|fault| fault.effect.faulty_disk.contains(node));
+            let mut on_its_disk = known.iter().filter(|fault| {
+                fault.effect.faulty_disk.contains(node) && fault.effect.sync_delay_ms.is_none()
+            });
             if !*crash && on_its_disk.any(|fault| fault.touches(died.saturating_sub(SHUTDOWN_NS), died)) {
                 stopped += 1;
                 continue;

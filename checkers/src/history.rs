@@ -467,6 +467,10 @@ pub enum Reply {
     },
 }
 
+/// The beginning of the reason of a completion, if the node reported success, but its response contains no valid result. The
+/// data of the node may be corrupt, so the run is not valid. This text is part of the history format.
+pub const INVALID_RESPONSE: &str = "invalid response";
+
 /// The result of an operation, as far as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]

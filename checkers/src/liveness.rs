@@ -3,7 +3,7 @@
 //! A cluster that does nothing violates no safety property, so this checker checks liveness separately. The time limit
 //! starts when the last fault has been healed, because a fault can prevent the cluster from serving clients.
 //!
-//! A node has recovered when it acknowledges a write. Reads do not suffice, because a node that is cut off from its cluster
+//! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is cut off from its cluster
 //! for good may still answer them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ impl Checker for Recovery {
     }
 
     fn about(&self) -> &'static str {
-        "within a time limit after the heal, every node acknowledges a write"
+        "within a time limit after the heal, every node acknowledges a write and answers a read"
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
@@ -47,6 +47,7 @@ impl Checker for Recovery {
             let requests = history.operations().iter().filter(|operation| {
                 operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
             });
+            late.extend(deadline.without_reads(node, requests.clone()));
             let updates = requests.clone().filter(|operation| is_update(operation)).count();
             // Workloads with locks have no updates that must succeed.
             let must_write = updates > 0 && only_writer.is_none();
@@ -158,8 +159,12 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
     let early = operations.take_while(|operation| operation.invoked_at < first_fault);
     let updates =
         early.filter(|update| is_update(update) && update.completed_at.is_some_and(|at| at < first_fault));
-    let asked: BTreeSet<NodeId> = updates.clone().filter_map(|update| update.node).collect();
-    let accepted = updates.filter(|update| update.reply().is_some());
+    let asked: BTreeSet<NodeId> = updates
+        .clone()
+        .filter(|update| is_write(update) || update.reply().is_none())
+        .filter_map(|update| update.node)
+        .collect();
+    let accepted = updates.filter(|update| is_write(update));
     let writers: BTreeSet<NodeId> = accepted.filter_map(|update| update.node).collect();
     writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
 }
@@ -199,6 +204,25 @@ impl Deadline<'_> {
         }
     }
 
+    /// Reports a node that serves other requests, but has failed all reads until the end of the limit.
+    fn without_reads<'a>(
+        &self,
+        node: NodeId,
+        requests: impl Iterator<Item = &'a Operation>,
+    ) -> Option<Anomaly> {
+        let (reads, others): (Vec<_>, Vec<_>) =
+            requests.partition(|request| matches!(request.op, Op::Read { .. }));
+        let serves = |requests: &[&Operation]| requests.iter().any(|request| request.reply().is_some());
+        let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
+        (last.completed_at? - self.healed_at >= self.limit).then(|| {
+            let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
+            let line = format!("{node} served 0 of {reads} after the heal at {healed}");
+            let mut anomaly = self.anomaly("node did not recover", line, Some(node));
+            anomaly.events.push(self.history.locate(last.invoke_event));
+            anomaly
+        })
+    }
+
     /// Creates an anomaly, and lists the deaths of nodes that may explain the missing recovery.
     fn anomaly(&self, title: &str, line: String, node: Option<NodeId>) -> Anomaly {
         let mut anomaly = Anomaly { title: title.to_owned(), text: vec![line], events: Vec::new() };
@@ -220,11 +244,13 @@ impl Deadline<'_> {
     }
 }
 
-/// Returns whether the operation is an acknowledged update.
+/// Returns whether the operation is acknowledged and has changed the state.
 pub(crate) fn is_write(operation: &Operation) -> bool {
     match (&operation.op, operation.reply()) {
         (Op::Read { .. } | Op::Watch { .. }, _)
-        | (_, None | Some(Reply::NotSwapped { .. } | Reply::Mismatch)) => false,
+        | (_, None | Some(Reply::NotSwapped { .. } | Reply::Mismatch | Reply::Dequeue { value: None })) => {
+            false
+        }
         (Op::Txn { ops }, Some(_)) => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         (_, Some(_)) => true,
     }

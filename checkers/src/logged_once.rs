@@ -11,6 +11,7 @@ use crate::evidence::Evidence;
 use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict, count};
 use crate::hash::FastMap;
 use crate::history::{NodeId, Op, Operation};
+use crate::raft::names;
 use crate::trace::{DiagnosticEvent, LogIndex, Trace, TraceEvent};
 
 pub(crate) struct LoggedOnce;
@@ -67,8 +68,17 @@ impl Checker for LoggedOnce {
         let anomalies =
             listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
         let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
-        Finding::from_anomalies(self, anomalies.collect(), repeated.len(), valid)
-            .with_checked("entries", entries)
+        let finding = Finding::from_anomalies(self, anomalies.collect(), repeated.len(), valid);
+        let mut unread = evidence.expectations.nodes.clone();
+        unread.retain(|&node| {
+            !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
+        });
+        let finding = finding.with_checked("entries", entries);
+        match unread[..] {
+            [] => finding,
+            _ => finding
+                .without(self.promise(), &format!("`log.command` listed nothing for {}", names(&unread))),
+        }
     }
 }
 

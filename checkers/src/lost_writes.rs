@@ -89,10 +89,10 @@ impl Checker for LostWrites {
         let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
         anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
         let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
-        let valid = rest.map_or_else(|| valid.clone(), |rest| format!("{valid}; {rest}"));
-        Finding::from_anomalies(self, anomalies, 1, valid)
+        let finding = Finding::from_anomalies(self, anomalies, 1, valid)
             .with_checked("acknowledged writes", checked.writes)
-            .with_checked("lost writes", lost.len())
+            .with_checked("lost writes", lost.len());
+        rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
     }
 }
 

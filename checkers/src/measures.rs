@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::disturbance::disturbances;
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker};
-use crate::history::{Completion, History, OpKind, Phase, Time};
+use crate::history::{Completion, History, Phase, Time};
 use crate::leadership::leadership_intervals;
+use crate::liveness::is_write;
 use crate::lost_writes::LostWrites;
 use crate::trace::{DiagnosticEvent, Role, Term, Trace, TraceEvent};
 
@@ -202,8 +203,7 @@ impl Run<'_> {
     /// Returns the longest gap between acknowledged writes that ends at `since` or later.
     fn write_gap_ms(&self, since: Time) -> f64 {
         let mut acknowledged = vec![self.began];
-        let writes = self.history().operations().iter().filter(|operation| is_write(operation.op.kind()));
-        let writes = writes.filter(|operation| matches!(operation.completion, Some(Completion::Ok(_))));
+        let writes = self.history().operations().iter().filter(|operation| is_write(operation));
         acknowledged.extend(writes.filter_map(|operation| operation.completed_at));
         acknowledged.retain(|at| (self.began..=self.ended).contains(at));
         acknowledged.push(self.ended);
@@ -265,10 +265,6 @@ fn term_of(event: &TraceEvent) -> Option<Term> {
         }
         _ => None,
     }
-}
-
-fn is_write(kind: OpKind) -> bool {
-    !matches!(kind, OpKind::Read | OpKind::Watch)
 }
 
 fn millis(time: Time) -> f64 {

@@ -9,7 +9,7 @@
 use crate::counterexample::phrase;
 use crate::evidence::Evidence;
 use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict, count, seconds};
-use crate::history::{History, Operation, Reply, Time};
+use crate::history::{History, Operation, Time};
 use crate::keys::by_key;
 use crate::liveness::is_write;
 use crate::lost_writes::{Shown, written};
@@ -42,10 +42,7 @@ impl Checker for Restoration {
         let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
         let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
 
-        let is_update = |operation: &&Operation| {
-            is_write(operation) && operation.reply() != Some(&Reply::Dequeue { value: None })
-        };
-        let updates = || history.operations().iter().filter(is_update);
+        let updates = || history.operations().iter().filter(|operation| is_write(operation));
         let (mut kept, mut uncertain, mut lost) = (0, 0, 0);
         for update in updates().filter(|update| update.invoked_at <= last.ended) {
             if all.iter().any(|restored| restored.discards(update)) {

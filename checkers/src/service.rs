@@ -9,6 +9,7 @@ use crate::evidence::{Evidence, MajorityService, ServiceTimes};
 use crate::excuse::{Excuse, Outage};
 use crate::finding::{Anomaly, seconds};
 use crate::history::{Completion, MicroOp, NodeId, Op, OpKind, Operation, Phase, Time};
+use crate::liveness::is_write;
 use crate::overload::{counted, counted_between};
 use crate::unserved::{ClientTimes, Unserved};
 
@@ -66,7 +67,10 @@ impl<'a> Service<'a> {
         let (evidence, history) = (self.evidence, &self.evidence.history);
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
-        let (served, has_faults) = (self.served(is_update), !disturbances(evidence).is_empty());
+        let (served, has_faults) = (
+            self.served(|operation| is_update(operation) && is_write(operation)),
+            !disturbances(evidence).is_empty(),
+        );
         let driven = |period: &&Period| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
         for period in Connectivity::longer_than(evidence, limit).periods().iter().filter(driven) {
@@ -93,11 +97,11 @@ impl<'a> Service<'a> {
                     *longest = (until - from).max(*longest);
                 }
                 (None, Some(unserved)) => {
-                    self.add(self.no_service(&outage, &unserved, limit), &unserved, limit)
+                    self.add(self.no_service(&outage, &unserved, limit), &unserved, limit);
                 }
                 // Service between the faults shows nothing about service under faults.
                 (None, None) if is_requested && until - from > limit && period.disturbed == has_faults => {
-                    judged += 1
+                    judged += 1;
                 }
                 (_, None) => {}
             }

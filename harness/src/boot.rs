@@ -91,7 +91,7 @@ async fn wait_until_serving(
         let Err(client_error) = probe(&mut *client, workload, &format!("boot-{node}-{attempt}")).await else {
             break;
         };
-        last_death = cluster.deaths().pop().or(last_death);
+        last_death = cluster.deaths_while_booting().pop().or(last_death);
         if let Some(death) = last_death.as_ref().filter(|_| !cluster.system().facts().restarts) {
             let message = format!("{} ended while booting: {}", death.node, death.status);
             return Err(Error::harness(message).help(log_excerpts(cluster, death.node)));

@@ -70,6 +70,8 @@ struct Shared {
     processes: Mutex<BTreeMap<NodeId, Process>>,
     /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
     unreported: Mutex<Vec<UnreportedDeath>>,
+    /// Crashes during the boot, which the history does not contain yet.
+    boot_crashes: Mutex<Vec<Death>>,
     errors: BTreeMap<NodeId, Mutex<Errors>>,
     armed_failpoints: ArmedFailpoints,
     restarts: Restarts,
@@ -140,6 +142,7 @@ impl Cluster {
                 observer,
                 processes,
                 unreported: Mutex::default(),
+                boot_crashes: Mutex::default(),
                 errors,
                 armed_failpoints: ArmedFailpoints::default(),
                 restarts: Restarts::default(),

@@ -266,7 +266,7 @@ impl Process {
         self.cluster.keep_second_responses(self.node, self.client.take_second_responses());
         match completion {
             Completion::Ok(_) => {
-                self.cluster.observer().acknowledged(self.node, has_written(op, &completion))
+                self.cluster.observer().acknowledged(self.node, has_written(op, &completion));
             }
             Completion::Info { .. } => self.id = self.recorder.new_process(),
             Completion::Fail { .. } => (),
@@ -347,8 +347,9 @@ async fn final_reads(
         let (generator, slot) = (Arc::clone(generator), ClientSlot::probe(plan.concurrency, node));
         readers.spawn(async move {
             let mut answered = Instant::now();
-            for read in reads {
-                for _ in 0..FINAL_READ_ATTEMPTS {
+            for (number, read) in reads.into_iter().enumerate() {
+                // The first read shows whether the node answers reads at all, so it gets the whole recovery limit.
+                for _ in 0..if number == 0 { u32::MAX } else { FINAL_READ_ATTEMPTS } {
                     if stop.requested() {
                         return None;
                     }

@@ -13,8 +13,8 @@ use checkers::history::{Event, Format, HistoryReader, NodeId, Phase, Recording};
 use checkers::judge::{Judged, Question};
 use checkers::situations::{self, Observed};
 use checkers::{
-    Budget, CHECKERS, Checker, Diagnosis, Evidence, Expectations, Finding, History, Malformed, Summary,
-    Trace, Verdict, Warning, picture,
+    Budget, CHECKERS, Checker, Diagnosis, Evidence, Expectations, Finding, History, Malformed, NotChecked,
+    Summary, Trace, Verdict, Warning, picture,
 };
 use nemesis::mutant;
 use systems::error::{Error, Result};
@@ -231,10 +231,21 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
             let checkers: Vec<_> = CHECKERS
                 .iter()
                 .copied()
-                .filter(|checker| matches!(checker.name(), "linearizable" | "append" | "watch"))
+                .filter(|checker| matches!(checker.name(), "linearizable" | "append" | "watch" | "crashes"))
                 .collect();
-            let judgement = judge(&checkers, &evidence, question.budget, warnings);
-            Ok((judgement, Recorded::Own(Box::new(evidence.history))))
+            let mut findings = findings(&checkers, &evidence, question.budget);
+            // The history of another program need not record crashes.
+            findings.retain(|finding| finding.checker != "crashes" || finding.verdict != Verdict::Valid);
+            if let Some(last) =
+                findings.last_mut().filter(|_| evidence.history.phase_start(Phase::Drive).is_some())
+            {
+                last.not_checked.push(NotChecked {
+                    checker: "coverage".to_owned(),
+                    promise: "the rules of Raft, recovery and availability".to_owned(),
+                    missing: "they need the directory of the finished run, not only its history".to_owned(),
+                });
+            }
+            Ok((judgement(&evidence, findings, warnings), Recorded::Own(Box::new(evidence.history))))
         }
         Recorded::Other(recording) => {
             let Judged { evidence, findings, values, judged_as, reported, levels, .. } =

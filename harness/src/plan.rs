@@ -384,8 +384,10 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         operation_kinds,
         ok_operations_min: ok_operations_min(config),
         faults: expected_faults(&schedule, config.scenario.is_some()),
-        // A scenario states its own purpose by situations or bounds.
-        successor: config.scenario.is_none() || (situations.is_empty() && bounds.is_empty()),
+        // A scenario states its own purpose by situations, by a lower bound, or by forbidding something altogether.
+        successor: config.scenario.is_none()
+            || (situations.is_empty()
+                && bounds.iter().all(|bound| bound.at_least.is_none() && bound.at_most != Some(0))),
         situations,
         recovery_limit_ms: config.recovery_limit_ms,
         raft: Some(raft_settings(&config.system, &config.settings, false)),

@@ -38,7 +38,7 @@ fn main() -> io::Result<()> {
         _ => {}
     }
     if let Err(reason) = test(Level::Waits) {
-        println!("skipped: {reason}; {}", reason.help);
+        println!("skipped: {reason}; {}", reason.help());
         return Ok(());
     }
     let kinds = [

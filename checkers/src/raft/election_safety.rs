@@ -2,14 +2,14 @@
 //!
 //! Two elections of the same node in one term are also a violation, because its log may have changed since the first
 //! election. But a leader may resume its term after a restart, without a campaign, as those of openraft and Redis do. And a
-//! node that has discarded its Raft state on purpose may lead a term that was used before.
+//! node that has discarded its Raft state on purpose may lead a term whose earlier leader no longer leads.
 //!
 //! In a system with several Raft groups, each group has its own elections and its own terms.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use super::{Anomalies, events, when, without_traces};
+use super::{Anomalies, ends_process, events, when, without_traces};
 use crate::disturbance::disturbances;
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{Budget, Checker, Finding, Verdict, count};
@@ -77,8 +77,18 @@ impl Checker for ElectionSafety {
         for places in leaders.values_mut().filter(|places| places.len() > 1) {
             places.sort_by_key(Place::at_ns);
             let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
-                let between = earlier.at_ns()..=later.at_ns();
-                resets.iter().any(|reset| reset.node() == later.node() && between.contains(&reset.at_ns()))
+                let is_between =
+                    |place: &Place<'_>| place.at_ns() > earlier.at_ns() && place.at_ns() <= later.at_ns();
+                let mut since =
+                    events(evidence).filter(|(place, _)| place.node() == earlier.node() && is_between(place));
+                resets.iter().any(|reset| reset.node() == later.node() && is_between(reset))
+                    && since.any(|(_, event)| {
+                        ends_process(event)
+                            || matches!(
+                                event,
+                                TraceEvent::Role { .. } | TraceEvent::Diagnostic(DiagnosticEvent::Reset)
+                            )
+                    })
             };
             let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
             *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();

@@ -42,31 +42,42 @@ impl Checker for Monotone {
             return finding;
         }
         let mut anomalies = Anomalies::new();
-        let (mut restarts, mut steps, mut compared) = (0, 0, 0);
+        let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
         for trace in &evidence.traces {
             let mut node = Progress::new(evidence);
             node.judge(trace, &mut anomalies);
             restarts += node.boots.saturating_sub(1);
             steps += node.steps;
-            compared += node.compared;
+            changes += node.changes;
+            recovered += node.recovered;
         }
         let is_logged = !evidence.expectations.trace_coverage.is_everything();
         let what = if is_logged { "terms" } else { "terms and commit indexes" };
         let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
         let finding = anomalies.finding(self, evidence, valid);
-        let finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
-        let older = events(evidence).take_while(|_| is_logged).find_map(|(place, event)| match event {
+        let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
+        if !is_logged {
+            return finding;
+        }
+        if recovered == 0 {
+            finding = finding
+                .without("terms survive restarts", "no log shows a stored term and the term after a restart");
+        }
+        if events(evidence)
+            .any(|(_, event)| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { .. })))
+        {
+            finding = finding
+                .without("terms of further groups never decrease", "only the first Raft group is followed");
+        }
+        let older = events(evidence).find_map(|(place, event)| match event {
             TraceEvent::Diagnostic(DiagnosticEvent::OlderTerm { term }) => Some(format!(
                 "{} logged the older term {term} without a role; `leader.term` must match only a node's own, current term",
                 when(evidence, place)
             )),
             _ => None,
         });
-        finding.skipped_if(self, || older.is_some(), older.as_deref().unwrap_or_default()).skipped_if(
-            self,
-            || is_logged && compared == 0,
-            "no log shows a second term",
-        )
+        let finding = finding.skipped_if(self, || older.is_some(), older.as_deref().unwrap_or_default());
+        finding.skipped_if(self, || changes + recovered == 0, "no log shows a second term")
     }
 }
 
@@ -76,8 +87,10 @@ struct Progress<'a> {
     boots: usize,
     /// The number of terms that the node entered, plus the number of changes of its commit index.
     steps: usize,
-    /// The number of times that a term changed, or was compared with the term before a restart.
-    compared: usize,
+    /// The number of times that the term changed while the node ran.
+    changes: usize,
+    /// The number of restarts after which the term was compared with a stored term.
+    recovered: usize,
     /// The terms that the node has entered since its last boot, each with the first event in it.
     terms: Vec<(Term, Place<'a>)>,
     /// A logged term that the node had stored before its last boot. `None` once it was compared with a later term.
@@ -96,7 +109,8 @@ impl<'a> Progress<'a> {
             evidence,
             boots: 0,
             steps: 0,
-            compared: 0,
+            changes: 0,
+            recovered: 0,
             terms: Vec::new(),
             stored: None,
             commit: None,
@@ -158,7 +172,7 @@ impl<'a> Progress<'a> {
                     }
                 }
                 TraceEvent::Diagnostic(DiagnosticEvent::Reset) => {
-                    (self.terms, self.stored) = (Vec::new(), None)
+                    (self.terms, self.stored) = (Vec::new(), None);
                 }
                 TraceEvent::Vote { .. }
                 | TraceEvent::Apply { .. }
@@ -180,7 +194,8 @@ impl<'a> Progress<'a> {
             self.terms.push((term, place));
         }
         let Some((from, entered)) = last.or(self.stored.take()) else { return };
-        self.compared += usize::from(term != from || last.is_none());
+        self.changes += usize::from(term != from);
+        self.recovered += usize::from(last.is_none());
         if term < from && last.is_some() {
             anomalies.add("term decreased", &[place], || {
                 vec![format!("{} returned from term {from} to {term}", when(evidence, place))]

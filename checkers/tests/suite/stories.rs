@@ -34,30 +34,31 @@ stories! {
         delete_and_write_again, deleted_value_returns, election_leader_deposed, election_token_twice,
         election_two_leaders, first_write_lost, list_appends_in_order, list_lost_append, lock_handed_over,
         lock_held_by_two, lost_swap, lost_update, lost_write, never_returned_but_seen,
-        never_returned_seen_and_gone, nothing_happened, nothing_succeeded, out_of_budget,
-        queue_element_twice, queue_first_in_first_out, read_from_the_future, reads_go_back,
-        refused_for_no_reason, same_value_twice, set_in_any_order, set_lost_element, stale_read,
-        stale_read_of_few_values, swapped_away, value_from_nowhere, wrong_object;
+        never_returned_seen_and_gone, nothing_happened, nothing_succeeded, out_of_budget, queue_element_twice,
+        queue_first_in_first_out, read_from_the_future, reads_go_back, refused_for_no_reason,
+        same_value_twice, set_in_any_order, set_lost_element, stale_read, stale_read_of_few_values,
+        swapped_away, value_from_nowhere, wrong_object;
     elections: early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
         vote_durable_late, vote_of_an_old_term;
     pre_vote: fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
-        newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted,
-        refused_without_leader, round_and_transfer, tally_kept, timer_reset;
+        newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
+        round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
     replication: cut_off, stalled, stalled_snapshot;
     check_quorum: followers_halted, loaded_machine, slow_clock, stays, steps_down;
     disturbance: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
         transfer;
     message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
-    election_safety: elected_twice, no_traces, nobody_led, one_leader_a_term, several_groups, silent_node,
-        terms_after_a_restoration, two_leaders_in_a_group, two_leaders_in_a_term, without_a_fault,
-        resumed_after_a_restart, terms_after_a_reset, two_leaders_after_a_reset;
+    election_safety: reset_beside_a_leader, elected_twice, no_traces, nobody_led, one_leader_a_term,
+        several_groups, silent_node, terms_after_a_restoration, two_leaders_in_a_group, two_leaders_in_a_term,
+        without_a_fault, resumed_after_a_restart, terms_after_a_reset, two_leaders_after_a_reset;
     log_matching: append_before_the_snapshot_is_durable, committed_entry_removed, gap, no_entries,
         overwritten_tail, prev_log_check_skipped, removed_after_a_snapshot, removed_for_a_snapshot,
         removed_without_a_conflict, same_term_other_entry, snapshot_replaces_the_log, terms_decrease,
         truncation_lost_in_a_crash, old_tail_after_a_snapshot;
     state_machine_safety: applied_alike, applied_twice, two_entries_at_one_index;
-    durable_votes: sent_too_early, disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes, vote_forgotten;
+    durable_votes: sent_too_early, disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes,
+        vote_forgotten;
     at_most_once: applied_twice, duplicate_suppressed, no_requests;
     logged_once: a_retry_by_the_server_is_found_without_a_read, a_retry_that_fails_hides_the_first_attempt,
         equal_operations_and_other_logs_are_no_repetition;
@@ -78,28 +79,26 @@ stories! {
     membership: before_a_commit_of_the_term, forgotten_at_a_restart, kept_after_the_entry, latest_in_use,
         one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
     leader_completeness: held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
-    recovery: after_a_slow_boot, all_serve, cut_short, no_recovery_phase, one_node_silent, reads_only, slow_one_first,
-        too_late,
-        one_node_only_reads, followers_never_write, late_on_an_overloaded_machine,
-        never_on_an_overloaded_machine;
+    recovery: empty_dequeues,
+        one_node_only_writes, after_a_slow_boot, all_serve, cut_short, no_recovery_phase,
+        one_node_silent, reads_only, slow_one_first, too_late, one_node_only_reads, followers_never_write,
+        late_on_an_overloaded_machine, never_on_an_overloaded_machine;
     bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within,
         overload_excuses_no_term;
-    crashes: a_death_is_judged_by_when_it_happened, a_node_may_stop_where_its_disk_refuses,
-        a_node_needs_a_moment_to_stop,
+    crashes: a_slow_disk_is_no_reason_to_stop, a_death_is_judged_by_when_it_happened,
+        a_node_may_stop_where_its_disk_refuses, a_node_needs_a_moment_to_stop,
         a_panic_is_a_crash_also_where_the_disk_refuses, disk_full, nobody_died, panic,
-        the_disk_of_another_node_is_no_reason_to_stop,
-        thread_panics, panic_and_crash_are_one;
-    coverage: aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
+        the_disk_of_another_node_is_no_reason_to_stop, thread_panics, panic_and_crash_are_one;
+    coverage: invalid_response, aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
+        key_never_read,
         no_successor, idle_successor, successor_writes;
     leader_append_only: appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;
     monotone: commit_index_goes_back, cut_before_the_crash, disk_emptied, durable_entries_lost,
-        durable_snapshot_lost, forward, term_goes_back,
-        logged_term_lost, logged_term_not_stored, logged_once;
-    durable_commit: old_acknowledgement,
-        acknowledged_in_memory, after_a_majority, earlier_term_counted, earlier_term_included,
-        entry_of_another_term, fewer_voters_need_fewer_copies, follower_ahead, follower_with_another_entry,
-        leader_counts_itself_late, learner_counted, nothing_durable, only_voters_count,
-        snapshot_stands_for_entries;
+        durable_snapshot_lost, forward, term_goes_back, logged_term_lost, logged_term_not_stored, logged_once;
+    durable_commit: old_acknowledgement, acknowledged_in_memory, after_a_majority, earlier_term_counted,
+        earlier_term_included, entry_of_another_term, fewer_voters_need_fewer_copies, follower_ahead,
+        follower_with_another_entry, leader_counts_itself_late, learner_counted, nothing_durable,
+        only_voters_count, snapshot_stands_for_entries;
     snapshot_matches_log: agrees, ahead_of_the_state, another_term, later_members, members_of_its_index,
         none_taken, snapshot_lost_data, two_encodings;
     availability: constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,

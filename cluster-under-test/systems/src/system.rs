@@ -170,7 +170,7 @@ impl Default for Facts {
             restarts: false,
             panic_status: 101,
             // Rust, Go, and Java or Python.
-            panic_pattern: r"thread '.*' (\(\d+\) )?panicked at |^(panic|fatal error): |^Exception in thread ",
+            panic_pattern: r"thread '.*' (\(\d+\) )?panicked at |The application panicked|^(panic|fatal error): |http: panic serving |^Exception in thread ",
             aborts_on_disk_error: true,
             boot_limit: Duration::from_secs(30),
             elects_within: None,

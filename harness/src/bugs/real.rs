@@ -54,7 +54,7 @@ impl Cells {
             return Err(Error::harness(missing)
                 .help("run `harness doctor`, or use only the simulation with --simulate"));
         }
-        let config = |options: String| Ok(RunSpec::from_words(&options)?.resolve(tun)?);
+        let config = |options: String| RunSpec::from_words(&options)?.resolve(tun);
         let cells = Faults::BOTH.into_iter().flat_map(|faults| bugs.iter().map(move |&bug| (bug, faults)));
         Ok(Self(cells.map(|(bug, faults)| (bug, faults, config(faults.options(bug, Mode::Real)))).collect()))
     }

@@ -190,7 +190,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
     };
     match (&judgement.picture, &args.picture) {
         (Some(picture), Some(out)) => {
-            file::write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?
+            file::write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
         }
         (None, Some(out)) => eprintln!(
             "warning: {} was not written, because there is no counterexample to draw",
@@ -272,6 +272,9 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
     runtime
         .block_on(async { stop.on_signals() })
         .map_err(|error| Error::harness(format!("failed to handle signals: {error}")))?;
+    if path.join("findings.json").is_file() {
+        return judge(path, args);
+    }
     // A run in progress has no end yet, so only its history can be judged.
     let history = path.join("history.jsonl");
     let path = if history.is_file() { &history } else { path };

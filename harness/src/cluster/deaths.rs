@@ -66,6 +66,18 @@ impl Cluster {
         deaths.into_iter().map(report).collect()
     }
 
+    /// Like [`deaths`](Self::deaths), before the history is recorded. A node may exit while it waits for the others, but a crash
+    /// is kept, so that the supervisor records it.
+    pub fn deaths_while_booting(&self) -> Vec<Death> {
+        let deaths = self.deaths();
+        self.boot_crashes().extend(deaths.iter().filter(|death| death.crash).cloned());
+        deaths
+    }
+
+    fn boot_crashes(&self) -> MutexGuard<'_, Vec<Death>> {
+        self.shared.boot_crashes.lock().expect("no thread panics while holding this lock")
+    }
+
     /// Detects nodes that ended by themselves.
     pub(super) fn reap(&self) {
         for (&node, process) in self.processes().iter_mut() {
@@ -87,6 +99,7 @@ impl Cluster {
     /// node ended because it was removed from the cluster.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: End) {
         let End { status, in_background } = end;
+        let may_abort = self.errors(node).end();
         if self.exited_because_removed(node, status) {
             return;
         }
@@ -105,11 +118,7 @@ impl Cluster {
             let death = Death {
                 node,
                 status: status_seen,
-                crash: is_crash(
-                    status,
-                    self.shared.system.facts().panic_status,
-                    self.errors(node).may_abort(),
-                ),
+                crash: is_crash(status, self.shared.system.facts().panic_status, may_abort),
                 log: Vec::new(),
             };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
@@ -132,7 +141,8 @@ impl Cluster {
                         let lines = cluster.errors(node).take(last);
                         lines.into_iter().for_each(|(panic, text)| recorder.node_error(node, panic, text));
                     }
-                    for death in cluster.deaths() {
+                    let earlier = std::mem::take(&mut *cluster.boot_crashes());
+                    for death in earlier.into_iter().chain(cluster.deaths()) {
                         tracing::warn!(node = %death.node, status = death.status, "node died by itself");
                         recorder.death(death.node, &death.status, death.crash, &death.log);
                     }

@@ -32,6 +32,8 @@ pub(super) struct Errors {
     /// When the disk last refused an operation of the current process.
     disk_error_at: Option<Instant>,
     panics: usize,
+    /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
+    held_back: Vec<(Instant, String)>,
     unreported_panics: Vec<String>,
     unreported_error: Option<String>,
     reported_at: Option<Instant>,
@@ -46,6 +48,7 @@ impl Errors {
             disk_errors: 0,
             disk_error_at: None,
             panics: 0,
+            held_back: Vec::new(),
             unreported_panics: Vec::new(),
             unreported_error: None,
             reported_at: None,
@@ -68,9 +71,9 @@ impl Errors {
             // Rust prints the message of a panic in the next line.
             let text = printable(lines[at..lines.len().min(at + 2)].join(" ").trim(), LINE_CHARS);
             if self.may_abort() {
+                self.held_back.push((Instant::now(), text.clone()));
                 error = Some(text);
-            } else if self.panics < PANICS_MAX {
-                self.panics += 1;
+            } else {
                 self.unreported_panics.push(text);
             }
         }
@@ -78,13 +81,17 @@ impl Errors {
     }
 
     /// Returns whether a panic or an abort would now be a deliberate stop.
-    pub(super) fn may_abort(&self) -> bool {
+    fn may_abort(&self) -> bool {
         self.aborts_on_disk_error && self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
     }
 
-    /// Notes that the node starts again. An error that the previous process received does not excuse the new one.
-    pub(super) fn restart(&mut self) {
+    /// Notes that the process of the node has ended. An error that it received does not excuse the next process. Returns
+    /// whether a panic or an abort was a deliberate stop.
+    pub(super) fn end(&mut self) -> bool {
+        let may_abort = self.may_abort();
         self.disk_error_at = None;
+        self.held_back.clear();
+        may_abort
     }
 
     /// Returns the lines that must be recorded now. With `is_last`, no error is held back.
@@ -94,6 +101,12 @@ impl Errors {
         if error.is_some() {
             self.reported_at = Some(Instant::now());
         }
-        self.unreported_panics.drain(..).map(|panic| (true, panic)).chain(error).collect()
+        // At the end of a run, a node that has neither stopped nor been restarted has survived its panic.
+        let survived = self.held_back.extract_if(.., |(at, _)| is_last || at.elapsed() >= STOP_LIMIT);
+        let panics = self.unreported_panics.drain(..).chain(survived.map(|(_, text)| text));
+        let mut lines = panics.take(PANICS_MAX - self.panics).map(|panic| (true, panic)).collect::<Vec<_>>();
+        self.panics += lines.len();
+        lines.extend(error);
+        lines
     }
 }

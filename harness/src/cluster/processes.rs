@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     fn spawn(&self, node: NodeId) -> std::io::Result<(Machine, Pid)> {
-        self.errors(node).restart();
+        self.errors(node).end();
         let mut spec = self.shared.specs[&node].clone();
         spec.program = self.programs(node)[0].cloned();
         if let Some(others) = self.wiped().get(&node) {

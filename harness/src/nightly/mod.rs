@@ -129,7 +129,8 @@ pub(crate) fn run(options: &Options, fail_on: FailOn) -> Result<Finished> {
     cancel_on_signals(&children)?;
     let elapsed_before = done.iter().map(|outcome| outcome.ended_s).fold(0.0, f64::max);
     let elapsed = || elapsed_before + clock.elapsed().as_secs_f64();
-    let mut night = Night::new(&options.night, &options.shard.label(), &options.matrix.digest);
+    let mut night =
+        Night::new(&options.night, &options.shard.label(), &worker.subject(&options.matrix.digest));
     if let Some(saved) = &options.matrix.saved {
         night.trouble.extend(work::check_saved(saved)?);
     }
@@ -246,7 +247,7 @@ pub(crate) fn merge(
                 return refuse(&format!("this is one of {} shards, not of {}", shard.of, first.of));
             }
             Some((_, first)) if (&first.matrix, &first.harness) != (&night.matrix, &night.harness) => {
-                return refuse("this shard ran other entries, or another version of the harness");
+                return refuse("this shard ran other entries or programs, or another version of the harness");
             }
             _ if shards.iter().any(|(known, _)| *known == shard) => {
                 return refuse(&format!("shard {} is named twice", night.shard));

@@ -188,7 +188,7 @@ pub(crate) struct Night {
     /// For example `2of8`.
     pub shard: String,
     pub harness: String,
-    /// The SHA-256 of the file that lists the entries.
+    /// A SHA-256 over the file that lists the entries, and the systems under test.
     pub matrix: String,
     pub entries: BTreeMap<String, Counts>,
     pub failures: Vec<Group>,

@@ -97,6 +97,17 @@ impl<'a> Worker<'a> {
         Ok(program::sha256_of(text.as_bytes()))
     }
 
+    /// A digest of the file of the night, the descriptions and the programs under test. It contains no paths, so it is the same
+    /// for shards on different machines.
+    pub(super) fn subject(&self, matrix_digest: &str) -> String {
+        let systems = self.configs.iter().flatten().map(|config| {
+            let description = config.described.as_ref().map(|file| &file.description);
+            (description, config.program.as_ref().map(|program| &program.sha256))
+        });
+        let text = serde_json::to_string(&(matrix_digest, systems.collect::<Vec<_>>()));
+        program::sha256_of(text.expect("a description has only string keys").as_bytes())
+    }
+
     /// The shortest possible duration of a unit, in seconds.
     pub(super) fn shortest(&self, entry: usize) -> f64 {
         self.configs[entry].as_ref().map_or(1.0, |config| config.time_limit_ms as f64 / 1000.0 + OVERHEAD_S)

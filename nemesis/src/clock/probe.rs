@@ -50,8 +50,11 @@ pub fn main() -> ExitCode {
             "waits" => self_test(Level::Waits),
             _ => Err(io::Error::other("unknown self-test")),
         };
-        let is_defect =
-            result.as_ref().err().and_then(io::Error::get_ref).is_some_and(|error| error.is::<Defect>());
+        let is_defect = result
+            .as_ref()
+            .err()
+            .and_then(io::Error::get_ref)
+            .is_some_and(<dyn std::error::Error + Send + Sync>::is::<Defect>);
         println!("{}", result.map_or_else(|error| error.to_string(), |()| SUCCESS.to_owned()));
         return ExitCode::from(if is_defect { DEFECT_STATUS } else { 0 });
     }

@@ -23,6 +23,8 @@ const EXPECTED_HITS: f64 = 20.0;
 /// The time between two datagrams of a burst. This time is shorter than the time for which any fault holds packets
 /// back. This time is also long enough for the switch to forward other packets between two datagrams.
 const GAP: Duration = Duration::from_micros(200);
+/// The maximum number of bursts that may show that a link is not impaired.
+const ATTEMPTS_MAX: usize = 3;
 /// The size of a datagram with its headers, in bytes.
 const BYTES: usize = 60;
 /// The maximum latency that a busy machine adds to a packet.
@@ -74,17 +76,31 @@ pub(super) fn impaired(
     Ok(measurements)
 }
 
-/// Measures links that the rule `own` must not affect.
+/// Measures links that the rule `own` must not affect. A busy machine can spoil a measurement, but cannot make an impaired link
+/// look clear. So a link that fails is measured again.
 pub(super) fn clear(links: &dyn Links, own: &Rule, clear: &[Link]) -> Result<Vec<Measurement>, FaultError> {
-    let burst = burst_for(own);
-    let seen = links.burst(clear, &burst)?;
-    // Another fault may have changed a link during a long measurement.
-    let open = clear.iter().zip(&seen).filter(|(link, _)| links.rule(**link) == Rule::OPEN);
-    let measurements = open.map(|(link, seen)| {
-        let (holds, seen) = is_clear(own, seen);
-        Measurement { holds, source: format!("probes {link}, must be unaffected"), seen }
-    });
-    Ok(measurements.collect())
+    let (mut measurements, mut unproven) = (Vec::new(), clear.to_vec());
+    for attempt in 1..=ATTEMPTS_MAX {
+        let seen = links.burst(&unproven, &burst_for(own))?;
+        // Another fault may have changed a link during a long measurement.
+        let open = std::mem::take(&mut unproven).into_iter().zip(&seen);
+        for (link, seen) in open.filter(|(link, _)| links.rule(*link) == Rule::OPEN) {
+            let (holds, seen) = is_clear(own, seen);
+            if holds || attempt == ATTEMPTS_MAX {
+                measurements.push(Measurement {
+                    holds,
+                    source: format!("probes {link}, must be unaffected"),
+                    seen,
+                });
+            } else {
+                unproven.push(link);
+            }
+        }
+        if unproven.is_empty() {
+            break;
+        }
+    }
+    Ok(measurements)
 }
 
 /// Chooses a burst that is long enough to verify this rule.

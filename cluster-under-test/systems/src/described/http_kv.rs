@@ -18,7 +18,8 @@ use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 
-use checkers::history::{Completion, Op, OpKind, Reply};
+use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply};
+use checkers::log_lines::is_error;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::{Method, Request, Uri};
@@ -200,6 +201,11 @@ impl HttpKvRequests {
         let value = self.value.captures(response).and_then(|found| found.get(1)?.as_str().parse().ok());
         match value {
             Some(value) => Completion::Ok(Reply::Read { value: Some(value) }),
+            // Some servers report errors with the status 200.
+            None if response.starts_with('2') && !is_error(response) && !self.refused.is_match(response) => {
+                let help = "matches none of the patterns `value`, `absent` and `refused`";
+                Completion::Fail { reason: format!("{INVALID_RESPONSE}: `{}` {help}", shortened(response)) }
+            }
             None => Completion::Fail { reason: shortened(response) },
         }
     }
@@ -335,6 +341,14 @@ mod tests {
         assert_eq!(completions(200, "done", text).await, "ok fail");
         assert_eq!(completions(200, "not leader", text).await, "fail fail");
         assert_eq!(completions(200, r#"{"v": 12}"#, r#"value = '"v": (\d+)'"#).await, "ok Some(12)");
+    }
+
+    #[test]
+    fn a_successful_read_without_a_value_is_an_invalid_response() {
+        let requests = options("port = 1\nrefused = 'busy'").compile().expect("the options are valid");
+        let is_invalid = |response| matches!(requests.read(response), Completion::Fail { reason } if reason.starts_with(INVALID_RESPONSE));
+        assert!(["200 ", "200 -17", "200 99999999999999999999999"].into_iter().all(is_invalid));
+        assert!(!["200 Error: locked", "200 busy", "503 no leader"].into_iter().any(is_invalid));
     }
 
     #[test]

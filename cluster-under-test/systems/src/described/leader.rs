@@ -216,7 +216,7 @@ impl GroupState {
         match role.map(|role| (role, self.term.unwrap_or(0))) {
             // Two leaders with unknown terms would appear to lead the same term.
             Some((Role::Leader, 0)) => {
-                events.push(TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm))
+                events.push(TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm));
             }
             Some((role, term)) if (role, term) != self.role => {
                 self.role = (role, term);

@@ -25,7 +25,7 @@ use std::pin::Pin;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use checkers::history::{Completion, MicroOp, Op, OpKind};
+use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind};
 use checkers::model::Object;
 use checkers::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
@@ -211,7 +211,9 @@ impl Running {
             }
         };
         let completion = serde_json::from_str::<Completion>(&response).map_err(|error| {
-            format!("cannot parse the response `{response}` of the client program: {error}")
+            format!(
+                "{INVALID_RESPONSE}: cannot parse the response `{response}` of the client program: {error}"
+            )
         })?;
         let reply = match &completion {
             Completion::Ok(reply) => Some(reply),
@@ -219,7 +221,7 @@ impl Running {
         };
         if !op.can_end(&completion) || !object.supports(op, reply) {
             return Err(format!(
-                "the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
+                "{INVALID_RESPONSE}: the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
                 op.kind(),
                 object.name()
             ));

@@ -39,7 +39,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
-use checkers::history::{Completion, MicroOp, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind, Reply, Value};
 use checkers::model::Object;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
@@ -101,7 +101,7 @@ fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
 }
 
 fn invalid_response(body: &Json) -> String {
-    format!("invalid response: {body}")
+    format!("{INVALID_RESPONSE}: {body}")
 }
 
 /// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs no async

@@ -35,7 +35,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::time::Duration;
 
-use checkers::history::{Completion, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply, Value};
 use checkers::model::Object;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -208,7 +208,7 @@ impl RedisClient {
             }
             single => number(single).map(|value| Reply::Read { value }),
         };
-        reply.map_or_else(|| fail(format!("invalid reply: {answer:?}")), Ok)
+        reply.map_or_else(|| fail(format!("{INVALID_RESPONSE}: {answer:?}")), Ok)
     }
 
     /// Sends a command that does not change any key.
@@ -250,7 +250,7 @@ impl RedisClient {
             }
             Ok(answer) => match read(&answer) {
                 Some(reply) => reply,
-                None => return info(format!("invalid reply: {answer:?}")),
+                None => return info(format!("{INVALID_RESPONSE}: {answer:?}")),
             },
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),

@@ -41,7 +41,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 
-use checkers::history::{Completion, MicroOp, Op, Reply, Value};
+use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, Reply, Value};
 use checkers::model::Object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -189,7 +189,7 @@ impl ZooKeeperClient {
         match self.ask(&Request::get(&path(key))).await {
             Ok(answer) => match answer.node() {
                 Some(node) => held(key, Some(node)),
-                None => fail("invalid response"),
+                None => fail(INVALID_RESPONSE),
             },
             Err(RequestError::Rejected(Rejection::NoNode)) => held(key, None),
             Err(error) => Err(read_failure(error)),
@@ -217,7 +217,7 @@ impl ZooKeeperClient {
                     Err(error) => return Err(read_failure(error)),
                 };
                 let elements = names.and_then(|names| names.iter().map(|name| name.parse().ok()).collect());
-                elements.map_or_else(|| fail("invalid response"), |values| Ok(Reply::ReadList { values }))
+                elements.map_or_else(|| fail(INVALID_RESPONSE), |values| Ok(Reply::ReadList { values }))
             }
         }
     }
@@ -289,7 +289,7 @@ impl ZooKeeperClient {
         let gets = keys.iter().map(|key| Request::get(&path(key))).collect::<Vec<_>>();
         let nodes = self.ask(&Request::get_all(&gets)).await.map_err(read_failure)?.nodes();
         let Some(nodes) = nodes.filter(|nodes| nodes.len() == keys.len()) else {
-            return fail("invalid response");
+            return fail(INVALID_RESPONSE);
         };
         let (mut versions, mut lists) = (Vec::new(), HashMap::new());
         for (&key, node) in keys.iter().zip(nodes) {
@@ -317,7 +317,7 @@ fn held<T: DeserializeOwned>(key: &str, node: Option<Node>) -> OpResult<NodeValu
     let Some(Node { data, version }) = node else { return Ok(NodeValue { version: None, value: None }) };
     match serde_json::from_slice(&data) {
         Ok(value) => Ok(NodeValue { version: Some(version), value }),
-        Err(error) => fail(format!("{key} contains an invalid value: {error}")),
+        Err(error) => fail(format!("{INVALID_RESPONSE}: the value of {key}: {error}")),
     }
 }
 
