@@ -41,6 +41,7 @@ mod set;
 mod set_full;
 mod strings;
 mod total_queue;
+mod unchecked;
 mod unique_ids;
 mod unordered_queue;
 
@@ -148,7 +149,7 @@ pub fn judge(recording: &Recording, question: &Question) -> Result<Judged, Strin
     let (evidence, values) = evidence_of(question);
     let mut finding = match fit::first_misfit(model, recording) {
         Some(reason) => Finding::named(model.name(), Verdict::Unknown, reason),
-        None => check(question, &evidence),
+        None => unchecked::qualified(model, recording, check(question, &evidence)),
     };
     if finding.verdict == Verdict::Invalid
         && question.initial.is_none()

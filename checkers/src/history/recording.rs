@@ -27,6 +27,8 @@ pub struct Recording {
     pub(crate) warnings: Vec<Warning>,
     /// The first line that contradicts other lines, and the contradiction. Such a recording cannot be judged.
     pub(crate) contradiction: Option<(usize, String)>,
+    /// The parts of the file that no model sees.
+    pub(crate) unchecked: Vec<&'static str>,
     /// The results of Jepsen's own checkers.
     pub(crate) results: Option<Edn>,
     /// The workload, if the harness exported the history.
@@ -176,6 +178,10 @@ impl Recording {
 
     /// Pairs invocations with completions.
     pub(crate) fn of_rows(name: &str, mut rows: Vec<Row>, mut warnings: Vec<Warning>) -> Recording {
+        let mut unchecked = Vec::new();
+        if rows.iter().any(|row| row.client == Client::Nemesis && row.kind == Kind::Ok) {
+            unchecked.push("the results of the process :nemesis");
+        }
         rows.retain(|row| row.client != Client::Nemesis);
         let disorder = sort(&mut rows);
         let mut pairing = Pairing::new(&rows);
@@ -190,13 +196,23 @@ impl Recording {
                 Kind::Ok | Kind::Fail | Kind::Info => pairing.complete(row, moment),
             }
         }
-        let Pairing { mut operations, notes, mismatch, .. } = pairing;
+        let Pairing { mut operations, notes, mismatch, lacks_invocations, .. } = pairing;
+        if lacks_invocations {
+            unchecked.push("the real-time order of operations without an invocation");
+        }
         operations.sort_by_key(|operation| operation.invoked);
-        let other_key = split_keys(&mut operations);
+        let other_key = split_keys(&mut operations, &mut unchecked);
         let contradiction = disorder.or(mismatch).or(other_key);
         let warning = |(line, text)| Warning { file: name.to_owned(), line, text };
         warnings.extend(notes.into_iter().flatten().map(warning));
-        Recording { name: name.to_owned(), operations, warnings, contradiction, ..Recording::default() }
+        Recording {
+            name: name.to_owned(),
+            operations,
+            warnings,
+            contradiction,
+            unchecked,
+            ..Recording::default()
+        }
     }
 }
 
@@ -205,8 +221,7 @@ impl Recording {
 /// order, and are sorted by time. Returns the first line that is out of order if the rows cannot be sorted.
 fn sort(rows: &mut [Row]) -> Option<(usize, String)> {
     if rows.iter().all(|row| row.index.is_some()) {
-        rows.sort_by_key(|row| row.index);
-        return None;
+        return sort_by_index(rows);
     }
     let early = if rows.iter().any(|row| row.index.is_some()) {
         first_decrease(rows, |row| row.index.as_ref())
@@ -222,6 +237,22 @@ fn sort(rows: &mut [Row]) -> Option<(usize, String)> {
     let problem = "this event is out of order, and the events cannot be sorted, because not all of them have a number as \
                    their index or time";
     early.map(|line| (line, problem.to_owned()))
+}
+
+/// Sorts the rows by index. Returns a line if this changes their order although the indexes are doubtful. The times alone
+/// refute no index, because Jepsen reads the clock before it appends an event.
+fn sort_by_index(rows: &mut [Row]) -> Option<(usize, String)> {
+    first_decrease(rows, |row| row.index.as_ref())?;
+    let early = |rows: &[Row]| first_decrease(rows, |row| row.time.as_ref());
+    let was_in_time = early(rows).is_none();
+    rows.sort_by_key(|row| row.index);
+    if let Some(pair) = rows.windows(2).find(|pair| pair[0].index == pair[1].index) {
+        let problem =
+            format!("this event has the same index as line {}, so the events cannot be sorted", pair[0].line);
+        return Some((pair[1].line, problem));
+    }
+    let line = early(rows).filter(|_| was_in_time)?;
+    Some((line, "the index of this event contradicts its time and its position in the file".to_owned()))
 }
 
 /// Returns the line of the first row whose field is less than that of the last row before it that has the field.
@@ -248,6 +279,10 @@ struct Pairing {
     unnamed: Vec<usize>,
     /// The time at which each process completed its last operation.
     idle_since: HashMap<u32, Moment>,
+    /// The processes that have an invocation in the file.
+    invokers: HashSet<u32>,
+    /// Whether an operation has no invocation.
+    lacks_invocations: bool,
     used: HashSet<u32>,
     next_process: u32,
     /// The first occurrence of each kind of [`Note`], as line and text.
@@ -275,6 +310,8 @@ impl Pairing {
             clients: HashMap::new(),
             unnamed: Vec::new(),
             idle_since: HashMap::new(),
+            invokers: HashSet::new(),
+            lacks_invocations: false,
             used: rows.iter().filter_map(number).collect(),
             next_process: 0,
             notes: [None, None, None],
@@ -332,6 +369,7 @@ impl Pairing {
                     }
                 };
                 self.clients.insert(client, (process, Some(position)));
+                self.invokers.insert(process);
                 process
             }
             Client::Unnamed | Client::Nemesis => {
@@ -399,12 +437,20 @@ impl Pairing {
     }
 
     /// Adds an operation whose invocation was not recorded. The operation began after the previous operation of its
-    /// process. A failed operation had no effect and is ignored.
+    /// process. A failed operation had no effect and is ignored. If the process recorded an invocation before, the
+    /// completion may also be a second one for that invocation, and the recording cannot be judged.
     fn complete_without_invocation(&mut self, row: Row, completed: Moment) {
         // Like the nemesis, other parts of a test have a keyword as their name and only report what they did.
         let is_report = row.kind == Kind::Info && matches!(row.client, Client::Named(Edn::Keyword(_)));
-        if row.kind == Kind::Fail || is_report {
+        if is_report {
             return;
+        }
+        if let Client::Named(client) = &row.client
+            && self.clients.get(client).is_some_and(|(process, _)| self.invokers.contains(process))
+        {
+            self.mismatch.get_or_insert_with(|| {
+                (completed.line, format!("the last invocation of process {client} already has a completion"))
+            });
         }
         let is_ok = row.kind == Kind::Ok;
         self.note(Note::NeverInvoked, completed.line, || {
@@ -412,6 +458,10 @@ impl Pairing {
              process"
                 .to_owned()
         });
+        if row.kind == Kind::Fail {
+            return;
+        }
+        self.lacks_invocations = true;
         let process = match &row.client {
             Client::Named(client) => {
                 let process = match self.clients.get(client) {
@@ -448,7 +498,10 @@ impl Pairing {
 /// versions are left out.
 ///
 /// Returns the first completion that has another key than its invocation.
-fn split_keys(operations: &mut [RecordedOperation]) -> Option<(usize, String)> {
+fn split_keys(
+    operations: &mut [RecordedOperation],
+    unchecked: &mut Vec<&'static str>,
+) -> Option<(usize, String)> {
     fn key(operation: &RecordedOperation) -> Option<&Edn> {
         let (key, value) = operation.request.pair()?;
         let is_swap = matches!(operation.function.as_str(), "cas" | "compare-and-set");
@@ -464,7 +517,7 @@ fn split_keys(operations: &mut [RecordedOperation]) -> Option<(usize, String)> {
             None
         }
     };
-    let mut other_key = None;
+    let (mut other_key, mut has_versions) = (None, false);
     let mut split_all = |operations: &mut [RecordedOperation]| {
         for operation in operations {
             let key = split(&mut operation.request).filter(|key| *key != Edn::Nil);
@@ -477,6 +530,7 @@ fn split_keys(operations: &mut [RecordedOperation]) -> Option<(usize, String)> {
             if key.is_some() && of_reply.is_some() && key != of_reply {
                 other_key.get_or_insert_with(|| mismatch(operation, "key"));
             }
+            has_versions |= key.is_none() && of_reply.is_some_and(|version| version != Edn::Nil);
             operation.key = operation.key.take().or(key);
         }
     };
@@ -485,6 +539,9 @@ fn split_keys(operations: &mut [RecordedOperation]) -> Option<(usize, String)> {
         if operations.iter().all(|operation| key(operation) == Some(&Edn::Nil)) {
             split_all(operations);
         }
+    }
+    if has_versions {
+        unchecked.push("the versions of the values");
     }
     other_key
 }

@@ -165,7 +165,7 @@ pub(crate) fn row_of_map(file: &str, line: usize, form: &Edn) -> Result<Row, Mal
         time: None,
         is_final: false,
     };
-    let mut has_kind = false;
+    let (mut has_kind, mut has_value) = (false, false);
     for (name, value) in fields {
         match (name.word(), value) {
             (Some("type"), kind) => {
@@ -176,7 +176,8 @@ pub(crate) fn row_of_map(file: &str, line: usize, form: &Edn) -> Result<Row, Mal
                 })?;
                 has_kind = true;
             }
-            (Some("value"), value) => row.value = value.with_sorted_maps(),
+            (Some("value"), _) if has_value => return Err(malformed(file, line, ":value", "occurs twice")),
+            (Some("value"), value) => (row.value, has_value) = (value.with_sorted_maps(), true),
             (Some("process"), process) => row.client = client(process),
             (Some("f"), function) => row.function = function.word().map(str::to_owned),
             (Some("index"), Edn::Integer(index)) => row.index = Some(*index),

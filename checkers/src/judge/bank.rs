@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::objects::name;
 use super::report::{Report, by_key, integer, phrase};
 use super::{ModelName, Question};
 use crate::finding::{Finding, count};
@@ -80,10 +81,37 @@ fn check_bank(operations: &[&RecordedOperation], question: &Question, report: &m
             ));
         }
     }
+    check_accounts(&reads, operations, report);
     if !question.allows_negative_balances {
         check_negative(&reads, report);
     }
     reads.len()
+}
+
+/// Finds money in an account that only some reads contain, although no transfer can have created or deleted it.
+fn check_accounts(reads: &[Read<'_>], operations: &[&RecordedOperation], report: &mut Report<'_>) {
+    let ends = operations.iter().flat_map(|operation| ["from", "to"].map(|end| operation.request.get(end)));
+    let named: BTreeSet<String> = ends.flatten().map(name).collect();
+    // The number of reads that contain each account, and the first line in which it has money.
+    let mut others: BTreeMap<String, (usize, Option<usize>)> = BTreeMap::new();
+    for Read { operation, .. } in reads {
+        let Some(Edn::Map(accounts)) = operation.reply() else { continue };
+        for (account, balance) in accounts.iter().filter(|(account, _)| !named.contains(&name(account))) {
+            let (seen, line) = others.entry(name(account)).or_default();
+            *seen += 1;
+            if *balance != Edn::Integer(0) {
+                line.get_or_insert(operation.invoked.line);
+            }
+        }
+    }
+    let maps = reads.iter().filter(|read| matches!(read.operation.reply(), Some(Edn::Map(_)))).count();
+    for (account, (seen, line)) in others {
+        if let Some(line) = line.filter(|_| seen < maps) {
+            report.undecided(format!(
+                "line {line}: the read returned money in account {account}, which other reads lack and no transfer names"
+            ));
+        }
+    }
 }
 
 /// Returns the balances with the names of their accounts.

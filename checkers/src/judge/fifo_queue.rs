@@ -13,14 +13,19 @@
 //! dequeue                    |- b -|  |- a -|      ← a was enqueued first, so it must come out first
 //! ```
 //!
+//! A drain dequeues its elements in the order of its result, and then finds the queue empty.
+//!
 //! If an element was enqueued several times, or an empty queue was found while dequeues have an unknown outcome, the search
 //! of [`Linearizable`] decides.
+
+use std::collections::HashMap;
 
 use super::queues::{Duplicates, Element, Queue};
 use super::report::{Report, by_key, phrase};
 use super::{ModelName, Question, objects};
 use crate::evidence::{Evidence, Expectations};
 use crate::finding::{Budget, Checker, Finding, count};
+use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, Recording, Time};
 use crate::linearizable::Linearizable;
 
@@ -40,7 +45,13 @@ pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
             needs_search = true;
         } else if report.found() == before {
             check_order(&queue, &mut report);
-            check_empty(&queue, &mut report);
+            let drains = operations.iter().copied().filter(|operation| operation.function == "drain");
+            let drains: Vec<_> = drains.filter(|drain| drain.reply().is_some()).collect();
+            check_drains(&queue, &drains, &mut report);
+            check_empty(&queue, &queue.empty, &mut report);
+            if !has_open {
+                check_empty(&queue, &drains, &mut report);
+            }
         }
     }
     if needs_search && report.found() == 0 {
@@ -114,6 +125,25 @@ fn check_order(queue: &Queue<'_>, report: &mut Report<'_>) {
     }
 }
 
+/// Reports elements that a drain lists after an element that was enqueued later.
+fn check_drains(queue: &Queue<'_>, drains: &[&RecordedOperation], report: &mut Report<'_>) {
+    let elements: HashMap<_, _> = queue.elements.iter().map(|element| (element.value, element)).collect();
+    let began = |element: &Element<'_>| element.enqueues[0].invoked.time;
+    for &drain in drains {
+        let mut latest: Option<&Element<'_>> = None;
+        for value in drain.reply().and_then(Edn::elements).unwrap_or_default() {
+            let element = elements[value];
+            match latest {
+                Some(other) if enqueued(element).is_some_and(|time| time < began(other)) => {
+                    overtaken(element, other, Some(drain), report);
+                }
+                Some(other) if began(element) < began(other) => {}
+                _ => latest = Some(element),
+            }
+        }
+    }
+}
+
 fn overtaken(
     element: &Element<'_>,
     other: &Element<'_>,
@@ -136,7 +166,7 @@ fn overtaken(
 }
 
 /// Reports dequeues that found the queue empty although it certainly had elements all the time.
-fn check_empty(queue: &Queue<'_>, report: &mut Report<'_>) {
+fn check_empty(queue: &Queue<'_>, dequeues: &[&RecordedOperation], report: &mut Report<'_>) {
     let filled = queue.elements.iter().filter_map(|element| {
         let taken = element.dequeues.first().map_or(Time::MAX, |dequeue| dequeue.invoked.time);
         let enqueued = enqueued(element).filter(|&enqueued| enqueued < taken)?;
@@ -152,7 +182,7 @@ fn check_empty(queue: &Queue<'_>, report: &mut Report<'_>) {
             _ => spans.push((start, end, element)),
         }
     }
-    for &dequeue in &queue.empty {
+    for &dequeue in dequeues {
         let began = dequeue.invoked.time;
         let span = spans.partition_point(|&(start, ..)| start < began).checked_sub(1).map(|last| spans[last]);
         let Some((_, _, element)) = span.filter(|&(_, end, _)| Some(end) > dequeue.returned()) else {

@@ -3,6 +3,9 @@
 //! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come before every
 //! model, and the models see only operations that they know.
 
+use std::collections::HashMap;
+
+use super::objects::name;
 use super::report::integer;
 use super::{MODELS, ModelName, Question};
 use crate::history::edn::Edn;
@@ -52,6 +55,18 @@ pub(super) fn first_misfit(model: ModelName, recording: &Recording) -> Option<St
     if let Some((line, contradiction)) = &recording.contradiction {
         return Some(format!("line {line}: {contradiction}"));
     }
+    if matches!(model, ModelName::Register | ModelName::ListAppend | ModelName::Lock | ModelName::Election) {
+        // The keys of these models become strings.
+        let mut keys = HashMap::new();
+        for operation in &recording.operations {
+            let Some(key) = &operation.key else { continue };
+            let other = *keys.entry(name(key)).or_insert(key);
+            if other != key {
+                let line = operation.invoked.line;
+                return Some(format!("line {line}: the keys {other} and {key} differ only in their type"));
+            }
+        }
+    }
     // An operation that failed had no effect, whatever it is.
     recording.operations.iter().filter(|operation| !operation.failed()).find_map(|operation| {
         let RecordedOperation { function, request, invoked, .. } = operation;
@@ -83,6 +98,8 @@ fn answers(model: ModelName, operation: &RecordedOperation, reply: &Edn) -> bool
         reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")
     };
     match (model, function) {
+        (ModelName::Log, "send" | "txn") => *request == Edn::Nil || has_same_sends(request, reply),
+        (ModelName::Monotonic, "write") if integer(request).and(integer(reply)).is_some() => confirms(),
         (ModelName::Etcd | ModelName::Log | ModelName::Monotonic | ModelName::UniqueIds, _) => true,
         // Some tools record the steps only in the completion.
         _ if model.has_transactions() && (function == "txn" || operation.steps().is_some()) => {
@@ -101,6 +118,23 @@ fn answers(model: ModelName, operation: &RecordedOperation, reply: &Edn) -> bool
         }
         _ => confirms(),
     }
+}
+
+/// Returns whether the reply contains the messages of the request, with or without their offsets.
+fn has_same_sends(request: &Edn, reply: &Edn) -> bool {
+    fn sends(value: &Edn) -> Vec<(String, &Edn)> {
+        let steps = std::iter::once(value).chain(value.elements().unwrap_or_default());
+        let sends = steps.filter_map(|step| match step.elements()? {
+            [function, log, message] if function.word() == Some("send") => Some((name(log), message)),
+            _ => None,
+        });
+        sends.collect()
+    }
+    let (asked, answered) = (sends(request), sends(reply));
+    asked.len() == answered.len()
+        && asked.into_iter().zip(answered).all(|((log, message), (same_log, stored))| {
+            log == same_log && (stored == message || stored.pair().is_some_and(|(_, value)| value == message))
+        })
 }
 
 /// Returns whether two transactions differ only in the results of their reads.

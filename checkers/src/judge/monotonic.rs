@@ -15,6 +15,8 @@
 mod keys;
 mod rows;
 
+use std::collections::HashMap;
+
 use super::report::{Report, by_key, integer, phrase};
 use super::{ModelName, Question};
 use crate::finding::{Finding, count};
@@ -47,6 +49,9 @@ pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
         );
         values += maps.len() + stamped.len() + rows.len();
         check_real_time(&plain, &mut report);
+        if is_counted(&operations) {
+            check_increments(&operations, &mut report);
+        }
         keys::check(&maps, &mut report);
         rows::check_stamped(&stamped, &mut report);
         rows::check_rows(&operations, &mut report);
@@ -68,6 +73,41 @@ fn has_known_shape(reply: &Edn) -> bool {
         || rows::stamped(reply).is_some()
         || rows::row(reply).is_some()
         || rows::rows(reply).is_some()
+}
+
+/// Returns whether the value is an integer that only increments by 1 change.
+pub(super) fn is_counted(operations: &[&RecordedOperation]) -> bool {
+    let is_increment = |operation: &RecordedOperation| {
+        matches!(operation.function.as_str(), "inc" | "increment") && operation.request == Edn::Nil
+    };
+    let is_plain = |reply: &Edn| *reply == Edn::Nil || integer(reply).is_some();
+    operations.iter().any(|operation| is_increment(operation))
+        && operations.iter().all(|operation| {
+            (operation.is_read() || is_increment(operation)) && operation.reply().is_none_or(is_plain)
+        })
+}
+
+/// Checks that increments return different values, and that the increments explain each value.
+fn check_increments(operations: &[&RecordedOperation], report: &mut Report<'_>) {
+    let increments: Vec<_> =
+        operations.iter().filter(|operation| !operation.is_read() && !operation.failed()).collect();
+    let mut results = HashMap::new();
+    for &operation in operations {
+        let Some(value) = operation.reply().and_then(integer) else { continue };
+        if !operation.is_read()
+            && let Some(other) = results.insert(value, operation)
+        {
+            report.anomaly("lost update", &[other, operation], || {
+                format!("{} and {} both returned {value}", phrase(other), phrase(operation))
+            });
+        }
+        let begun = increments.partition_point(|increment| Some(increment.invoked) < operation.completed);
+        // Some tests use -1 for a value that does not exist yet.
+        if !(-1..=begun as i128).contains(&value) {
+            let (line, begun) = (operation.invoked.line, count(begun, "increment"));
+            report.undecided(format!("line {line}: {begun} from 0 cannot explain the result {value}"));
+        }
+    }
 }
 
 /// Checks that no operation returned less than an operation that had returned before it began. `operations` must be in the

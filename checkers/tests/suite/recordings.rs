@@ -171,6 +171,81 @@ fn queues_keep_their_order_only_if_the_user_says_so() {
     assert_eq!(by(ModelName::FifoQueue), Verdict::Invalid);
 }
 
+/// Checks the verdict of a history, and a part of its summary.
+#[track_caller]
+fn says(model: ModelName, text: &str, verdict: Verdict, summary: &str) {
+    let initial = "10".parse().ok().filter(|_| model == ModelName::Bank);
+    let judged = judged(text, &Question { model: Some(model), initial, ..Question::default() });
+    let finding = &judged.findings[0];
+    assert!(finding.verdict == verdict && finding.summary.contains(summary), "{text}{finding:#?}");
+}
+
+#[test]
+fn every_result_is_judged_or_named_as_not_checked() {
+    use ModelName::{Bank, FifoQueue, Lock, Log, Monotonic, Register, SetFull, UnorderedQueue};
+    use Verdict::{Invalid, Unknown, Valid};
+    type Case<'a> = (ModelName, &'a [(&'a str, &'a str, &'a str)], Verdict, &'a str);
+    let (one, two, inc) = (("enqueue", "1", "1"), ("enqueue", "2", "2"), ("inc", "nil", "1"));
+    let (transfer, balances) =
+        (("transfer", "{:from 0, :to 1, :amount 5}", "nil"), ("read", "nil", "{0 5, 1 5}"));
+    let poll = ("poll", "[[:poll]]", "[[:poll {1 [[0 7]]}]]");
+    let cases: &[Case<'_>] = &[
+        (FifoQueue, &[one, two, ("drain", "nil", "[1 2]")], Valid, ""),
+        (FifoQueue, &[one, two, ("drain", "nil", "[2 1]")], Invalid, "wrong order"),
+        (FifoQueue, &[one, two, ("drain", "nil", "[1]")], Invalid, "queue not empty"),
+        (UnorderedQueue, &[one, two, ("dequeue", "nil", "2")], Valid, "not checked: the order and the loss"),
+        (Log, &[("send", "[[:send 1 7]]", "[[:send 1 [0 7]]]"), poll], Valid, ""),
+        (Log, &[("send", "[[:send 1 6]]", "[[:send 1 [0 7]]]"), poll], Unknown, "line 2"),
+        (Log, &[("send", "[:send 2 7]", "[:send 1 [0 7]]"), poll], Unknown, "line 2"),
+        (Monotonic, &[inc, ("inc", "nil", "2"), ("read", "nil", "2")], Valid, ""),
+        (Monotonic, &[inc, inc], Invalid, "lost update"),
+        (Monotonic, &[inc, ("read", "nil", "999")], Unknown, "line 3"),
+        (Monotonic, &[("read", "nil", "999")], Valid, "not checked: whether an operation wrote"),
+        (Bank, &[transfer, balances, ("read", "nil", "{0 5, 7 5}")], Unknown, "line 5"),
+        (Bank, &[balances, transfer, balances], Valid, "not checked: whether the balances agree"),
+        (
+            SetFull,
+            &[("add", "1", "1"), ("read", "nil", "[1]"), ("add", "2", "2")],
+            Valid,
+            "loss of 1 addition",
+        ),
+        (Lock, &[("acquire", "nil", "5")], Valid, "not checked: the tokens"),
+        (Register, &[("write", "[:a 1]", "[:a 1]"), ("read", "[\"a\" nil]", "[\"a\" 1]")], Unknown, "line 3"),
+        (Register, &[("write", "1", "1")], Valid, "not checked: the written values"),
+        (Register, &[("write", "[nil 1]", "[5 1]"), ("read", "[nil nil]", "[3 1]")], Valid, "the versions"),
+    ];
+    for &(model, operations, verdict, summary) in cases {
+        says(model, &sequence(operations), verdict, summary);
+    }
+    let late = sequence(&[("add", "1", "1"), ("read", "nil", "0"), ("read", "nil", "1, :final? true")]);
+    says(ModelName::Counter, &late, Valid, "not checked: stale reads");
+}
+
+#[test]
+fn doubtful_events_are_not_silently_valid() {
+    use Verdict::{Unknown, Valid};
+    // Each event is a process, a type, an operation, a value, and optionally an index and a time.
+    let event = |event: &str| {
+        let names = [":process ", ":type :", ":f :", ":value ", ":index ", ":time "];
+        let fields: Vec<_> =
+            names.iter().zip(event.split(' ')).map(|(name, word)| format!("{name}{word}")).collect();
+        format!("{{{}}}\n", fields.join(", "))
+    };
+    for (events, verdict, summary) in [
+        ("0 invoke write 1|0 info write 1|0 fail write 1|1 invoke read nil|1 ok read 1", Unknown, "line 3"),
+        ("0 invoke write 1|0 ok write 1|0 ok write 1|1 invoke read nil|1 ok read 1", Unknown, "line 3"),
+        ("0 ok write 1|0 ok write 2|1 ok read 1", Valid, "not checked: the real-time order"),
+        ("0 invoke write 1|0 ok write 1|0 invoke read nil|0 fail read nil", Unknown, "line 3"),
+        ("0 invoke write 1|0 ok write 1|:nemesis ok read 9", Valid, "the process :nemesis"),
+        ("0 invoke write 1 0|0 ok write 1 1|1 invoke read nil 0|1 ok read nil 1", Unknown, "same index"),
+        ("0 invoke write 1 0 0|0 ok write 1 2 5|1 invoke read nil 1 7|1 ok read nil 3 9", Unknown, "line 2"),
+        ("0 invoke write 1 0 0|1 invoke read nil 1 7|0 ok write 1 2 5|1 ok read nil 3 9", Valid, ""),
+    ] {
+        says(ModelName::Register, &events.split('|').map(event).collect::<String>(), verdict, summary);
+    }
+    assert!(Recording::parse("{:type :ok, :f :read, :value 9, :value 1}", "h").is_err());
+}
+
 #[test]
 fn values_are_shown_as_recorded() {
     let text = sequence(&[("write", "\"a b\"", "nil"), ("write", "-7", "nil"), ("read", "nil", "\"a b\"")]);
