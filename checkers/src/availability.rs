@@ -15,7 +15,7 @@
 use crate::evidence::{Evidence, MajorityService};
 use crate::excuse::Excuse;
 use crate::finding::{Budget, Checker, Finding, Verdict, count, seconds};
-use crate::service::Service;
+use crate::service::{Service, is_update};
 
 pub(crate) struct Availability;
 
@@ -68,6 +68,9 @@ impl Checker for Availability {
         // Without a majority, the system promises nothing.
         let mut outages =
             outages.filter(|(excuse, _)| **excuse != Excuse::NoMajority).map(|(_, outage)| outage);
+        if !evidence.history.operations().iter().any(is_update) {
+            return Finding::skipped(self, "the workload has no updates that must succeed");
+        }
         if periods == 0 {
             let missing = format!("no fault that spares a majority lasted for the limit of {limit}");
             return Finding::skipped(self, &outages.next().unwrap_or(missing));

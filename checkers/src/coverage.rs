@@ -3,7 +3,7 @@
 //! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
 //! less than expected, its verdict is unknown, and the finding lists what is missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, TraceCoverage};
@@ -14,6 +14,7 @@ use crate::history::{
 use crate::leadership::leadership_intervals;
 use crate::liveness::is_write;
 use crate::log_lines::printable;
+use crate::raft::names;
 use crate::summary::{FaultCounts, OperationCounts, Summary};
 use crate::{situations, unproven};
 
@@ -69,9 +70,14 @@ impl Checker for Coverage {
             missing_items.extend(no_successor(evidence));
         }
         missing_items.extend(history.incidents().iter().filter_map(|(_, event)| unproven::heal(event)));
+        let unread = unread_keys(history);
         if history.phase_start(Phase::End).is_some() {
             missing_items.extend(never_healed(history));
-            missing_items.extend(unread_keys(history));
+            let lost =
+                unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
+            missing_items.extend(lost.first().map(|key| {
+                format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"))
+            }));
         }
         if expected.complete && history.phase_start(Phase::End).is_none() {
             missing_items.push("the run ended early".to_owned());
@@ -83,7 +89,14 @@ impl Checker for Coverage {
             exercised.insert(1, format!("{changes} up to term {}", summary.terms));
         }
         if missing_items.is_empty() {
-            let finding = with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
+            let mut finding = with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
+            if let Some((key, (nodes, _))) = unread.first_key_value() {
+                let (keys, nodes) =
+                    (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
+                let missing =
+                    format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+                finding = finding.without("every node has every key", &missing);
+            }
             let is_unseen = expected.successor
                 && !expected.faults.is_empty()
                 && leadership_intervals(evidence).is_empty();
@@ -115,18 +128,23 @@ fn invalid_responses(history: &History) -> Option<String> {
     Some(format!("{responses} could not be judged; the first is at {first}: {}", printable(reason, 200)))
 }
 
-/// Reports the keys whose final reads have all failed. Their data may be lost.
-fn unread_keys(history: &History) -> Option<String> {
-    let from = history.phase_start(Phase::FinalReads)?;
-    let mut is_read = BTreeMap::<&str, bool>::new();
+/// Returns the keys whose final reads through a node have all failed, each with these nodes, and whether any node answered.
+fn unread_keys(history: &History) -> BTreeMap<&str, (BTreeSet<NodeId>, bool)> {
+    let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+    let mut keys = BTreeMap::<&str, (BTreeSet<NodeId>, bool)>::new();
     for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
-        if let Op::Read { key } = &read.op {
-            *is_read.entry(key).or_default() |= read.reply().is_some();
-        }
+        let (Op::Read { key }, Some(node)) = (&read.op, read.node) else { continue };
+        let (failed, is_read) = keys.entry(key).or_default();
+        *is_read |= read.reply().is_some();
+        // The successful read is the last attempt.
+        if read.reply().is_some() {
+            failed.remove(&node)
+        } else {
+            failed.insert(node)
+        };
     }
-    is_read.retain(|_, is_read| !*is_read);
-    let first = is_read.keys().next()?;
-    Some(format!("no node answered the final reads of {}, such as {first}", count(is_read.len(), "key")))
+    keys.retain(|_, (failed, _)| !failed.is_empty());
+    keys
 }
 
 /// Returns the situations that the run was meant to reach but did not reach. Even a run without violations proves

@@ -16,8 +16,8 @@ use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict, 
 use crate::history::{Event, NodeId, Time};
 use crate::log_lines::{is_error, printable};
 
-/// The time that a node may need to stop after an error in the last moment of a disk fault.
-const SHUTDOWN_NS: Time = 2_000_000_000;
+/// The time that a node may need to stop after an error of its disk. It may print a backtrace first.
+pub const STOP_AFTER_DISK_ERROR_NS: Time = 5_000_000_000;
 /// The maximum length of a log line in the summary.
 const QUOTE_CHARS: usize = 160;
 
@@ -42,7 +42,15 @@ impl Checker for Crashes {
             if let Event::NodeError { time, node, panic: true, text } = event
                 && !is_fatal(evidence, *node, *time)
             {
-                let text = vec![format!("{node} panicked at {}: {text}", seconds(*time))];
+                // A panic after a disk error is first recorded as an error, in case the node stops on purpose.
+                let is_same = |event: &Event| matches!(event, Event::NodeError { node: of, text: line, .. } if of == node && line == text);
+                let (index, first) = evidence
+                    .history
+                    .incidents()
+                    .iter()
+                    .find(|(_, event)| is_same(event))
+                    .map_or((index, event), |(index, event)| (*index, event));
+                let text = vec![format!("{node} panicked at {}: {text}", seconds(first.time()))];
                 let events = vec![evidence.history.locate(index)];
                 crashes.push(Anomaly { title: "node panicked".to_owned(), text, events });
             }
@@ -53,7 +61,9 @@ impl Checker for Crashes {
             let mut on_its_disk = known.iter().filter(|fault| {
                 fault.effect.faulty_disk.contains(node) && fault.effect.sync_delay_ms.is_none()
             });
-            if !*crash && on_its_disk.any(|fault| fault.touches(died.saturating_sub(SHUTDOWN_NS), died)) {
+            if !*crash
+                && on_its_disk.any(|fault| fault.touches(died.saturating_sub(STOP_AFTER_DISK_ERROR_NS), died))
+            {
                 stopped += 1;
                 continue;
             }
@@ -85,6 +95,6 @@ impl Checker for Crashes {
 /// Returns whether the node crashed when it logged a panic. The crash is then reported instead of the panic.
 fn is_fatal(evidence: &Evidence, panicked: NodeId, at: Time) -> bool {
     evidence.history.incidents().iter().any(|(_, event)| {
-        matches!(*event, Event::Death { time, node, crash: true, .. } if node == panicked && time.abs_diff(at) <= SHUTDOWN_NS)
+        matches!(*event, Event::Death { time, node, crash: true, .. } if node == panicked && time.abs_diff(at) <= STOP_AFTER_DISK_ERROR_NS)
     })
 }

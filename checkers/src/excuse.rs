@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::connectivity::Period;
+use crate::disturbance::disturbances;
 use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
-use crate::history::{NodeId, Time};
+use crate::history::{FaultEffect, NodeId, Time};
 use crate::leadership::{LeadershipInterval, leadership_intervals};
 use crate::measures::candidacies;
 use crate::raft::log_view::LogView;
@@ -17,6 +18,8 @@ use crate::trace::{DiagnosticEvent, PreVoteAnswer, Trace, TraceEvent};
 /// A disk hangs if a sync takes at least this number of election timeouts. Followers can notice that, like a leader that has
 /// stopped.
 const HANG_TIMEOUTS: u64 = 3;
+/// The number of election timeouts that a node gets to catch up after a fault.
+const CATCH_UP_TIMEOUTS: u64 = 5;
 
 /// A reason why a correct cluster may fail to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,7 +40,9 @@ impl Excuse {
     /// Returns the excuse as a clause.
     pub(crate) fn reason(self, expected: &Expectations) -> String {
         match self {
-            Self::ConstrainedElection => "only nodes with outdated logs reached a majority".to_owned(),
+            Self::ConstrainedElection => {
+                "only nodes whose logs may be outdated reached a majority".to_owned()
+            }
             Self::NoMajority => "there was no connected majority".to_owned(),
             Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
             Self::Known(limit) => format!("a known limit of the system: {}", expected.known_limits[&limit]),
@@ -63,7 +68,7 @@ impl Outage<'_> {
         let mut could_lead = period.could_lead().peekable();
         if period.connected_majority().is_none()
             && could_lead.peek().is_some()
-            && could_lead.all(|node| self.lacks_committed(node))
+            && could_lead.all(|node| self.lacks_committed(node) || self.may_be_behind(node))
         {
             return Some(Excuse::ConstrainedElection);
         }
@@ -123,6 +128,21 @@ impl Outage<'_> {
             at >= self.from && *candidate == node && *answer == PreVoteAnswer::LogBehind
         };
         is_behind || events().any(is_refused)
+    }
+
+    /// Returns whether the traces do not show the log of the node, and a fault has recently kept entries from it.
+    fn may_be_behind(&self, node: NodeId) -> bool {
+        let recently = self.period.from.saturating_sub(self.election.saturating_mul(CATCH_UP_TIMEOUTS));
+        let hinders = |effect: &FaultEffect| {
+            [&effect.down, &effect.stopped, &effect.impaired, &effect.faulty_disk]
+                .iter()
+                .any(|nodes| nodes.contains(&node))
+                || effect.cut.iter().any(|&(from, to)| from == node || to == node)
+        };
+        !self.evidence.expectations.trace_coverage.is_everything()
+            && disturbances(self.evidence)
+                .iter()
+                .any(|fault| fault.touches(recently, self.period.from) && hinders(&fault.effect))
     }
 
     fn leaders(&self) -> Vec<LeadershipInterval> {

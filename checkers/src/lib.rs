@@ -67,6 +67,7 @@ pub use consistency::{Sequential, Staleness};
 pub use counterexample::Counterexample;
 use coverage::Coverage;
 use crashes::Crashes;
+pub use crashes::STOP_AFTER_DISK_ERROR_NS;
 use delivery::Delivery;
 pub use diagnosis::Diagnosis;
 use event_ref::EventRef;

@@ -228,10 +228,12 @@ impl Period {
 }
 
 /// Returns whether the operation changes the state and succeeds whenever the cluster serves clients. Operations on
-/// locks and elections are excluded, because a client may have to wait for another client.
+/// locks and elections are excluded, because a client may have to wait for another client. Dequeues are excluded,
+/// because they can drain a backlog although the queue accepts no element.
 pub(crate) fn is_update(operation: &Operation) -> bool {
     match &operation.op {
         Op::Read { .. }
+        | Op::Dequeue { .. }
         | Op::Acquire { .. }
         | Op::Release { .. }
         | Op::Campaign { .. }
@@ -244,7 +246,6 @@ pub(crate) fn is_update(operation: &Operation) -> bool {
         | Op::Delete { .. }
         | Op::Append { .. }
         | Op::Add { .. }
-        | Op::Enqueue { .. }
-        | Op::Dequeue { .. } => true,
+        | Op::Enqueue { .. } => true,
     }
 }

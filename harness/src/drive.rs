@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId, Op, Phase};
-use checkers::overload;
+use checkers::{Consistency, overload};
 use nemesis::schedule::Schedule;
 use nemesis::{actor, mutant};
 use rand::{RngExt, SeedableRng};
@@ -86,6 +86,12 @@ pub(crate) async fn drive(
         return Ok(packets);
     }
 
+    // Until the bound has passed, a read may miss the last writes, so their loss would not show.
+    if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
+        let _ = stop
+            .sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(plan.recovery_limit_ms))))
+            .await;
+    }
     progress.phase("read", "reading every key through every node");
     recorder.phase(Phase::FinalReads);
     let unresponsive = final_reads(plan, cluster, recorder, &generator, stop).await;

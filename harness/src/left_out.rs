@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use checkers::NotChecked;
 use checkers::plain::one_line;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,8 @@ pub enum Kind {
     Situation,
     /// A bound on a measure that is not checked.
     Bound,
+    /// A promise of the system that a run of a series has not checked.
+    Promise,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,6 +61,17 @@ impl LeftOut {
         let common = plans.into_iter().map(|plan| plan.left_out.clone()).reduce(Self::common);
         let items = common.into_iter().flat_map(|common| common.0);
         self.0.extend(items.map(|item| Item { of: Some(label.to_owned()), ..item }));
+    }
+
+    /// Adds the promises that any run of the part `label` has not checked, each with the first reason.
+    pub fn add_not_checked(&mut self, label: &str, promises: impl IntoIterator<Item = NotChecked>) {
+        let mut seen = BTreeSet::new();
+        for NotChecked { promise, missing, .. } in
+            promises.into_iter().filter(|item| seen.insert(item.promise.clone()))
+        {
+            let reason = format!("not checked ({missing})");
+            self.0.insert(Item { of: Some(label.to_owned()), kind: Kind::Promise, name: promise, reason });
+        }
     }
 
     /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.

@@ -41,6 +41,10 @@ impl Checker for Staleness {
         "updates are linearizable; no read returns a value that was overwritten longer ago than the bound"
     }
 
+    fn promise(&self) -> &'static str {
+        "no read is older than the bound"
+    }
+
     fn applies(&self, evidence: &Evidence) -> bool {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::StaleWithinMs(_))
@@ -118,7 +122,13 @@ impl Checker for Staleness {
                 seconds(percentile(&ages, 50)),
                 seconds(percentile(&ages, 99)),
             );
-            Finding::new(self, Verdict::Valid, summary)
+            let is_too_short =
+                || bound.is_some_and(|bound| history.last_time() <= bound) && evidence.expectations.complete;
+            Finding::new(self, Verdict::Valid, summary).skipped_if(
+                self,
+                is_too_short,
+                "the run was shorter than the bound",
+            )
         };
         let finding = finding
             .with_checked("reads", ages.len())

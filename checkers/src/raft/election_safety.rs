@@ -49,6 +49,7 @@ impl Checker for ElectionSafety {
         let mut leading: BTreeMap<(NodeId, Group<'_>), Term> = BTreeMap::new();
         // The leaders that have restarted, and have not campaigned since.
         let mut restarted = BTreeMap::new();
+        let (mut has_resumed, mut has_candidates) = (false, false);
         for (place, event) in events(evidence) {
             let (group, role, term) = match event {
                 TraceEvent::Role { role, term } => (None, *role, *term),
@@ -63,6 +64,8 @@ impl Checker for ElectionSafety {
             };
             let key = (place.node(), group);
             let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
+            has_candidates |= role == Role::Candidate;
+            has_resumed |= role == Role::Leader && resumed == Some(term);
             if role != Role::Leader {
                 leading.remove(&key);
             } else if leading.insert(key, term).or(resumed) != Some(term) {
@@ -117,7 +120,11 @@ impl Checker for ElectionSafety {
             });
         }
         let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-        let finding = anomalies.finding(self, evidence, valid).with_checked("terms", leaders.len());
+        let mut finding = anomalies.finding(self, evidence, valid).with_checked("terms", leaders.len());
+        if has_resumed && !has_candidates {
+            let missing = "a leader kept its term after a restart, and no log shows campaigns";
+            finding = finding.without("no node is elected twice in a term", missing);
+        }
         let is_logged = !evidence.expectations.trace_coverage.is_everything();
         match is_logged.then(|| places_of(DiagnosticEvent::LeaderWithoutTerm).next()).flatten() {
             Some(place) => {

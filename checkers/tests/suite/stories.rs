@@ -101,7 +101,8 @@ stories! {
         only_voters_count, snapshot_stands_for_entries;
     snapshot_matches_log: agrees, ahead_of_the_state, another_term, later_members, members_of_its_index,
         none_taken, snapshot_lost_data, two_encodings;
-    availability: constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,
+    availability: star_with_a_late_centre,
+        constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,
         leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
         nobody_asked, old_leader_blocks_a_majority, one_node_down_is_no_excuse, the_minority_side,
         leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star, overloaded_outage,

@@ -83,11 +83,11 @@ fn evidence(trace_coverage: TraceCoverage, roles: &[(Role, u64)]) -> Evidence {
 #[test]
 fn checkers_without_the_necessary_events_are_left_out() {
     let roles = [(Role::Follower, 1), (Role::Leader, 2)];
-    let names = |trace_coverage| {
+    let lacks = |trace_coverage, checker: &str| {
         let findings = check(CHECKERS, &evidence(trace_coverage, &roles), Budget::default());
-        finding::not_checked(&findings).iter().map(|item| item.checker.clone()).collect::<Vec<_>>()
+        findings.iter().all(|finding| finding.checker != checker)
+            && finding::not_checked(&findings).iter().any(|item| item.checker == checker)
     };
-    let lacks = |trace_coverage, checker: &str| names(trace_coverage).iter().any(|name| name == checker);
     for checker in ["log-matching", "durable-votes"] {
         assert!(
             lacks(TraceCoverage::Leadership, checker) && lacks(TraceCoverage::Leaders, checker),

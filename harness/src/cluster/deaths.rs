@@ -35,6 +35,8 @@ pub struct Death {
     pub status: String,
     /// Whether the node panicked or crashed.
     pub crash: bool,
+    /// Whether the disk of the node had just returned an error.
+    pub after_disk_error: bool,
     /// The last lines of the node's log.
     pub log: Vec<String>,
 }
@@ -51,19 +53,21 @@ impl Cluster {
     /// manager, this function also restarts ended nodes after a short delay.
     pub fn deaths(&self) -> Vec<Death> {
         self.reap();
-        for node in self.shared.restarts.due() {
-            match self.clone().start(node) {
-                // `Up` means that the nemesis has already restarted the node to heal a fault.
-                Ok(_) | Err(ClusterError::Up(_)) => (),
-                Err(error) => tracing::warn!(%node, %error, "failed to restart a node that had ended"),
-            }
-        }
+        self.shared.restarts.due().into_iter().for_each(|node| self.restart(node));
         let deaths = std::mem::take(&mut *self.unreported());
         let report = |UnreportedDeath { death, log_bytes }| Death {
             log: self.last_lines(death.node, log_bytes),
             ..death
         };
         deaths.into_iter().map(report).collect()
+    }
+
+    fn restart(&self, node: NodeId) {
+        match self.clone().start(node) {
+            // `Up` means that the nemesis has already restarted the node to heal a fault.
+            Ok(_) | Err(ClusterError::Up(_)) => (),
+            Err(error) => tracing::warn!(%node, %error, "failed to restart a node that had ended"),
+        }
     }
 
     /// Like [`deaths`](Self::deaths), before the history is recorded. A node may exit while it waits for the others, but a crash
@@ -119,6 +123,7 @@ impl Cluster {
                 node,
                 status: status_seen,
                 crash: is_crash(status, self.shared.system.facts().panic_status, may_abort),
+                after_disk_error: may_abort,
                 log: Vec::new(),
             };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
@@ -133,6 +138,7 @@ impl Cluster {
         let thread = thread::Builder::new().name("supervisor".into()).spawn({
             let (cluster, end) = (self.clone(), Arc::clone(&end));
             move || {
+                let mut stopped = Vec::new();
                 loop {
                     // Load the stop flag first, so that the thread checks the nodes once more after the request to
                     // stop.
@@ -145,10 +151,16 @@ impl Cluster {
                     for death in earlier.into_iter().chain(cluster.deaths()) {
                         tracing::warn!(node = %death.node, status = death.status, "node died by itself");
                         recorder.death(death.node, &death.status, death.crash, &death.log);
+                        stopped.extend(death.after_disk_error.then_some(death.node));
                     }
                     if last {
                         return;
                     }
+                    // The heal of a disk fault starts only the nodes that have stopped by then.
+                    let is_healed = |node: &mut NodeId| {
+                        recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
+                    };
+                    stopped.extract_if(.., is_healed).for_each(|node| cluster.restart(node));
                     thread::sleep(SUPERVISION_PERIOD);
                 }
             }

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use checkers::STOP_AFTER_DISK_ERROR_NS;
 use checkers::log_lines::{is_error, printable};
 use regex::Regex;
 use systems::{Facts, NodeSpec};
@@ -15,8 +16,7 @@ use crate::observer::Tail;
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// The maximum number of panics that are reported for a node.
 const PANICS_MAX: usize = 10;
-/// The time within which a node stops on purpose after an error of its disk. It may print a backtrace first.
-const STOP_LIMIT: Duration = Duration::from_secs(5);
+const STOP_LIMIT: Duration = Duration::from_nanos(STOP_AFTER_DISK_ERROR_NS);
 const LINE_CHARS: usize = 400;
 
 /// A line of a log, and whether it reports a panic.
@@ -34,7 +34,8 @@ pub(super) struct Errors {
     panics: usize,
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
     held_back: Vec<(Instant, String)>,
-    unreported_panics: Vec<String>,
+    /// Lines that are reported at once.
+    unreported: Vec<Line>,
     unreported_error: Option<String>,
     reported_at: Option<Instant>,
 }
@@ -49,7 +50,7 @@ impl Errors {
             disk_error_at: None,
             panics: 0,
             held_back: Vec::new(),
-            unreported_panics: Vec::new(),
+            unreported: Vec::new(),
             unreported_error: None,
             reported_at: None,
         }
@@ -66,16 +67,13 @@ impl Errors {
         }
         let added = String::from_utf8_lossy(&added);
         let lines = added.lines().collect::<Vec<_>>();
-        let mut error = lines.iter().rfind(|line| is_error(line)).map(|line| printable(line, LINE_CHARS));
+        let error = lines.iter().rfind(|line| is_error(line)).map(|line| printable(line, LINE_CHARS));
         for (at, _) in lines.iter().enumerate().filter(|(_, line)| self.panic.is_match(line)) {
             // Rust prints the message of a panic in the next line.
             let text = printable(lines[at..lines.len().min(at + 2)].join(" ").trim(), LINE_CHARS);
-            if self.may_abort() {
-                self.held_back.push((Instant::now(), text.clone()));
-                error = Some(text);
-            } else {
-                self.unreported_panics.push(text);
-            }
+            let is_held_back = self.may_abort();
+            self.held_back.extend(is_held_back.then(|| (Instant::now(), text.clone())));
+            self.unreported.push((!is_held_back, text));
         }
         self.unreported_error = error.or(self.unreported_error.take());
     }
@@ -85,13 +83,20 @@ impl Errors {
         self.aborts_on_disk_error && self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
     }
 
-    /// Notes that the process of the node has ended. An error that it received does not excuse the next process. Returns
-    /// whether a panic or an abort was a deliberate stop.
+    /// Notes that the node has ended by itself. Returns whether it may have stopped on purpose.
     pub(super) fn end(&mut self) -> bool {
+        self.held_back.clear();
         let may_abort = self.may_abort();
         self.disk_error_at = None;
-        self.held_back.clear();
         may_abort
+    }
+
+    /// Notes that the harness has killed the node. An error that the process received does not excuse the next one. The node
+    /// has survived a panic unless it was probably about to stop.
+    pub(super) fn kill(&mut self) {
+        self.disk_error_at = None;
+        let survived = self.held_back.drain(..).filter(|(at, _)| at.elapsed() > ERROR_PERIOD);
+        self.unreported.extend(survived.map(|(_, text)| (true, text)));
     }
 
     /// Returns the lines that must be recorded now. With `is_last`, no error is held back.
@@ -103,9 +108,12 @@ impl Errors {
         }
         // At the end of a run, a node that has neither stopped nor been restarted has survived its panic.
         let survived = self.held_back.extract_if(.., |(at, _)| is_last || at.elapsed() >= STOP_LIMIT);
-        let panics = self.unreported_panics.drain(..).chain(survived.map(|(_, text)| text));
-        let mut lines = panics.take(PANICS_MAX - self.panics).map(|panic| (true, panic)).collect::<Vec<_>>();
-        self.panics += lines.len();
+        let panics = self.unreported.drain(..).chain(survived.map(|(_, text)| (true, text)));
+        let mut lines = panics.collect::<Vec<_>>();
+        lines.retain(|&(panic, _)| {
+            self.panics += usize::from(panic);
+            self.panics <= PANICS_MAX
+        });
         lines.extend(error);
         lines
     }

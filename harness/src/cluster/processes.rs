@@ -70,6 +70,7 @@ impl Processes for Cluster {
         let end = machine.end().map_err(os)?;
         self.shared.observer.down(node);
         if end.in_background {
+            self.errors(node).kill();
             return Ok(format!(
                 "SIGKILL to a node that ran in the background; its main process had ended with {}",
                 describe_status(end.status)
@@ -80,6 +81,7 @@ impl Processes for Cluster {
             self.ended_by_itself(node, end);
             return Err(ClusterError::Down(node));
         }
+        self.errors(node).kill();
         Ok(describe_status(end.status))
     }
 
@@ -152,7 +154,6 @@ impl Cluster {
     }
 
     fn spawn(&self, node: NodeId) -> std::io::Result<(Machine, Pid)> {
-        self.errors(node).end();
         let mut spec = self.shared.specs[&node].clone();
         spec.program = self.programs(node)[0].cloned();
         if let Some(others) = self.wiped().get(&node) {

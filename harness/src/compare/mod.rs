@@ -32,6 +32,7 @@ use crate::left_out::LeftOut;
 use crate::plan::{Plan, plan, plan_with};
 use crate::queue;
 use crate::run_dir::{RunDir, fresh_directory};
+use crate::saved;
 use crate::spec::RunConfig;
 use crate::statistics::{Estimate, differs, median};
 
@@ -195,6 +196,11 @@ pub(crate) fn compare(
     let mut left_out = LeftOut::default();
     left_out.add_part("A", ran().map(|[a, _]| a));
     left_out.add_part("B", ran().map(|[_, b]| b));
+    for (label, side) in [("A", 0), ("B", 1)] {
+        // A run whose findings could not be written has printed a warning.
+        let found = pairs.iter().filter_map(|pair| saved::found(&[&pair.a, &pair.b][side].run).ok());
+        left_out.add_not_checked(label, found.flat_map(|found| found.not_checked));
+    }
     let mut about = match [a, b].map(|side| describe(&side.config)) {
         [a, b] if a == b => a,
         [a, b] => format!("{a} (A) against {b} (B)"),

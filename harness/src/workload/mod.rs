@@ -243,13 +243,12 @@ pub fn known_to(system: &dyn System) -> impl Iterator<Item = &'static dyn Worklo
     WORKLOADS.iter().copied().filter(move |workload| is_supported(workload))
 }
 
-/// Whether the operation has changed the state, which shows that the cluster can commit.
+/// Whether the operation has stored something new, which shows that the cluster can commit.
 pub fn has_written(op: &Op, completion: &Completion) -> bool {
     let Completion::Ok(reply) = completion else { return false };
     match op {
-        Op::Read { .. } | Op::Watch { .. } => false,
+        Op::Read { .. } | Op::Watch { .. } | Op::Dequeue { .. } => false,
         Op::Cas { .. } => *reply == Reply::Swapped,
-        Op::Dequeue { .. } => *reply != Reply::Dequeue { value: None },
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         Op::Write { .. }
         | Op::Delete { .. }

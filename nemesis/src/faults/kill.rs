@@ -104,7 +104,15 @@ pub(super) fn start(
     before: Option<Identity>,
     proof: &mut Proof,
 ) -> Result<(), FaultError> {
-    match cluster.processes().start(node) {
+    let mut started = cluster.processes().start(node);
+    if matches!(started, Err(ClusterError::Up(_))) && running(cluster, node)?.is_none() {
+        // The node is exiting: its main thread has ended, but not yet all others. `kill` waits for them.
+        match cluster.processes().kill(node) {
+            Ok(_) | Err(ClusterError::Down(_)) => started = cluster.processes().start(node),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    match started {
         Ok(_) | Err(ClusterError::Up(_)) => (),
         Err(error) => return Err(error.into()),
     }

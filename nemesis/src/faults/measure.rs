@@ -263,7 +263,10 @@ fn rate(bits_per_s: u64, seen: &BurstResult) -> (bool, String) {
     let expected = bits_per_s as f64 / 1000.0;
     match seen.rate() {
         Some(rate) => {
-            let kbit = rate / 1000.0;
+            // If the first datagram is received late, the others seem to follow it faster than the link allows.
+            let (first, last) = (&seen.arrivals[0], &seen.arrivals[seen.arrivals.len() - 1]);
+            let span = last.at - first.at;
+            let kbit = rate / 1000.0 * span.div_duration_f64(span + first.travel());
             let text = format!(
                 "{} of {} arrived at {kbit:.0} kbit/s, expected at most {expected:.0} kbit/s",
                 seen.arrivals.len(),
