@@ -78,9 +78,9 @@ runs:
       run: |
         artifact=nightly
         if [ "$MERGE" = true ]; then
-          set -- merge "$RUNNER_TEMP"/shards/*/
+          set -- report "$RUNNER_TEMP"/shards/*/*of*/
         else
-          set -- nightly ${FILE:+"$FILE"} --budget "$BUDGET" --shard "$SHARD"
+          set -- nightly ${FILE:+"$FILE"} --allow-programs --budget "$BUDGET" --shard "$SHARD"
           if [[ $SHARD != */1 ]]; then
             artifact=nightly-${SHARD/\//of}
             # The job that merges the shards writes the summary.
@@ -101,8 +101,10 @@ runs:
       uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with:
         name: ${{ steps.run.outputs.artifact }}
-        # The directories of nights begin with the year. With a pattern, the artifact contains the directory itself.
-        path: results/nightly/2*
+        # The directories of nights, SUITE/DATE…, without the complete runs. The artifact keeps the path from the first `*` on.
+        path: |
+          results/*/2???-??-??*
+          !results/*/2???-??-??*/runs
 
     - name: Save the history
       if: steps.run.outputs.artifact == 'nightly'

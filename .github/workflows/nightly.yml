@@ -93,12 +93,12 @@ jobs:
         with:
           name: harness
       - run: chmod +x harness
-      - run: ./harness bugs --simulate
+      - run: ./harness suite bugs --simulated
       - if: ${{ !cancelled() }}
-        run: ./harness simulate --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
+        run: ./harness test --simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
       # Status 2 means survivors: some bugs need reordered messages or exact timing.
       - if: ${{ !cancelled() }}
-        run: sudo ./harness bugs --real --budget 2h || [ $? -eq 2 ]
+        run: sudo ./harness suite bugs --budget 2h || [ $? -eq 2 ]
 
   # The reports of the saved failures, in a browser.
   browser:

@@ -66,6 +66,14 @@ jobs:
           tar --create --gzip --owner 0 --group 0 --file "$name.tgz" "$name"
           sha256sum "$name.tgz" > "$name.tgz.sha256"
 
+      - name: Build the image
+        run: |
+          name=harness-$TARGET-$GITHUB_REF_NAME
+          docker build --tag "harness:$GITHUB_REF_NAME" --file examples/ci/Containerfile "dist/$name"
+          docker run --rm --privileged "harness:$GITHUB_REF_NAME" test --seed 1 --faults kill,partition,clock-step,torn-write
+          docker save "harness:$GITHUB_REF_NAME" | gzip > "dist/$name-image.tgz"
+          (cd dist && sha256sum "$name-image.tgz" > "$name-image.tgz.sha256")
+
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}

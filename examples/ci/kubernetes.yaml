@@ -1,5 +1,13 @@
-# Tests a system every night in eight pods, and combines the results in the morning. Needs Kubernetes 1.33 or later.
-# The image contains `harness`, the system, and /mykv/nightly.toml. All pods share the volume for the results.
+# Tests a system every night in eight pods, and merges their shards when all have ended. Needs Kubernetes 1.33 or later.
+# Containerfile describes the image, which has the system and nightly.toml in /work. All pods share the volume for the results.
+#
+# Only the pods of the shards are privileged. They need:
+# - CAP_SYS_ADMIN, and no seccomp or AppArmor profile that forbids unshare(2) and mount(2): each run has its own pid, mount and
+#   network namespaces, and mounts /proc and the disks of its nodes.
+# - CAP_NET_ADMIN and /dev/net/tun: the harness is the network between the nodes.
+# - /dev/fuse, for disk faults. Kubernetes gives devices only to privileged pods, or through a device plugin.
+# - CAP_SYS_PTRACE, for clock faults: the harness changes the clock functions of a node when it starts.
+# They need neither the network of the host nor the API of the cluster. `harness doctor` in a pod shows what it lacks.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -21,7 +29,7 @@ spec:
   jobTemplate:
     spec:
       completionMode: Indexed
-      completions: 8 # also in the variable SHARDS
+      completions: 8 # also in both variables SHARDS
       parallelism: 8
       # A pod that was evicted starts again and continues its part of the night.
       backoffLimitPerIndex: 3
@@ -40,12 +48,19 @@ spec:
           containers:
             - name: harness
               image: registry.example.com/mykv-nightly:1.0.0
-              workingDir: /mykv
-              command: [sh, -c, 'exec harness nightly --budget 4h --shard "$((JOB_COMPLETION_INDEX + 1))/$SHARDS"']
+              command:
+                - sh
+                - -c
+                - |
+                  night=$(date -u +%F) shard=$((JOB_COMPLETION_INDEX + 1))
+                  harness nightly --allow-programs --budget 4h --night "$night" --shard "$shard/$SHARDS"
+                  status=$?
+                  # After other statuses, the pod is attempted again.
+                  case $status in 0 | 1 | 2 | 254) touch "results/.ended-$night-$shard" ;; esac
+                  exit $status
               env:
                 - name: SHARDS
                   value: "8"
-              # The sandbox needs namespaces, /dev/net/tun and /dev/fuse.
               securityContext:
                 privileged: true
               resources:
@@ -53,7 +68,7 @@ spec:
                 limits: { cpu: "4", memory: 8Gi }
               volumeMounts:
                 - name: results
-                  mountPath: /mykv/results
+                  mountPath: /work/results
           volumes:
             - name: results
               persistentVolumeClaim:
@@ -64,7 +79,7 @@ kind: CronJob
 metadata:
   name: harness-report
 spec:
-  schedule: "0 6 * * *"
+  schedule: "17 1 * * *" # as for the shards, for which it waits
   timeZone: Etc/UTC
   jobTemplate:
     spec:
@@ -76,11 +91,22 @@ spec:
           containers:
             - name: harness
               image: registry.example.com/mykv-nightly:1.0.0
-              workingDir: /mykv
-              command: [sh, -c, 'exec harness merge "results/nightly/$(date -u +%F)"-*of*']
+              command:
+                - sh
+                - -c
+                - |
+                  night=$(date -u +%F) deadline=$(($(date +%s) + 12 * 3600))
+                  ended() { find results -maxdepth 1 -name ".ended-$night-*" | wc -l; }
+                  # At the deadline, the report names the shards that have not ended, and fails.
+                  while [ "$(ended)" -lt "$SHARDS" ] && [ "$(date +%s)" -lt "$deadline" ]; do sleep 30; done
+                  rm -f results/.ended-"$night"-*
+                  exec harness report results/nightly/"$night"-*of"$SHARDS"
+              env:
+                - name: SHARDS
+                  value: "8"
               volumeMounts:
                 - name: results
-                  mountPath: /mykv/results
+                  mountPath: /work/results
           volumes:
             - name: results
               persistentVolumeClaim:

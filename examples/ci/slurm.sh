@@ -1,21 +1,19 @@
 #!/usr/bin/env bash
-# Tests a system every night on eight machines, and combines the results. Run `bash slurm.sh` in a directory that all machines
-# share and that contains nightly.toml, for example from cron. `harness` must be on the PATH; `harness doctor` shows whether
-# ordinary users can run it there.
-#SBATCH --job-name=harness-nightly
-#SBATCH --array=1-8
-#SBATCH --nodes=1
-#SBATCH --exclusive
-#SBATCH --time=05:00:00
+# Tests a system every night on several machines, and merges their shards when all have ended, also after a failure. Start it with
+# `sbatch slurm.sh` or `bash slurm.sh`, in a directory that all machines share and that contains nightly.toml. It only submits the
+# jobs; variables such as SBATCH_PARTITION and SBATCH_TIMELIMIT apply to them. `harness` must be on the PATH; `harness doctor` shows
+# whether ordinary users can run it there.
+#SBATCH --job-name=harness-submit
 set -euo pipefail
 
-if [ -z "${SLURM_ARRAY_TASK_ID:-}" ]; then
-  # The tasks can start on different days, but they belong to the same night.
-  NIGHT=$(date -u +%F)
-  export NIGHT
-  array=$(sbatch --parsable "$0")
-  sbatch --job-name=harness-report --dependency="afterany:${array%%;*}" --wrap="harness merge results/nightly/$NIGHT-*of*"
-  exit
-fi
+shards=${SHARDS:-8}
+budget=${BUDGET:-4h}
+# The shards can start on different days, but they belong to the same night.
+night=$(date -u +%F)
+export SBATCH_TIMELIMIT=${SBATCH_TIMELIMIT:-05:00:00}
 
-exec harness nightly --budget 4h --night "$NIGHT" --shard "$SLURM_ARRAY_TASK_ID/$SLURM_ARRAY_TASK_COUNT"
+# Each shard needs a machine of its own, because it uses all processors. A shard that is queued again continues its journal.
+array=$(sbatch --parsable --job-name=harness-nightly --array="1-$shards" --nodes=1 --exclusive --requeue \
+  --wrap="exec harness nightly --allow-programs --budget $budget --night $night --shard \$SLURM_ARRAY_TASK_ID/$shards")
+sbatch --job-name=harness-report --dependency="afterany:${array%%;*}" \
+  --wrap="exec harness report results/nightly/$night-*of$shards"

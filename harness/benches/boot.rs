@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use checkers::history::{Completion, NodeId, Op};
 use checkers::model::Object;
 use harness::cluster::Cluster;
+use harness::consent::Admitted;
 use harness::plan::{Plan, plan};
 use harness::run_dir::{Purpose, RunDir};
 use harness::spec::RunConfig;
@@ -81,9 +82,9 @@ fn report(sandbox_times: &mut [Duration], loopback_times: &mut [Duration]) {
     );
 }
 
-fn idle_plan(seed: u64) -> Result<Plan, Failure> {
+fn idle_plan(seed: u64) -> Result<Admitted<Plan>, Failure> {
     let config = RunConfig::idle("raft-kv", NODES, Settings::default());
-    Ok(plan(&config, seed)?)
+    Ok(Admitted::plan(plan(&config, seed)?, false)?)
 }
 
 fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Duration, Failure> {

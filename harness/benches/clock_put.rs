@@ -105,7 +105,14 @@ fn puts(
     let network = harness::run::network(&plan, &run, sandbox, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
-        let cluster = harness::boot::boot(&plan, &run, network, &Progress::new(), &Stop::default()).await?;
+        let cluster = harness::boot::boot(
+            &harness::consent::Admitted::plan(plan.clone(), false)?,
+            &run,
+            network,
+            &Progress::new(),
+            &Stop::default(),
+        )
+        .await?;
         let node = cluster.spec(NodeId(1));
         let mut client = cluster.system().client(node, plan.client_options());
         let mut times = Vec::new();

@@ -16,6 +16,7 @@ use systems::{Client, NodeSpec};
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, Death};
+use crate::consent::Admitted;
 use crate::logs;
 use crate::plan::Plan;
 use crate::report::Progress;
@@ -35,7 +36,7 @@ const RETRY_PERIOD: Duration = Duration::from_millis(25);
 /// Fails if a node ends or does not serve requests in time. The error contains the last error of the client and
 /// excerpts of the nodes' logs.
 pub async fn boot(
-    plan: &Plan,
+    plan: &Admitted<Plan>,
     run: &RunDir,
     network: Network,
     progress: &Progress,

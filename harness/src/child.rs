@@ -9,37 +9,41 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-use checkers::Verdict;
 use checkers::plain::one_line;
 use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use systems::error::{Error, Result};
-use systems::file;
 
+use crate::consent::Admitted;
 use crate::plan::Plan;
 use crate::queue;
 use crate::run_dir::RunDir;
+use crate::saved::{Found, found};
 use crate::stop::Stop;
+
+/// The runs that this process has in progress.
+static ALL: ChildProcesses = ChildProcesses::new();
 
 /// The outcome of a run in a child process.
 #[derive(Debug)]
 pub struct RunResult {
-    /// The verdict of the checkers.
-    pub verdict: Verdict,
-    /// The findings whose verdict is not `valid`.
-    pub found: Vec<FindingSummary>,
+    /// The verdict and the findings.
+    pub found: Found,
     /// The run directory.
     pub run: RunDir,
+    /// The processor time of the run and its nodes, in seconds.
+    pub cpu_s: f64,
 }
 
 /// Runs plans in child processes with these options.
@@ -54,23 +58,10 @@ pub struct Runner {
     pub keep_going: bool,
 }
 
-/// The fields of the output of `harness test --json` that this module uses.
+/// The field of the output of `harness test --json` that this module uses.
 #[derive(Deserialize)]
-struct RunOutcome {
-    verdict: Verdict,
+struct Printed {
     run: PathBuf,
-    findings: Vec<FindingSummary>,
-}
-
-/// The short form of a finding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FindingSummary {
-    /// The name of the checker.
-    pub checker: String,
-    /// The verdict of the checker.
-    pub verdict: Verdict,
-    /// The summary of the finding.
-    pub summary: String,
 }
 
 impl Runner {
@@ -78,59 +69,45 @@ impl Runner {
     ///
     /// # Errors
     ///
-    /// Fails if the run ends without a verdict. The help of the error contains the last lines that the run wrote to
-    /// standard error.
-    pub fn run(&self, plan: &Plan) -> Result<RunResult> {
-        self.run_child(&ChildProcesses::default(), plan)
+    /// Fails if the run is interrupted, or ends without a verdict. The help of the error then contains the last lines that
+    /// the run wrote to standard error.
+    pub fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
+        self.run_child(&ChildProcesses::new(), plan)
     }
 
-    /// Runs the plan `times` times, up to `jobs` in parallel. When a run has ended, `judge` receives the number of the
-    /// run, counted from 0, and its result. If `judge` returns `Break`, no further runs are started. The runs in
-    /// progress are then terminated, and their directories are removed.
+    /// Runs the plan up to `runs` times, `jobs` at the same time. `judge` receives the number of each run that has ended,
+    /// counted from 0, and its result. If it returns `Break`, the runs in progress are terminated and removed.
     ///
     /// # Errors
     ///
-    /// Fails if a run ends without a verdict, or if `judge` returns an error. No further runs are started after the
-    /// error.
+    /// Fails if a run ends without a verdict, or if `judge` returns an error. This ends the other runs too.
     pub fn repeat(
         &self,
-        plan: &Plan,
-        times: u32,
+        plan: &Admitted<Plan>,
+        runs: u32,
         jobs: u32,
-        mut judge: impl FnMut(u32, RunResult) -> Result<ControlFlow<()>> + Send,
+        judge: impl FnMut(u32, RunResult) -> Result<ControlFlow<()>> + Send,
     ) -> Result<()> {
-        let children = ChildProcesses::default();
-        let mut result = Ok(());
-        let Some(jobs) = NonZeroUsize::new(jobs as usize) else { return Ok(()) };
-        let run = |_, _| self.run_child(&children, plan);
-        queue::work_on((0..times).collect(), jobs, run, |nth, outcome| {
+        let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
+        queue::work_on((0..runs).take_while(|_| !children.is_cancelled()), jobs as usize, |nth| {
+            let ran = self.run_child(&children, plan);
+            let (judge, result) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
             if children.is_cancelled() {
-                // This run was terminated early, so its verdict is not the outcome of the plan.
-                let removed = outcome.ok().map_or(Ok(()), |ran| ran.run.remove());
-                result = std::mem::replace(&mut result, Ok(())).and(removed);
-                return ControlFlow::Break(());
+                return drop(ran.and_then(|ran| ran.run.remove()));
             }
-            let nth = u32::try_from(nth).expect("`times` is a u32");
-            match outcome.and_then(|ran| judge(nth, ran)) {
-                Ok(ControlFlow::Continue(())) => return ControlFlow::Continue(()),
-                Ok(ControlFlow::Break(())) => (),
-                Err(error) => result = Err(error),
+            match ran.and_then(|ran| judge(nth, ran)) {
+                Ok(ControlFlow::Continue(())) => return,
+                ended => *result = ended.map(drop),
             }
             children.cancel();
-            ControlFlow::Break(())
         });
-        result
+        state.into_inner().unwrap_or_else(PoisonError::into_inner).1
     }
 
-    /// Runs the plan like [`run`](Self::run). The run can be terminated through `children`.
-    pub(crate) fn run_child(&self, children: &ChildProcesses, plan: &Plan) -> Result<RunResult> {
+    fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
         std::fs::create_dir_all(&self.results).map_err(|error| Error::io("create", &self.results, &error))?;
         let file = PlanFile::create(&self.results, plan)?;
-        let program = std::env::current_exe().map_err(|error| {
-            Error::harness(format!("failed to find the path of the harness program: {error}"))
-        })?;
-        let mut command = Command::new(program);
-        // The calling command has already obtained the user's consent to run the programs of the plan.
+        let mut command = this_program();
         command.args(["test", "--json", "--allow-programs"]).arg("--plan").arg(&file.0);
         command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
         if self.keep_going {
@@ -144,9 +121,10 @@ impl Runner {
         let child =
             command.spawn().map_err(|error| Error::harness(format!("failed to start a run: {error}")))?;
         let pid = Pid::from_raw(child.id().cast_signed());
-        children.add(pid);
+        [children, &ALL].iter().for_each(|group| group.add(pid));
         let output = child.wait_with_output();
-        children.remove(pid);
+        [children, &ALL].iter().for_each(|group| group.remove(pid));
+        let cpu_s = reaped_cpu_s();
         let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
         if !matches!(output.status.code(), Some(0..=2)) {
             let stderr = String::from_utf8_lossy(&output.stderr);
@@ -155,25 +133,46 @@ impl Runner {
             let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
             return Err(Error::harness(message).help(last));
         }
-        let outcome: RunOutcome = serde_json::from_slice(&output.stdout).map_err(|error| {
+        let printed: Printed = serde_json::from_slice(&output.stdout).map_err(|error| {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
         })?;
-        let found = outcome.findings.into_iter().filter(|finding| finding.verdict != Verdict::Valid);
-        Ok(RunResult { verdict: outcome.verdict, found: found.collect(), run: RunDir::open(&outcome.run)? })
+        let run = RunDir::open(&printed.run)?;
+        if children.is_cancelled() || is_interrupted() {
+            // A scheduler signals the nodes too, so this verdict says nothing about the system.
+            return run.remove().and(Err(Error::harness("interrupted")));
+        }
+        Ok(RunResult { found: found(run.path())?, run, cpu_s })
     }
 }
 
-/// The child processes of the runs in progress, recorded so that the harness can terminate them.
-#[derive(Default)]
-pub(crate) struct ChildProcesses(Mutex<ChildPids>);
+/// A command that starts this build of the harness, even if its file has been replaced since.
+pub(crate) fn this_program() -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(std::env::args_os().next().unwrap_or_default());
+    command
+}
 
-#[derive(Default)]
+/// The processor time of the child processes that have ended since the last call, in seconds.
+fn reaped_cpu_s() -> f64 {
+    static COUNTED_MS: AtomicI64 = AtomicI64::new(0);
+    let used = getrusage(UsageWho::RUSAGE_CHILDREN);
+    let total_ms = used.map_or(0, |used| (used.user_time() + used.system_time()).num_milliseconds());
+    (total_ms - COUNTED_MS.fetch_max(total_ms, Ordering::Relaxed)).max(0) as f64 / 1000.0
+}
+
+/// The child processes of the runs in progress, recorded so that the harness can terminate them.
+struct ChildProcesses(Mutex<ChildPids>);
+
 struct ChildPids {
     pids: BTreeSet<Pid>,
     is_cancelled: bool,
 }
 
 impl ChildProcesses {
+    const fn new() -> Self {
+        Self(Mutex::new(ChildPids { pids: BTreeSet::new(), is_cancelled: false }))
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, ChildPids> {
         // A poisoned lock can be ignored, because the pids are consistent after every single change.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -194,27 +193,32 @@ impl ChildProcesses {
     }
 
     /// Terminates all runs in progress, and all runs that are added later.
-    pub(crate) fn cancel(&self) {
+    fn cancel(&self) {
         let mut running = self.lock();
         running.is_cancelled = true;
         running.pids.iter().copied().for_each(terminate);
     }
 
-    pub(crate) fn is_cancelled(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         self.lock().is_cancelled
     }
 }
 
+/// Whether a signal has ended the runs; see [`cancel_on_signals`].
+pub(crate) fn is_interrupted() -> bool {
+    ALL.is_cancelled()
+}
+
 /// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have ended.
-pub(crate) fn cancel_on_signals(children: &Arc<ChildProcesses>) -> Result<()> {
+pub(crate) fn cancel_on_signals() -> Result<()> {
     let failed = |error: std::io::Error| Error::harness(format!("failed to watch for signals: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let (stop, children) = (Stop::default(), Arc::clone(children));
+    let stop = Stop::default();
     runtime.block_on(async { stop.on_signals() }).map_err(failed)?;
     // This thread ends with the process.
     std::thread::spawn(move || {
         runtime.block_on(stop.wait());
-        children.cancel();
+        ALL.cancel();
         // A second signal ends the process at once.
         runtime.block_on(std::future::pending::<()>());
     });
@@ -243,20 +247,6 @@ impl Drop for PlanFile {
     fn drop(&mut self) {
         // Ignore the error: a plan file that remains is hidden and does no harm.
         let _ = std::fs::remove_file(&self.0);
-    }
-}
-
-/// The default number of runs in parallel: one per CPU core. A run uses a quarter of a core on average, and more at
-/// peaks.
-pub(crate) fn default_jobs() -> u32 {
-    std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
-}
-
-/// Writes a summary of many runs. If the file cannot be written, this function only prints a warning, so that the
-/// command can still report the outcome of the runs.
-pub(crate) fn warn_not_written(path: &Path, text: &str) {
-    if let Err(error) = file::replace(path, text.as_bytes()) {
-        print_progress(&format!("warning  {}", Error::io("write", path, &error).message));
     }
 }
 

@@ -22,6 +22,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
 use systems::{NodeSpec, State, System};
 
+use crate::consent::Admitted;
 use crate::observer::{Observed, Observer};
 use crate::plan::Plan;
 use crate::run_dir::RunDir;
@@ -93,7 +94,7 @@ enum Process {
 
 impl Cluster {
     /// Creates the cluster of a plan on this network, without starting the nodes.
-    pub fn new(plan: &Plan, run: &RunDir, network: Network) -> Result<Self> {
+    pub fn new(plan: &Admitted<Plan>, run: &RunDir, network: Network) -> Result<Self> {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
         let nodes = run.node_ids(plan);
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
@@ -133,7 +134,7 @@ impl Cluster {
         Ok(Self {
             shared: Arc::new(Shared {
                 system,
-                plan: plan.clone(),
+                plan: Plan::clone(plan),
                 run: run.clone(),
                 specs,
                 network,

@@ -1,8 +1,7 @@
-//! Decides which programs a plan may execute.
+//! Decides which programs may start.
 //!
-//! A plan contains the paths and arguments of programs, and the configuration files that the harness writes for these
-//! programs. Users exchange plans in failure reports, so the harness does not trust plans. Three kinds of programs may
-//! run without a new consent of the user:
+//! Plans, suites and the state of a search name programs, and users exchange these files. So whatever starts a program takes
+//! an [`Admitted`] value, which only this module creates. Three kinds of programs are admitted without a new consent:
 //!
 //! - Programs that the user has specified on a command line before, even if they were rebuilt since then.
 //! - Programs that the harness has downloaded itself for a built-in system or a bundled description.
@@ -13,8 +12,9 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
+use std::ops::Deref;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use systems::error::{Error, Result};
@@ -22,33 +22,109 @@ use systems::program::{Program, sha256_of};
 use systems::{DescriptionFile, System, fetch};
 
 use crate::plan::Plan;
+use crate::spec::{RunConfig, RunSpec};
 
 /// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the programs
 /// again.
 const RECORD_BYTES_MAX: u64 = 1 << 20;
 
-/// Checks that the program of a plan may run. If the harness has downloaded the same program, this function changes the
-/// plan to use the downloaded copy.
-///
-/// # Errors
-///
-/// Fails if the user has neither run the commands of the plan before nor allowed them now. The error shows the
-/// commands.
-pub(crate) fn admit(plan: &mut Plan, is_allowed: bool) -> Result<()> {
-    let is_ours = plan.described.as_ref().is_none_or(DescriptionFile::is_bundled);
-    if plan.program.is_none() || is_ours && use_download(plan)? {
-        return Ok(());
+/// A specification, configuration or plan whose programs may start. It cannot be changed.
+#[derive(Clone, Debug)]
+pub struct Admitted<T>(T);
+
+impl<T> Deref for Admitted<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
     }
-    if !is_allowed && !is_allowed_before(&fingerprint(plan)) {
-        let commands = plan.commands().join("\n");
-        return Err(Error::usage("the plan runs programs that you have not run before")
+}
+
+impl Admitted<RunSpec> {
+    /// Admits a specification. `is_allowed` if it comes from the command line, or with `--allow-programs`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system does not exist, or if the programs need consent. The error then shows them.
+    pub fn spec(spec: RunSpec, is_allowed: bool) -> Result<Self> {
+        let (system, _) = spec.cluster.system()?;
+        let described = system.facts().described.filter(|file| !file.is_bundled());
+        let binaries = [&spec.cluster.binary, &spec.other_binary].map(|path| {
+            path.as_ref().map(|path| std::path::absolute(path).unwrap_or_default().display().to_string())
+        });
+        if described.is_some() || binaries.iter().any(Option::is_some) {
+            let own =
+                binaries.iter().flatten().map(|path| format!("nodes run {}", systems::shell::quoted(path)));
+            let commands =
+                described.into_iter().flat_map(|file| file.commands(&file.first_word())).chain(own);
+            let command = json!({ "system": system.name(), "described": described, "binaries": binaries });
+            require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands)?;
+        }
+        Ok(Self(spec))
+    }
+
+    /// Sets all missing fields of the specification and checks the result. Downloads the programs, or starts them to learn
+    /// their versions. `tun` is the TUN device with which the machine is probed; `None` for the simulation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
+    pub fn resolve(&self, tun: Option<&Path>) -> Result<Admitted<RunConfig>> {
+        let config = RunSpec::resolve(self, tun)?;
+        config.program.iter().for_each(|_| remember(&fingerprint(&config)));
+        Ok(Admitted(config))
+    }
+}
+
+impl Admitted<RunConfig> {
+    /// Admits a plan that was drawn from this configuration, or edited.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plan has other programs.
+    pub fn admit(&self, plan: Plan) -> Result<Admitted<Plan>> {
+        if fingerprint(&plan.config()) != fingerprint(self) {
+            let help = format!("{}\n--allow-programs does not cover them", plan.commands().join("\n"));
+            return Err(
+                Error::usage("this plan starts other programs than the run to which it belongs").help(help)
+            );
+        }
+        Ok(Admitted(plan))
+    }
+}
+
+impl Admitted<Plan> {
+    /// Admits a plan from a file. If the harness can download its program, the admitted plan uses the download.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the programs need consent. The error shows them.
+    pub fn plan(mut plan: Plan, is_allowed: bool) -> Result<Self> {
+        let is_ours = plan.described.as_ref().is_none_or(DescriptionFile::is_bundled);
+        if plan.program.is_none() || is_ours && use_download(&mut plan)? {
+            return Ok(Self(plan));
+        }
+        require(&fingerprint(&plan.config()), is_allowed, plan.commands().into_iter())?;
+        // The packages of a foreign description are downloaded only after the consent. This changes the path of the program.
+        use_download(&mut plan)?;
+        remember(&fingerprint(&plan.config()));
+        Ok(Self(plan))
+    }
+
+    /// The configuration that admits edits of this plan.
+    pub fn consent(&self) -> Admitted<RunConfig> {
+        Admitted(self.config())
+    }
+}
+
+/// Fails unless the user allows these commands now or has allowed them before.
+fn require(fingerprint: &str, is_allowed: bool, commands: impl Iterator<Item = String>) -> Result<()> {
+    if !is_allowed && !is_allowed_before(fingerprint) {
+        let commands = commands.collect::<Vec<_>>().join("\n");
+        return Err(Error::usage("this starts programs that you have not run before")
             .help(format!("{commands}\nif you trust them, repeat the command with --allow-programs")));
     }
-    remember(plan);
-    // The packages of a foreign description are downloaded only after the consent. The download changes the path of the
-    // program, and the processes that run the changed plan check the consent again.
-    use_download(plan)?;
-    remember(plan);
+    remember(fingerprint);
     Ok(())
 }
 
@@ -71,14 +147,9 @@ fn replace_by_download(system: &dyn System, program: &mut Program) -> Result<boo
     Ok(true)
 }
 
-/// Stores that the user allows the programs of this plan. Errors are ignored. If the consent cannot be stored, the next
-/// command requires the user's consent again.
-pub(crate) fn remember(plan: &Plan) {
-    let fingerprint = fingerprint(plan);
-    let (Some(path), Some(_)) = (record_path(), &plan.program) else { return };
-    if is_allowed_before(&fingerprint) {
-        return;
-    }
+/// Stores a consent. If that fails, the next command requires it again.
+fn remember(fingerprint: &str) {
+    let Some(path) = record_path().filter(|_| !is_allowed_before(fingerprint)) else { return };
     let is_full = fs::metadata(&path).is_ok_and(|found| found.len() > RECORD_BYTES_MAX);
     let mut options = OpenOptions::new();
     options.create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
@@ -104,11 +175,9 @@ fn record_path() -> Option<PathBuf> {
 
 /// The SHA-256 of everything that determines the executed command. The content of the program is not included, so that
 /// a new build needs no new consent.
-fn fingerprint(plan: &Plan) -> String {
-    let path = plan.program.as_ref().map(|program| &program.path);
-    let mut command = json!({ "system": plan.system, "program": path, "described": plan.described });
-    if let Some(other) = &plan.other_program {
-        command["other_program"] = json!(other.path);
-    }
+fn fingerprint(config: &RunConfig) -> String {
+    let programs =
+        [&config.program, &config.other_program].map(|program| program.as_ref().map(|known| &known.path));
+    let command = json!({ "system": config.system, "programs": programs, "described": config.described });
     sha256_of(command.to_string().as_bytes())
 }

@@ -1,6 +1,6 @@
 //! The index of a results directory: all its runs, newest first, as one web page with filters.
 //!
-//! The page is static. It opens from disk without a network, and `harness serve` serves the same page.
+//! The page is static. It opens from disk without a network, and `harness report --serve` serves the same page.
 
 use std::cmp::Reverse;
 use std::fs::{self, File};
@@ -14,7 +14,6 @@ use serde::Deserialize;
 use systems::error::{Error, Result};
 use systems::file;
 
-use crate::bugs::report::heat_map;
 use crate::page::{STYLE, content_security_policy};
 use crate::run_dir::{RunDir, date_of};
 use crate::saved::found;
@@ -22,6 +21,8 @@ use crate::saved::found;
 const INDEX_STYLE: &str = include_str!("page/index.css");
 const INDEX_SCRIPT: &str = include_str!("page/index.js");
 
+/// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
+const DEPTH_MAX: u32 = 7;
 /// Maximum length of the first line of a history, in bytes.
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 
@@ -60,17 +61,26 @@ struct Header {
 ///
 /// Fails if the directory cannot be read.
 pub(crate) fn entries(results: &Path) -> Result<Vec<Entry>> {
-    let directories = |path: &Path| -> std::io::Result<Vec<PathBuf>> {
-        let entries = fs::read_dir(path)?.filter_map(std::result::Result::ok);
-        // The link `latest` refers to a run that is listed anyway.
-        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        Ok(directories.map(|entry| entry.path()).collect())
-    };
-    let groups = directories(results).map_err(|error| Error::io("read", results, &error))?;
-    let runs = groups.iter().flat_map(|group| directories(group).unwrap_or_default());
-    let mut entries = runs.filter_map(|run| entry(&run)).collect::<Vec<_>>();
+    let mut entries =
+        directories(results, DEPTH_MAX)?.iter().filter_map(|run| entry(run)).collect::<Vec<_>>();
     entries.sort_by(|a, b| Reverse((&a.date, &a.path)).cmp(&Reverse((&b.date, &b.path))));
     Ok(entries)
+}
+
+/// The directories up to `depth` levels below a directory, except those inside runs.
+fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
+    let mut all = Vec::new();
+    let children = fs::read_dir(parent).map_err(|error| Error::io("read", parent, &error))?.flatten();
+    // The link `latest` refers to a run that is listed anyway.
+    for path in
+        children.filter(|child| child.file_type().is_ok_and(|kind| kind.is_dir())).map(|child| child.path())
+    {
+        if depth > 1 && !path.join("history.jsonl").exists() {
+            all.extend(directories(&path, depth - 1).unwrap_or_default());
+        }
+        all.push(path);
+    }
+    Ok(all)
 }
 
 fn entry(run: &Path) -> Option<Entry> {
@@ -114,6 +124,10 @@ pub(crate) fn write(results: &Path) -> Result<PathBuf> {
 /// The runs as a web page. Its links are relative to the results directory.
 pub(crate) fn to_html(results: &Path, entries: &[Entry]) -> String {
     let style = format!("{STYLE}{INDEX_STYLE}");
+    let mut series = directories(results, 2).unwrap_or_default();
+    series.retain(|path| path.join("summary.json").exists());
+    series.sort();
+    let series = series.iter().filter_map(|path| path.strip_prefix(results).ok()).collect::<Vec<_>>();
     let count = |verdict| entries.iter().filter(|entry| entry.verdict == Some(verdict)).count();
     let page = html! {
         (DOCTYPE)
@@ -132,6 +146,9 @@ pub(crate) fn to_html(results: &Path, entries: &[Entry]) -> String {
                     (entries.len()) " runs: " (count(Verdict::Invalid)) " invalid, " (count(Verdict::Unknown)) " unknown, "
                     (count(Verdict::Valid)) " valid"
                 }
+                @if !series.is_empty() {
+                    p { "Series:" @for path in &series { " " a href=(link(path, "index.html")) { (one_line(&path.display().to_string())) } } }
+                }
                 form #filters role="search" hidden {
                     input #query type="search" placeholder="Search" aria-label="Search in all columns" autocomplete="off";
                     (filter("verdict", "All verdicts", entries.iter().map(verdict)))
@@ -145,7 +162,6 @@ pub(crate) fn to_html(results: &Path, entries: &[Entry]) -> String {
                     } }
                     tbody { @for entry in entries { (row(results, entry)) } }
                 }
-                (heat_map(results))
                 script { (PreEscaped(INDEX_SCRIPT)) }
             }
         }
@@ -178,12 +194,10 @@ fn row(results: &Path, entry: &Entry) -> Markup {
     let run = entry.path.strip_prefix(results).unwrap_or(&entry.path);
     // A valid run has a report only on request. Its directory shows the recorded files.
     let report = if entry.path.join("report.html").is_file() { "report.html" } else { "" };
-    let link = run.components().map(|part| percent_encoded(&part.as_os_str().to_string_lossy()));
-    let link = format!("{}/{report}", link.collect::<Vec<_>>().join("/"));
     let name = if entry.date.is_empty() { run.display().to_string() } else { entry.date.clone() };
     html! {
         tr class=(verdict(entry)) {
-            td.date { a href=(link) { (one_line(&name)) } }
+            td.date { a href=(link(run, report)) { (one_line(&name)) } }
             td data-name="verdict" { span.verdict { (verdict(entry)) } }
             td data-name="system" { (one_line(&entry.system)) }
             td { (one_line(&entry.workload)) }
@@ -228,6 +242,12 @@ pub(crate) fn files(results: &Path, directory: &Path) -> Result<String> {
         }
     };
     Ok(page.into_string())
+}
+
+/// The link to a file in a directory, whose path is relative to the page.
+fn link(directory: &Path, file: &str) -> String {
+    let parts = directory.components().map(|part| percent_encoded(&part.as_os_str().to_string_lossy()));
+    format!("{}/{file}", parts.collect::<Vec<_>>().join("/"))
 }
 
 /// Encodes a part of a path for a link.

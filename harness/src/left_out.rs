@@ -5,11 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::NotChecked;
 use checkers::plain::one_line;
 use serde::{Deserialize, Serialize};
-
-use crate::plan::Plan;
 
 /// Everything that was left out of a run, or of a series of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,10 +16,6 @@ pub struct LeftOut(BTreeSet<Item>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// A system under test.
-    System,
-    /// An option that has no effect.
-    Option,
     /// An operation of the workload that the clients do not send.
     Operation,
     /// A fault that is not injected.
@@ -31,15 +24,10 @@ pub enum Kind {
     Situation,
     /// A bound on a measure that is not checked.
     Bound,
-    /// A promise of the system that a run of a series has not checked.
-    Promise,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Item {
-    /// The part of a series to which the item belongs, such as a side of a comparison.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    of: Option<String>,
     kind: Kind,
     name: String,
     reason: String,
@@ -48,30 +36,12 @@ struct Item {
 impl LeftOut {
     /// Records that something was left out.
     pub fn add(&mut self, kind: Kind, name: &str, reason: impl Into<String>) {
-        self.0.insert(Item { of: None, kind, name: name.to_owned(), reason: reason.into() });
+        self.0.insert(Item { kind, name: name.to_owned(), reason: reason.into() });
     }
 
     /// Adds everything that `other` contains.
     pub fn extend(&mut self, other: &Self) {
         self.0.extend(other.0.iter().cloned());
-    }
-
-    /// Adds what all plans of the part `label` of a series leave out.
-    pub fn add_part<'a>(&mut self, label: &str, plans: impl IntoIterator<Item = &'a Plan>) {
-        let common = plans.into_iter().map(|plan| plan.left_out.clone()).reduce(Self::common);
-        let items = common.into_iter().flat_map(|common| common.0);
-        self.0.extend(items.map(|item| Item { of: Some(label.to_owned()), ..item }));
-    }
-
-    /// Adds the promises that any run of the part `label` has not checked, each with the first reason.
-    pub fn add_not_checked(&mut self, label: &str, promises: impl IntoIterator<Item = NotChecked>) {
-        let mut seen = BTreeSet::new();
-        for NotChecked { promise, missing, .. } in
-            promises.into_iter().filter(|item| seen.insert(item.promise.clone()))
-        {
-            let reason = format!("not checked ({missing})");
-            self.0.insert(Item { of: Some(label.to_owned()), kind: Kind::Promise, name: promise, reason });
-        }
     }
 
     /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.
@@ -98,23 +68,17 @@ impl LeftOut {
     pub fn lines(&self) -> Vec<String> {
         let mut names = BTreeMap::<_, Vec<&str>>::new();
         for item in &self.0 {
-            names.entry((&item.of, item.kind, &item.reason)).or_default().push(&item.name);
+            names.entry((item.kind, &item.reason)).or_default().push(&item.name);
         }
-        let lines = names.into_iter().map(|((of, _, reason), names)| {
-            let of = of.as_ref().map(|of| format!("({of}) ")).unwrap_or_default();
-            one_line(&format!("{of}{}: {reason}", names.join(", "))).into_owned()
-        });
+        let lines = names
+            .into_iter()
+            .map(|((_, reason), names)| one_line(&format!("{}: {reason}", names.join(", "))).into_owned());
         lines.collect()
     }
 
     /// The lines with their label, for the terminal.
     pub fn to_text(&self) -> String {
         self.lines().iter().map(|line| format!("  left out {line}\n")).collect()
-    }
-
-    /// The lines as a paragraph each, for Markdown.
-    pub fn to_markdown(&self) -> String {
-        self.lines().iter().map(|line| format!("\nLeft out: {}\n", line.replace('<', "&lt;"))).collect()
     }
 }
 

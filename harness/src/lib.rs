@@ -9,47 +9,40 @@
 //! 5. [`judge`] reads the evidence from the [`run_dir`] and returns findings and a verdict.
 //! 6. [`report`] formats the outcome.
 //!
-//! [`run`] executes the steps from [`boot`] to [`judge`].
+//! [`run`] executes the steps from [`boot`] to [`judge`]. [`series`] performs many runs.
 
 pub mod boot;
-mod bugs;
 mod child;
 pub mod cli;
 mod clock;
 pub mod cluster;
-mod compare;
-mod conformance;
-mod consent;
+pub mod consent;
 mod drive;
-mod elections;
 mod faults;
-pub mod finds;
 mod forward;
-mod hunt;
 mod index;
 pub mod judge;
 pub mod left_out;
 mod limits;
 mod logs;
 mod maintenance;
-mod nightly;
 mod observer;
 mod overload;
 mod page;
 pub mod plan;
-mod published;
 mod queue;
 mod recorded;
 mod recorder;
 pub mod replay;
-mod replication;
 pub mod report;
 pub mod run;
 pub mod run_dir;
 pub mod saved;
 pub mod scenario;
 mod self_check;
+mod series;
 mod shrink;
+mod signature;
 pub mod simulation;
 mod sparse;
 pub mod spec;

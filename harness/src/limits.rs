@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 use checkers::Budget;
 use checkers::finding::Stop;
 
+use crate::spec::Span;
+
 /// The limits of a check. `None` means that there is no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
@@ -82,7 +84,7 @@ impl Limits {
                 let late = self.time.filter(|limit| started.elapsed() >= *limit);
                 let large = self.memory.filter(|limit| used >= *limit);
                 reached = late
-                    .map(|limit| format!("--max-time {}s", limit.as_secs()))
+                    .map(|limit| format!("--max-time {}", Span::<false>(limit.as_millis() as u64)))
                     .or(large.map(|limit| format!("--max-memory {}M", limit >> 20)))
                     .map(|limit| (limit, Instant::now()));
                 STOP.store(reached.is_some(), Ordering::Relaxed);
@@ -121,23 +123,6 @@ pub(crate) fn bytes(text: &str) -> Result<u64, &'static str> {
     number.checked_mul(1 << shift).filter(|bytes| *bytes > 0).ok_or(EXPECTED)
 }
 
-/// Parses `30s`, `10m` or `2h` to seconds. Returns `None` for any other text.
-pub(crate) fn seconds(text: &str) -> Option<u64> {
-    let unit = match text.chars().last()? {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        _ => return None,
-    };
-    text[..text.len() - 1].parse::<u64>().ok().map(|number| number.saturating_mul(unit))
-}
-
-/// Parses the maximum time of a check.
-pub(crate) fn time(text: &str) -> Result<Duration, &'static str> {
-    const EXPECTED: &str = "write a whole number with a unit, such as 30s or 10m";
-    seconds(text).filter(|seconds| *seconds > 0).map(Duration::from_secs).ok_or(EXPECTED)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,9 +153,8 @@ mod tests {
     #[test]
     fn limits_have_units() {
         assert_eq!((bytes("2G"), bytes("512M")), (Ok(2 << 30), Ok(512 << 20)));
-        assert_eq!((time("30s"), time("2m")), (Ok(Duration::from_secs(30)), Ok(Duration::from_secs(120))));
         for wrong in ["", "5", "0M", "0s", "-1s", "99999999999999999999G", "é"] {
-            assert!(bytes(wrong).is_err() && time(wrong).is_err(), "{wrong}");
+            assert!(bytes(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -41,7 +41,7 @@ fn removes_members(step: &Step) -> bool {
 fn check_versions(config: &RunConfig, schedule: &Schedule, system: &dyn System) -> Result<()> {
     let (Some(first), Some(other)) = (&config.program, &config.other_program) else {
         return Err(Error::usage("change-version: the run has only one version")
-            .help("add --other-version VERSION (`harness systems list`) or --other-binary PATH"));
+            .help("add --other-version VERSION (`harness list versions`) or --other-binary PATH"));
     };
     if first.path == other.path {
         return Err(Error::usage(format!("change-version: both versions are {}", first.version))

@@ -268,7 +268,7 @@ impl Plan {
             object: Object::of_workload(&self.workload),
             guard: workload::find(&self.workload).map_or(Guard::Revision, Workload::guard),
             lease: workload::find(&self.workload).ok().and_then(Workload::lease),
-            wait_replicas: self.settings.wait_replicas,
+            wait_replicas: self.settings.parameters.get("wait_replicas").unwrap_or(0),
         }
     }
 
@@ -582,7 +582,7 @@ fn majority_service(
                 "the description states neither `settings.election_ms` nor `settings.failover_ms`".to_owned()
             }
             None => {
-                format!("{} has no documented limit for a failover; see --unavailable-max-ms", system.name())
+                format!("{} has no documented limit for a failover; see --unavailable-max", system.name())
             }
         });
     };

@@ -12,6 +12,7 @@ use systems::error::{Error, Result};
 
 use crate::boot::boot;
 use crate::clock::Clock;
+use crate::consent::Admitted;
 use crate::drive;
 use crate::judge::{Judgement, judge_new_run};
 use crate::plan::Plan;
@@ -33,7 +34,7 @@ pub struct Options {
 
 /// Runs a plan in a sandbox and judges the run. After Ctrl-C, the events recorded so far are judged.
 pub async fn run(
-    plan: &Plan,
+    plan: &Admitted<Plan>,
     run: &RunDir,
     sandbox: &Sandbox,
     options: Options,

@@ -63,24 +63,7 @@ impl RunDir {
             Some(bug) => format!("{}-{kind}-{bug}", plan.system_label()),
             None => format!("{}-{kind}", plan.system_label()),
         };
-        let parent = results.join(&name);
-        fs::create_dir_all(&parent).map_err(|error| Error::io("create", &parent, &error))?;
-        let stamp = timestamp(SystemTime::now());
-        // If two runs with the same seed start within the same second, the directory of the later run gets a suffix.
-        let mut attempt = 0;
-        let path = loop {
-            let leaf = match attempt {
-                0 => format!("{stamp}-{}", plan.seed),
-                _ => format!("{stamp}-{}-{attempt}", plan.seed),
-            };
-            let path = parent.join(leaf);
-            match fs::create_dir(&path) {
-                Ok(()) => break path,
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => attempt += 1,
-                Err(error) => return Err(Error::io("create", &path, &error)),
-            }
-        };
-        let run = Self { path };
+        let run = Self { path: dated_directory(&results.join(&name), plan.seed)? };
         for node in run.node_ids(plan) {
             let data = run.data(node);
             fs::create_dir_all(&data).map_err(|error| Error::io("create", &data, &error))?;
@@ -98,7 +81,9 @@ impl RunDir {
     /// run does not need the link.
     pub fn make_latest(&self, results: &Path) -> Result<()> {
         let latest = results.join("latest");
-        let run = self.path.strip_prefix(results).expect("the run directory is in `results`");
+        let real = results.canonicalize().unwrap_or_default();
+        let run = self.path.strip_prefix(results).or(self.path.strip_prefix(real));
+        let run = run.expect("the run directory is in `results`");
         // Replace the link atomically, so that it always exists for readers. The temporary name contains the name of
         // the run. A pid would not be unique, because each run has its own pid namespace.
         let temporary = results.join(format!(".latest-{}", run.to_string_lossy().replace('/', "-")));
@@ -259,6 +244,11 @@ pub(crate) fn date_of(run: &Path) -> String {
         }
         _ => String::new(),
     }
+}
+
+/// Creates a new directory for a run in `parent`, whose name has the current time and the seed.
+pub(crate) fn dated_directory(parent: &Path, seed: u64) -> Result<PathBuf> {
+    fresh_directory(parent, &format!("{}-{seed}", timestamp(SystemTime::now())))
 }
 
 /// Creates a new directory in `parent`. If the name exists, a number is appended to it.

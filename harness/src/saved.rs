@@ -14,6 +14,7 @@ use systems::file;
 
 use crate::judge::judge_run;
 use crate::run_dir::RunDir;
+use crate::signature::is_of_kind;
 
 /// The name of the directory for saved failures, inside the results directory.
 pub const DIRECTORY: &str = "saved";
@@ -119,6 +120,11 @@ pub fn found(place: &Path) -> Result<Found> {
 }
 
 impl Found {
+    /// Whether the run has a violation of one of these kinds; see [`is_of_kind`].
+    pub(crate) fn shows(&self, kinds: &[String]) -> bool {
+        self.findings.iter().any(|finding| is_of_kind(finding, kinds))
+    }
+
     /// The checkers that found a violation.
     pub fn failed_checkers(&self) -> Vec<String> {
         let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);

@@ -27,6 +27,23 @@ pub struct Parameter {
     pub default: Value,
 }
 
+impl Parameter {
+    /// Declares a number from `min` to `max`.
+    pub(crate) fn number(about: &str, [min, max]: [u64; 2], default: u64) -> Self {
+        Self {
+            about: about.to_owned(),
+            values: Domain::Range([min, max]),
+            default: Value(default.to_string()),
+        }
+    }
+
+    /// Declares a choice of words, of which the first is the default.
+    pub(crate) fn choice(about: &str, words: &[&str]) -> Self {
+        let words = words.iter().map(|word| Value((*word).to_owned())).collect::<Vec<_>>();
+        Self { about: about.to_owned(), default: words[0].clone(), values: Domain::OneOf(words) }
+    }
+}
+
 /// The accepted values of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -99,6 +116,24 @@ impl Assignments {
     /// Returns whether no parameter has a value.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the value of a parameter, if it has one of this type.
+    pub fn get<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
+        self.0.get(name)?.0.parse().ok()
+    }
+
+    /// Sets the value of a parameter.
+    pub fn set(&mut self, name: &str, value: impl fmt::Display) {
+        self.0.insert(name.to_owned(), Value(value.to_string()));
+    }
+
+    /// Returns the values that differ from their defaults.
+    #[must_use]
+    pub fn changed(&self, declared: &Parameters) -> Self {
+        let mut values = self.0.clone();
+        values.retain(|name, value| declared.get(name).is_none_or(|parameter| parameter.default != *value));
+        Self(values)
     }
 
     /// Returns these values, and those of `base` for all other parameters.

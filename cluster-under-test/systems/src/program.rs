@@ -69,7 +69,7 @@ impl Program {
             self.version, self.sha256
         );
         Err(Error::harness(message)
-            .help("remove its directory and download it again with `harness systems fetch`"))
+            .help("remove its directory and download it again with `harness doctor --fetch SYSTEM`"))
     }
 }
 

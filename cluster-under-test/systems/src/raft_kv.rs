@@ -5,16 +5,19 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use checkers::history::OpKind;
 use raft_kv::bugs::BUGS;
 use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, Failpoint, USUAL};
+use raft_kv::node::Tuning;
 use raft_kv::rules::{Paper, Rules};
 
 use crate::error::{Error, Result};
 use crate::etcd::gateway::{self, EtcdGateway};
 use crate::etcd::members::EtcdMembers;
 use crate::names;
+use crate::parameters::{Parameter, Parameters};
 use crate::program::Program;
 use crate::settings::{Reads, Settings};
 use crate::{
@@ -24,6 +27,24 @@ use crate::{
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
+const LEASE_PERCENT: u64 = 90;
+
+/// With small sizes, rare events such as a new segment happen often.
+static PARAMETERS: LazyLock<Parameters> = LazyLock::new(|| {
+    let size = |about, default| Parameter::number(about, [1, u32::MAX.into()], default);
+    let lease = "the duration of a read lease, in percent of the election timeout";
+    let retry = "nodes propose unanswered writes again, and skip duplicates";
+    let parameters = [
+        ("segment_bytes", size("the size at which the write-ahead log starts a new segment", 8 << 20)),
+        ("snapshot_chunk_bytes", size("the size of the chunks in which a leader sends a snapshot", 64 << 10)),
+        ("append_entries_max", size("the maximum number of entries in one message to a follower", 128)),
+        ("pipeline_max", size("the maximum number of unanswered messages with entries to one follower", 16)),
+        ("request_timeout_ms", size("the time after which a node answers a request with a timeout", 5000)),
+        ("retry_writes", Parameter::choice(retry, &["off", "on"])),
+        ("lease_margin", Parameter::number(lease, [1, 100], LEASE_PERCENT)),
+    ];
+    parameters.map(|(name, parameter)| (name.to_owned(), parameter)).into()
+});
 
 /// Returns the protocol rules of raft-kv with this planted bug. If `bug` is `None`, returns the rules of the Raft
 /// paper.
@@ -58,6 +79,25 @@ const fn point_names<const N: usize>(points: &[&'static Failpoint]) -> [&'static
 /// The adapter for raft-kv.
 pub struct RaftKv;
 
+impl RaftKv {
+    /// Returns the parameters in the form in which a node takes them.
+    pub fn tuning(Settings { parameters, .. }: &Settings) -> Tuning {
+        Tuning {
+            segment_bytes: parameters.get("segment_bytes"),
+            snapshot_chunk_bytes: parameters.get("snapshot_chunk_bytes"),
+            append_entries_max: parameters.get("append_entries_max"),
+            pipeline_max: parameters.get("pipeline_max"),
+            request_timeout_ms: parameters.get("request_timeout_ms"),
+            retry_writes: parameters.get::<String>("retry_writes").is_some_and(|value| value == "on"),
+        }
+    }
+
+    /// Returns the duration of a read lease as a fraction of the election timeout.
+    pub fn lease_margin(settings: &Settings) -> f64 {
+        settings.parameters.get("lease_margin").unwrap_or(LEASE_PERCENT) as f64 / 100.0
+    }
+}
+
 impl System for RaftKv {
     fn name(&self) -> &'static str {
         "raft-kv"
@@ -70,6 +110,7 @@ impl System for RaftKv {
             // election timeouts. The last two election timeouts allow for one election that ends in a split vote.
             elects_within: Some(6),
             aborts_on_disk_error: false,
+            parameters: &PARAMETERS,
             client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
             failpoints: Some(Points { all: &ALL_POINTS, usual: &USUAL_POINTS, exit_status: EXIT_FAILPOINT }),
             members: Some(&EtcdMembers {
@@ -93,10 +134,9 @@ impl StartNode for RaftKv {
                 Error::usage("--unsafe-no-fsync: raft-kv has no such setting").help("use --bug no-fsync")
             );
         }
-        if settings.wait_replicas > 0 {
-            return Err(Error::usage(
-                "--wait-replicas: raft-kv always waits for a majority before it acknowledges a write",
-            ));
+        let lease_percent = settings.parameters.get::<u64>("lease_margin");
+        if settings.reads != Reads::Lease && lease_percent.is_some_and(|percent| percent != LEASE_PERCENT) {
+            return Err(Error::usage("--param lease_margin has no effect without --reads lease"));
         }
         rules(settings.bug.as_deref()).map(|_| ())
     }
@@ -128,9 +168,9 @@ impl StartNode for RaftKv {
             .args(["--election-ms", &settings.election_ms.to_string()])
             .args(["--snapshot-entries", &settings.snapshot_entries.to_string()])
             .args(["--reads", reads(settings.reads)])
-            .args(["--lease-margin", &format!("{:.2}", f64::from(settings.lease_margin_percent) / 100.0)])
+            .args(["--lease-margin", &format!("{:.2}", Self::lease_margin(settings))])
             .args(["--seed", &node.seed.to_string()])
-            .args(settings.tuning.options());
+            .args(Self::tuning(settings).options());
         if let Some(path) = &node.failpoints {
             command.arg("--failpoints").arg(path);
         }

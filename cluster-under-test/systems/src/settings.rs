@@ -1,6 +1,5 @@
 //! The settings of the nodes, for all systems.
 
-use raft_kv::node::Tuning;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -30,23 +29,13 @@ pub struct Settings {
     /// How reads are served.
     #[serde(default)]
     pub reads: Reads,
-    /// The duration of a leader lease, in percent of the election timeout. Only lease reads depend on this duration.
-    #[serde(default = "default_lease_margin")]
-    pub lease_margin_percent: u32,
     /// Whether the nodes never call `fsync`, so that a power failure can lose acknowledged writes. Some systems do not
     /// support this setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsafe_no_fsync: bool,
-    /// The number of replicas that must have received a write before the client reports success. Only the client for
-    /// Redis uses this setting.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub wait_replicas: u16,
     /// The values of the parameters that the system declares.
     #[serde(default, skip_serializing_if = "Assignments::is_empty")]
     pub parameters: Assignments,
-    /// The settings that only raft-kv has.
-    #[serde(default, skip_serializing_if = "Tuning::is_default")]
-    pub tuning: Tuning,
     /// The name of the planted bug, if any.
     pub bug: Option<String>,
 }
@@ -57,22 +46,11 @@ pub struct Settings {
 pub enum Reads {
     /// The leader confirms with a majority, for each read, that it still leads (Raft thesis, §6.4).
     #[default]
-    #[value(alias = "linearizable")]
     ReadIndex,
     /// The leader serves reads locally while its lease is valid, measured by its own clock (Raft thesis, §6.4.1).
     Lease,
     /// Each node serves reads from its local state, which may be stale. Updates are still linearizable.
-    #[value(alias = "local")]
     Serializable,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(number: &u16) -> bool {
-    *number == 0
-}
-
-fn default_lease_margin() -> u32 {
-    90
 }
 
 impl Default for Settings {
@@ -84,11 +62,8 @@ impl Default for Settings {
             election_ms: 1000,
             snapshot_entries: 1000,
             reads: Reads::default(),
-            lease_margin_percent: default_lease_margin(),
             unsafe_no_fsync: false,
-            wait_replicas: 0,
             parameters: Assignments::default(),
-            tuning: Tuning::default(),
             bug: None,
         }
     }
@@ -109,11 +84,11 @@ impl Settings {
     /// timing.
     pub fn check_timing(&self) -> Result<()> {
         if self.heartbeat_ms < 10 {
-            return Err(Error::usage("--heartbeat-ms must be at least 10 ms, the length of a tick"));
+            return Err(Error::usage("--heartbeat must be at least 10 ms, the length of a tick"));
         }
         if self.election_ms < 3 * self.heartbeat_ms {
             return Err(Error::usage(format!(
-                "--election-ms {} is too short for --heartbeat-ms {}",
+                "--election-timeout {}ms is too short for --heartbeat {}ms",
                 self.election_ms, self.heartbeat_ms
             ))
             .help("the election timeout must be at least three heartbeat intervals; ten are typical"));
@@ -126,16 +101,13 @@ impl Settings {
         if [self.heartbeat_ms, self.election_ms].iter().any(|time_ms| !(1..=TIMEOUT_MAX_MS).contains(time_ms))
         {
             return Err(Error::usage(format!(
-                "--heartbeat-ms and --election-ms must be 1 to {TIMEOUT_MAX_MS} ms"
+                "--heartbeat and --election-timeout must be 1 to {TIMEOUT_MAX_MS} ms"
             )));
         }
         if self.reads == Reads::Lease && self.check_quorum == Some(false) {
             return Err(Error::usage("--reads lease needs --check-quorum on").help(
                 "a lease is safe only if nodes do not vote while they receive heartbeats from a leader",
             ));
-        }
-        if !(1..=100).contains(&self.lease_margin_percent) {
-            return Err(Error::usage("--lease-margin must be from 1 to 100 percent"));
         }
         if !(1..=SNAPSHOT_ENTRIES_MAX).contains(&self.snapshot_entries) {
             return Err(Error::usage(format!("--snapshot-entries must be from 1 to {SNAPSHOT_ENTRIES_MAX}")));

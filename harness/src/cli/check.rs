@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::process::{self, Command, ExitCode};
+use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
 
 use checkers::history::Phase;
@@ -18,6 +18,7 @@ use crate::plan::Plan;
 use crate::recorded::{STDIN, Source};
 use crate::report::{self, JudgedRun};
 use crate::run_dir::RunDir;
+use crate::spec::Span;
 use crate::stop::Stop;
 
 #[derive(clap::Args)]
@@ -41,8 +42,8 @@ pub(super) struct Args {
     #[arg(long)]
     negative_balances: bool,
     /// Stop checking a run or file after this time, such as 30s or 10m; without a limit, the work is limited
-    #[arg(long, value_name = "TIME", value_parser = limits::time)]
-    max_time: Option<Duration>,
+    #[arg(long, value_name = "TIME")]
+    max_time: Option<Span>,
     /// Stop checking a run or file when the harness uses this much memory, such as 500M or 4G
     #[arg(long, value_name = "SIZE", value_parser = limits::bytes)]
     max_memory: Option<u64>,
@@ -66,7 +67,7 @@ pub(super) struct Args {
 
 impl Args {
     fn limits(&self) -> Limits {
-        Limits { time: self.max_time, memory: self.max_memory }
+        Limits { time: self.max_time.map(Into::into), memory: self.max_memory }
     }
 
     /// Returns the options that say how to judge the history of another tool.
@@ -140,14 +141,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 /// not count for the next one.
 fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
     let options = [
-        args.max_time.map(|time| format!("--max-time={}s", time.as_secs())),
+        args.max_time.map(|time| format!("--max-time={time}")),
         args.max_memory.map(|bytes| format!("--max-memory={}M", bytes >> 20)),
         args.verbose.then(|| "--verbose".to_owned()),
         args.json.then(|| "--json".to_owned()),
     ];
     let options = args.question_options().chain(options.into_iter().flatten());
-    let status = std::env::current_exe()
-        .and_then(|program| Command::new(program).arg("check").args(options).arg("--").arg(path).status());
+    let status = crate::child::this_program().arg("check").args(options).arg("--").arg(path).status();
     let unjudged = format!("{} was not judged", path.display());
     match status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?.code() {
         Some(0) => Ok(Verdict::Valid),

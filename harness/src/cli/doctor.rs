@@ -5,17 +5,23 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nemesis::faults::FAULTS;
-use systems::error::Result;
-use systems::fetch::Package;
+use systems::error::{Error, Result};
+use systems::fetch::{self, Package};
 
 #[derive(clap::Args)]
 pub(super) struct Args {
+    /// Download these systems into the cache (`$HARNESS_CACHE`, or `harness` in the user's cache directory) instead
+    #[arg(long, num_args = 1.., value_name = "NAME[@VERSION]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) fetch: Vec<String>,
     /// TUN device, if the default one cannot be opened
     #[arg(long, default_value = "/dev/net/tun", value_name = "PATH")]
     tun: PathBuf,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    if !args.fetch.is_empty() {
+        return args.fetch.iter().try_for_each(|system| fetch(system)).map(|()| ExitCode::SUCCESS);
+    }
     let machine = crate::faults::machine(&args.tun)?;
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
@@ -64,4 +70,18 @@ fn download_tools() -> (bool, String, String, Option<String>) {
     }
     let help = "install them, or use your own program: --system NAME --binary PATH".to_owned();
     (false, name, format!("not found: {}", missing.join(", ")), Some(help))
+}
+
+fn fetch(text: &str) -> Result<()> {
+    let (system, version) = systems::find_version(text)?;
+    let Some(program) = fetch::program(system, version)?.filter(|program| program.package.is_some()) else {
+        let reason = if system.facts().described.is_some() {
+            "contains the path of its program"
+        } else {
+            "is built into harness"
+        };
+        return Err(Error::usage(format!("{text} {reason}; there is nothing to download")));
+    };
+    let (name, version) = (system.name(), &program.version);
+    super::print(&format!("  {name}@{version}  {}\n  sha256   {}\n", program.path.display(), program.sha256))
 }

@@ -17,6 +17,7 @@ use systems::parameters::Parameter;
 
 use crate::faults::{machine, unsupported_reason};
 use crate::scenario::{self, SCENARIOS};
+use crate::series::suite::{PACKETS, Suite};
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
@@ -40,28 +41,16 @@ enum Kind {
     Checkers,
     Situations,
     Systems,
+    Versions,
     Parameters,
     Workloads,
     Scenarios,
+    Suites,
+    Measures,
     Bugs,
     Models,
     Levels,
 }
-
-const KINDS: [Kind; 12] = [
-    Kind::Faults,
-    Kind::Groups,
-    Kind::Targets,
-    Kind::Checkers,
-    Kind::Situations,
-    Kind::Systems,
-    Kind::Parameters,
-    Kind::Workloads,
-    Kind::Scenarios,
-    Kind::Bugs,
-    Kind::Models,
-    Kind::Levels,
-];
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
@@ -74,7 +63,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let mut text = String::new();
-    for kind in KINDS.into_iter().filter(|&kind| args.kind.is_none_or(|only| only == kind)) {
+    for kind in Kind::value_variants()
+        .iter()
+        .copied()
+        .filter(|&kind| args.kind.map_or(kind != Kind::Versions, |only| only == kind))
+    {
         let items = items(kind, system);
         let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         if args.kind.is_none() {
@@ -164,6 +157,27 @@ fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
             .map(|situation| item(situation.name, &format!("{} ({})", situation.about, situation.source)))
             .collect(),
         Kind::Systems => systems::all().map(|system| item(system.name(), &about(system))).collect(),
+        Kind::Versions => {
+            let packages = systems::all()
+                .flat_map(|system| system.facts().packages.iter().map(move |package| (system, package)));
+            let version = |(system, package): (&dyn System, &systems::fetch::Package)| {
+                let place = match systems::fetch::cached(system, package) {
+                    Ok(program) => program
+                        .map_or("not downloaded".to_owned(), |program| program.path.display().to_string()),
+                    Err(error) => format!("damaged: {}", error.message),
+                };
+                (format!("{}@{}", system.name(), package.version), format!("{}; {place}", package.source()))
+            };
+            packages.map(version).collect()
+        }
+        Kind::Suites => Suite::names()
+            .filter_map(|name| Some(item(name, &Suite::find(name, false).ok()?.about)))
+            .collect(),
+        Kind::Measures => {
+            let measures =
+                checkers::measures::MEASURES.iter().map(|measure| item(measure.name, measure.about));
+            measures.chain([item(PACKETS, "packets per second between nodes")]).collect()
+        }
         Kind::Parameters if system.facts().parameters.is_empty() => {
             vec![item(system.name(), "has no parameters; choose a system with --system")]
         }

@@ -2,54 +2,46 @@
 //! 255 other error.
 
 use std::io::{self, Write};
-use std::num::NonZeroUsize;
-use std::ops::Range;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ::systems::error::{Error, Result};
-use ::systems::shell::quoted;
 use anstream::{AutoStream, ColorChoice};
 use checkers::{Verdict, plain};
 use clap::{Parser, Subcommand};
 use nemesis::net::SandboxError;
+use systems::error::{Error, Result};
+use systems::shell::quoted;
 
 use crate::judge::Judgement;
 use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::report::NextSteps;
 use crate::run_dir::RunDir;
-use crate::spec::RunConfig;
+use crate::spec::refuse_unused;
 
-mod bugs;
 mod check;
 mod clean;
 mod compare;
-mod conformance;
+#[cfg(test)]
+mod docs;
 mod doctor;
-mod elections;
 mod explain;
-mod finds;
 mod generate;
-mod hunt;
 mod list;
-mod nightly;
 mod place;
 mod replay;
-mod replication;
 mod report;
-mod save;
+mod series;
 mod serve;
 mod shrink;
-mod simulate;
-mod systems;
+mod suite;
 mod test;
 mod up;
 
 /// Runs a Raft cluster as OS processes, injects faults while clients send requests, and checks the recorded history.
 #[derive(Parser)]
-#[command(name = "harness", version, max_term_width = 100, after_help = EXIT_STATUS)]
+#[command(name = "harness", version, max_term_width = 100, disable_help_subcommand = true, after_help = EXIT_STATUS)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -61,58 +53,36 @@ const EXIT_STATUS: &str = "Exit status: 0 valid, 1 invalid, 2 unknown, 254 usage
 enum Command {
     /// Run a cluster, inject faults, and check the recorded history
     Test(Box<test::Args>),
-    /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
-    Up(Box<up::Args>),
     /// Run two configurations with the same seeds and report the differences
     Compare(Box<compare::Args>),
-    /// Compare how systems elect a leader after a crash, a partition, or a needless election
-    Elections(elections::Args),
-    /// Measure how many acknowledged writes each mode of replication loses, and how long it does not serve
-    Replication(replication::Args),
-    /// Run systems with documented behaviour and report where the verdict differs from the documentation
-    Conformance(conformance::Args),
-    /// Reproduce the known bugs of released software, on affected and on fixed versions
-    Finds(finds::Args),
-    /// Simulate raft-kv in virtual time with many seeds; starts no nodes
-    ///
-    /// With --faults or --scenario, a seed has the same plan as in `harness test`. Otherwise, each seed draws many
-    /// overlapping faults, and also the size, settings, workload and rate that you do not set, in place of their defaults.
-    Simulate(Box<simulate::Args>),
-    /// Test the harness itself: search for each planted bug of raft-kv, and for false alarms
-    Bugs(bugs::Args),
-    /// Check recorded runs or history files again; starts no nodes
-    Check(check::Args),
-    /// Write the HTML report of a recorded run, or the index of a results directory
-    Report(report::Args),
-    /// Show all runs of a results directory in a browser
-    Serve(serve::Args),
-    /// Delete old runs
-    Clean(clean::Args),
-    /// Search a system for bugs for a given time, with the faults that have exposed bugs before
-    Hunt(hunt::Args),
-    /// Run a test matrix for a given time, and report which failures are new
-    Nightly(nightly::Nightly),
-    /// Combine the parts of a night that ran on several machines
-    Merge(nightly::Merge),
-    /// Write an example of a test matrix for `harness nightly`
-    Init(nightly::Init),
-    /// Repeat a recorded run, with its faults triggered by the same events, and report how often it fails
+    /// Run the entries of a file or of a built-in suite, and report which failures are new
+    #[command(visible_alias = "nightly")]
+    Suite(Box<suite::Args>),
+    /// Repeat a recorded run, and report how often it fails
     Replay(replay::Args),
     /// Find the smallest plan that still fails
     Shrink(shrink::Args),
-    /// Save a failed run in results/saved, so that the tests of later versions check it again
-    Save(save::Args),
     /// Explain an invalid run: its cause, the evidence, and what happened before
     Explain(explain::Args),
-    /// List faults, checkers, situations, systems, workloads, scenarios and bugs
+    /// Check recorded runs or history files again; starts no nodes
+    Check(check::Args),
+    /// Write or serve the reports of runs, merge the shards of a series, or save a failure
+    Report(report::Args),
+    /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
+    Up(Box<up::Args>),
+    /// Write an example of a suite for every night
+    Init(suite::Init),
+    /// List faults, checkers, systems, versions, workloads, scenarios, suites, bugs and more
     List(list::Args),
-    /// List the available versions of systems, or download them
-    Systems(systems::Args),
-    /// Check which faults this machine supports, and show how to enable the others
+    /// Check which faults this machine supports, or download systems
     Doctor(doctor::Args),
+    /// Delete old runs
+    Clean(clean::Args),
     /// Print the completions for a shell
+    #[command(hide = true)]
     Completions(generate::Completions),
     /// Print the manual page
+    #[command(hide = true)]
     Man(generate::Man),
 }
 
@@ -153,26 +123,15 @@ fn run(command: &Command) -> Result<ExitCode> {
         Command::Test(args) => test::run(args),
         Command::Up(args) => up::run(args),
         Command::Compare(args) => compare::run(args),
-        Command::Elections(args) => elections::run(args),
-        Command::Replication(args) => replication::run(args),
-        Command::Conformance(args) => conformance::run(args),
-        Command::Finds(args) => finds::run(args),
-        Command::Bugs(args) => bugs::run(args),
-        Command::Simulate(args) => simulate::run(args),
         Command::Check(args) => check::run(args),
-        Command::Hunt(args) => hunt::run(args),
-        Command::Nightly(args) => nightly::run(args),
-        Command::Merge(args) => nightly::merge(args),
-        Command::Init(args) => nightly::init(args),
+        Command::Suite(args) => suite::run(args),
+        Command::Init(args) => suite::init(args),
         Command::Replay(args) => replay::run(args),
         Command::Report(args) => report::run(args),
-        Command::Serve(args) => serve::run(args),
         Command::Clean(args) => clean::run(args),
         Command::Shrink(args) => shrink::run(args),
-        Command::Save(args) => save::run(args),
         Command::Explain(args) => explain::run(args),
         Command::List(args) => list::run(args),
-        Command::Systems(args) => systems::run(args),
         Command::Doctor(args) => doctor::run(args),
         Command::Completions(args) => generate::completions(args),
         Command::Man(args) => generate::man(args),
@@ -198,18 +157,10 @@ fn print(text: &str) -> Result<()> {
     }
 }
 
-/// Prints the report of a series of runs, as JSON or as text, with what the runs have left out.
+/// Prints the report of repeated runs, as JSON or as text, with what the runs have left out.
 fn print_report(is_json: bool, mut object: serde_json::Value, text: &str, left_out: &LeftOut) -> Result<()> {
     object["left_out"] = serde_json::json!(left_out);
     print(&if is_json { format!("{object}\n") } else { format!("{text}{}", left_out.to_text()) })
-}
-
-/// Refuses the first of these options that is set, because it has no effect in this `case`.
-fn refuse_unused(case: &str, options: &[(&str, bool)]) -> Result<()> {
-    match options.iter().find(|(_, is_set)| *is_set) {
-        Some((name, _)) => Err(Error::usage(format!("{name} has no effect {case}")).help("remove it")),
-        None => Ok(()),
-    }
 }
 
 /// What the user can do after the verdict.
@@ -283,12 +234,6 @@ fn short_path(path: &Path) -> String {
     if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
-/// The complete specification of a run as TOML, after a comment with `name`.
-fn specification(name: &str, config: &RunConfig) -> String {
-    let spec = config.spec.as_ref().map(|spec| spec.to_toml()).unwrap_or_default();
-    format!("# {name}\n{spec}")
-}
-
 /// The runtime for clients. Call this only inside the sandbox, because a process with several threads cannot enter a
 /// sandbox.
 fn runtime() -> Result<tokio::runtime::Runtime> {
@@ -304,23 +249,34 @@ fn directory(text: &str) -> std::result::Result<PathBuf, String> {
     if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(text.into()) }
 }
 
-/// Parses the maximum number of runs that are in progress at the same time.
-fn jobs(text: &str) -> std::result::Result<NonZeroUsize, String> {
-    let jobs = text.parse().ok().filter(|jobs: &NonZeroUsize| jobs.get() <= JOBS_MAX);
-    jobs.ok_or_else(|| format!("choose 1 to {JOBS_MAX}"))
+/// Parses the number of runs at the same time. With more clusters, the nodes would be too slow for their election timeouts on
+/// any machine.
+fn jobs() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=64)
 }
 
-/// Maximum value of `--jobs`. Each run has its own cluster. With more clusters at the same time, the nodes would be too
-/// slow for their election timeouts on any machine.
-const JOBS_MAX: usize = 64;
-
-/// The seeds from `first` to `first + count - 1`.
-fn seeds(first: u64, count: u64) -> Result<Range<u64>> {
-    let end = first.checked_add(count);
-    end.map(|end| first..end).ok_or_else(|| {
-        Error::usage(format!("--seed {first}: {count} seeds from this one exceed the largest number"))
-            .help("choose a smaller seed")
-    })
+/// Hides all but the common options from `-h`, so that it fits on one screen.
+fn short_help(argument: clap::Arg) -> clap::Arg {
+    let common = [
+        "system",
+        "nodes",
+        "param",
+        "pre_vote",
+        "bug",
+        "faults",
+        "scenario",
+        "workload",
+        "time_limit",
+        "simulated",
+        "seed",
+        "runs",
+        "results",
+        "json",
+        "a",
+        "b",
+    ];
+    let is_common = common.contains(&argument.get_id().as_str());
+    argument.hide_short_help(!is_common)
 }
 
 /// A new seed, for runs without `--seed`. The run prints and records it.

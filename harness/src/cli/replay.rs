@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use systems::error::{Error, Result};
 
 use super::place::Place;
-use crate::child::{Runner, default_jobs};
-use crate::consent;
+use crate::child::Runner;
+use crate::consent::Admitted;
 use crate::judge::judge_run;
 use crate::plan::Plan;
 use crate::replay::{Repetition, replay};
@@ -21,9 +21,9 @@ pub(super) struct Args {
     run: PathBuf,
     /// Number of runs [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    times: Option<u32>,
+    runs: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
     /// Inject faults at the times of the plan, instead of at the events that preceded them in the recorded run
     #[arg(long)]
@@ -55,20 +55,24 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         keep_going: args.keep_going,
     };
     let repetition = Repetition {
-        times: args.times.unwrap_or(1),
-        jobs: args.jobs.unwrap_or_else(default_jobs),
+        times: args.runs.unwrap_or(1),
+        jobs: args.jobs.unwrap_or(crate::queue::cores() as u32),
         as_planned: args.as_planned,
     };
     let mut plan = recorded.read_plan()?;
     if plan.simulation.is_some() && !args.real {
         return simulated(&recorded, &plan, args);
     }
+    super::refuse_unused(
+        "for a run on real processes",
+        &[("--real", args.real && plan.simulation.is_none())],
+    )?;
     plan = plan.in_environment(args.simulated.then(simulation::Environment::default));
     if args.simulated {
         simulation::check_system(&plan.system)?;
     }
-    consent::admit(&mut plan, args.allow_programs)?;
-    let mut replayed = replay(&recorded, plan, &runner, repetition)?;
+    let plan = Admitted::plan(plan, args.allow_programs)?;
+    let mut replayed = replay(&recorded, &plan, &runner, repetition)?;
     let printed =
         super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);
     super::conclude(replayed.verdict(), replayed.trouble.take().map_or(printed, Err))
@@ -77,7 +81,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 /// Simulates a recorded run again and checks that it has the same events.
 fn simulated(recorded: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
     let options = [
-        ("--times", args.times.is_some()),
+        ("--runs", args.runs.is_some()),
         ("--jobs", args.jobs.is_some()),
         ("--as-planned", args.as_planned),
         ("--keep-going", args.keep_going),
@@ -88,7 +92,7 @@ fn simulated(recorded: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
         return Err(Error::harness(message).help("use the version that saved the run; plan.json contains it"));
     }
     let verdict = judge_run(recorded)?.verdict;
-    let object = serde_json::json!({ "format": 1, "verdict": verdict, "times": 1, "reproduced": 1 });
+    let object = serde_json::json!({ "format": 1, "verdict": verdict, "reproduced": 1 });
     let text = format!("  the simulated run is identical, byte for byte; it is {verdict}\n");
     super::conclude(verdict, super::print_report(args.json, object, &text, &plan.left_out))
 }

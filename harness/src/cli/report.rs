@@ -1,32 +1,80 @@
-//! `harness report`: writes the HTML report of a recorded run, or the index of a results directory. Starts no nodes.
+//! `harness report`: writes or serves reports, merges the shards of a series, or saves a failure. Starts no nodes.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use systems::error::Result;
+use systems::error::{Error, Result};
 
-use crate::index;
 use crate::judge::judge_and_report;
 use crate::run_dir::RunDir;
+use crate::series::{self, JOURNAL, Judging};
+use crate::{index, saved};
 
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Run directories, such as results/latest, or a results directory, for an index of its runs
-    #[arg(required = true, value_name = "RUN")]
-    runs: Vec<PathBuf>,
+    /// Runs, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
+    /// directory, for an index of its runs
+    #[arg(default_value = "results", value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    /// Show the directory in a browser until Ctrl-C
+    #[arg(long, conflicts_with_all = ["save", "results"])]
+    serve: bool,
+    /// Port of the server on 127.0.0.1; 0 selects a free one [default: 8000]
+    #[arg(long, value_name = "N", requires = "serve")]
+    port: Option<u16>,
+    /// Save the failed run under this name in RESULTS/saved, so that later versions check it again
+    #[arg(long, value_name = "NAME")]
+    save: Option<String>,
+    /// Directory for merged series and saved failures [default: results]
+    #[arg(long, value_name = "DIR", value_parser = super::directory)]
+    results: Option<PathBuf>,
+    #[command(flatten)]
+    judging: Judging,
+    /// Print the result of merged shards as one JSON object
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    for path in &args.runs {
-        if path.is_dir() && !path.join("history.jsonl").exists() {
-            super::print(&format!("{}\n", super::short_path(&index::write(path)?)))?;
-            continue;
+    let results = &args.results.clone().unwrap_or_else(|| "results".into());
+    let is_series = args.directories.iter().any(|path| path.join(JOURNAL).exists());
+    if is_series && !args.serve && args.save.is_none() {
+        return super::series::print(&series::merge(&args.directories, results, &args.judging)?, args.json);
+    }
+    let Judging { history, fail_on } = &args.judging;
+    let unused = [
+        ("--history", history.is_some()),
+        ("--fail-on", fail_on.is_some()),
+        ("--json", args.json),
+        ("--results", args.results.is_some() && args.save.is_none()),
+    ];
+    super::refuse_unused("here, because no directory is a shard with a journal", &unused)?;
+    match (&args.directories[..], &args.save, args.serve) {
+        ([directory], _, true) => return super::serve::run(directory, args.port.unwrap_or(8000)),
+        ([run], Some(name), _) => {
+            let saved = super::path_argument(&saved::save(&RunDir::open(run)?, results, name)?);
+            super::print(&format!("  saved    {saved}\n  check    {} check {saved}\n", super::program()))?;
         }
-        let run = RunDir::open(path)?;
-        let judgement = judge_and_report(&run, true)?;
-        // A report that cannot be written is an error here, because it was requested.
-        judgement.unwritten.into_iter().next().map_or(Ok(()), Err)?;
-        super::print(&format!("{}\n", super::short_path(&run.report())))?;
+        (paths, None, false) => paths
+            .iter()
+            .try_for_each(|path| super::print(&format!("{}\n", super::short_path(&write(path)?))))?,
+        _ => return Err(Error::usage("--serve and --save take one directory")),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the report of a run, or the index of a results directory, and returns its path.
+fn write(path: &std::path::Path) -> Result<PathBuf> {
+    if path.is_dir() && !path.join("history.jsonl").exists() {
+        if series::is_named_as_shard(path) {
+            return Err(Error::harness(format!(
+                "{} contains no journal: this shard has not started",
+                path.display()
+            )));
+        }
+        return index::write(path);
+    }
+    let run = RunDir::open(path)?;
+    // A report that cannot be written is an error here, because it was requested.
+    judge_and_report(&run, true)?.unwritten.into_iter().next().map_or(Ok(run.report()), Err)
 }

@@ -1,4 +1,4 @@
-//! `harness serve`: shows the runs of a results directory in a browser.
+//! `harness report --serve`: shows the runs of a results directory in a browser.
 //!
 //! The server is read-only and reachable only from this machine. It serves files inside the directory and nothing else.
 
@@ -18,19 +18,9 @@ use tower_http::services::ServeFile;
 
 use crate::index;
 
-#[derive(clap::Args)]
-pub(super) struct Args {
-    /// Results directory
-    #[arg(default_value = "results", value_name = "DIR")]
-    results: PathBuf,
-    /// Port on 127.0.0.1; 0 selects a free one
-    #[arg(long, default_value_t = 8000, value_name = "N")]
-    port: u16,
-}
-
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    let root = args.results.canonicalize().map_err(|error| {
-        Error::usage(format!("cannot open {}: {error}", args.results.display()))
+pub(super) fn run(results: &Path, port: u16) -> Result<ExitCode> {
+    let root = results.canonicalize().map_err(|error| {
+        Error::usage(format!("cannot open {}: {error}", results.display()))
             .help("name a results directory; `harness test` creates `results`")
     })?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -39,9 +29,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))?;
     runtime.block_on(async {
         let failed = |error: std::io::Error| {
-            Error::usage(format!("--port {}: {error}", args.port)).help("choose another port, or 0 for a free one")
+            Error::usage(format!("--port {port}: {error}")).help("choose another port, or 0 for a free one")
         };
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(failed)?;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         super::print(&format!("{} is at http://{address}/ until Ctrl-C\n", super::short_path(&root)))?;
         let service = Router::new().fallback(respond).with_state(Arc::from(root));

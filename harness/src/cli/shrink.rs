@@ -7,31 +7,29 @@ use std::time::{Duration, Instant};
 use systems::error::{Error, Result};
 
 use super::place::Place;
-use crate::child::{Runner, default_jobs, print_progress};
-use crate::consent;
+use crate::child::{Runner, print_progress};
+use crate::consent::Admitted;
 use crate::judge::judge_run;
 use crate::plan::Plan;
 use crate::run_dir::RunDir;
 use crate::shrink::{Effort, shrink};
 use crate::simulation;
+use crate::spec::Span;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// Directory of the failed run, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
-    /// Maximum number of runs per candidate [default: 6]
+    /// Maximum number of runs per candidate; the smallest plan gets twice as many at the end [default: 6]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
-    tries: Option<u32>,
+    runs: Option<u32>,
     /// Number of runs at the same time [default: number of cores]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Number of runs of the smallest plan at the end, to measure how often it fails [default: 10]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
-    confirmations: Option<u32>,
-    /// Time limit of the search, in seconds; run the same command again to continue it
-    #[arg(long, default_value_t = 600, value_name = "S", value_parser = clap::value_parser!(u64).range(..=604_800))]
-    budget: u64,
+    /// Time for the search; the same command continues it
+    #[arg(long, default_value = "10m", value_name = "TIME")]
+    budget: Span,
     /// Allow this plan to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -41,23 +39,23 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let failed = RunDir::open(&args.run)?;
-    let mut plan = failed.read_plan()?;
+    let plan = failed.read_plan()?;
     if plan.simulation.is_some() {
         return simulated(&failed, &plan, args);
     }
-    consent::admit(&mut plan, args.allow_programs)?;
+    let plan = Admitted::plan(plan, args.allow_programs)?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
     let directory = args.place.results.join("shrink").join(name);
     let runner = Runner { results: directory.join("runs"), tun: args.place.tun.clone(), keep_going: false };
     let effort = Effort {
-        tries: args.tries.unwrap_or(6),
-        jobs: args.jobs.unwrap_or_else(default_jobs),
-        confirmations: args.confirmations.unwrap_or(10),
-        budget: Duration::from_secs(args.budget),
+        tries: args.runs.unwrap_or(6),
+        jobs: args.jobs.unwrap_or(crate::queue::cores() as u32),
+        confirmations: 2 * args.runs.unwrap_or(6),
+        budget: Duration::from(args.budget),
     };
-    let shrunk = shrink(&failed, &directory, &runner, effort)?;
+    let shrunk = shrink(&failed, &plan, &directory, &runner, effort)?;
     let mut text = shrunk.to_text() + &plan.left_out.to_text();
     let (program, plan) = (super::program(), super::path_argument(&shrunk.saved));
     let scenario = format!("{} {}", super::path_argument(&shrunk.scenario), shrunk.options);
@@ -76,16 +74,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 
 /// Finds a smaller simulated run, and saves it as a run directory.
 fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
-    let options = [
-        ("--tries", args.tries.is_some()),
-        ("--jobs", args.jobs.is_some()),
-        ("--confirmations", args.confirmations.is_some()),
-    ];
+    let options = [("--runs", args.runs.is_some()), ("--jobs", args.jobs.is_some())];
     super::refuse_unused("for a simulated run", &options)?;
     let Some(diagnosis) = judge_run(failed)?.diagnosis else {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));
     };
-    let deadline = Instant::now() + Duration::from_secs(args.budget);
+    let deadline = Instant::now() + Duration::from(args.budget);
     let smallest = simulation::shrink(plan, &diagnosis.checker, deadline);
     let end = if Instant::now() < deadline {
         "no smaller plan fails"

@@ -1,4 +1,4 @@
-//! `harness test`: runs one plan and prints the verdict.
+//! `harness test`: runs one plan and prints the verdict, or starts a series of runs.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -12,80 +12,130 @@ use systems::error::{Error, Result};
 use systems::{Reads, Settings};
 use tracing_subscriber::EnvFilter;
 
-use super::place::Place;
-use crate::consent;
+use crate::consent::Admitted;
+use crate::judge::{Judgement, judge_run};
 use crate::plan::{Plan, plan};
 use crate::report::{self, JudgedRun, Progress};
 use crate::run::{self, Options};
 use crate::run_dir::{Purpose, RunDir};
+use crate::series::suite::{Entry, Search, Suite};
+use crate::simulation;
 use crate::spec::RunSpec;
 use crate::stop::Stop;
 
-/// Heading of options in `--help`.
-const EXECUTION: &str = "Execution and output";
-
 #[derive(Clone, Debug, clap::Args)]
+#[command(mut_args = super::short_help)]
 pub(super) struct Args {
     #[command(flatten)]
-    pub(super) spec: RunSpec,
-    /// Number from which all random choices come; the same seed gives the same plan [default: a new one for each run]
-    #[arg(long, value_name = "N")]
-    pub(super) seed: Option<u64>,
+    spec: RunSpec,
+    #[command(flatten)]
+    series: super::series::Args,
+    /// How the plans of a series are drawn [default: random]
+    #[arg(long, value_name = "KIND", help_heading = super::series::HEADING)]
+    search: Option<Search>,
     /// Run this plan, from a run directory or edited by hand, instead of one that options describe
-    #[arg(long, value_name = "PLAN.json", help_heading = EXECUTION)]
-    pub(super) plan: Option<PathBuf>,
+    #[arg(long, value_name = "PLAN.json", conflicts_with = "print_spec")]
+    plan: Option<PathBuf>,
     /// Allow this plan to start programs that you have not run before
-    #[arg(long, requires = "plan", help_heading = EXECUTION)]
+    #[arg(long, requires = "plan")]
     allow_programs: bool,
     /// Continue until the time limit when a violation has been found
-    #[arg(long, help_heading = EXECUTION)]
+    #[arg(long)]
     keep_going: bool,
     /// Keep the captured packets of valid runs too
-    #[arg(long, help_heading = EXECUTION)]
-    pub(super) pcap: bool,
-    /// Print the complete specification of the run as TOML and exit
-    #[arg(long, conflicts_with = "plan", help_heading = EXECUTION)]
-    pub(super) print_spec: bool,
+    #[arg(long)]
+    pcap: bool,
     /// Also print the result of every checker, and the situations that the run reached
-    #[arg(long, help_heading = EXECUTION)]
-    pub(super) verbose: bool,
-    /// Print the result as one JSON object on standard output
-    #[arg(long, help_heading = EXECUTION)]
-    pub(super) json: bool,
-    #[command(flatten)]
-    pub(super) place: Place,
+    #[arg(long)]
+    verbose: bool,
+}
+
+impl Args {
+    pub(super) fn suite(&self) -> Suite {
+        let entry = Entry {
+            name: "test".to_owned(),
+            run: self.spec.clone(),
+            expect: Some(Default::default()),
+            seed: Some(1),
+            search: self.search.or(Some(Search::Random)),
+            ..Entry::default()
+        };
+        Suite { name: entry.name.clone(), entries: vec![entry], ..Suite::default() }
+    }
+
+    fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
+        let text = if self.series.json {
+            let path = super::short_path(run.path());
+            format!("{}\n", report::object(judgement, Some(&JudgedRun { path: &path, plan })))
+        } else {
+            report::outcome(judgement, &super::next_steps(judgement, run, plan), self.verbose)
+        };
+        super::conclude(judgement.verdict, super::print(&text))
+    }
+
+    fn simulate(&self, plan: &Plan) -> Result<ExitCode> {
+        super::refuse_unused(
+            "in the simulation",
+            &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
+        )?;
+        crate::self_check::test_checkers()?;
+        let (results, progress) = (&self.series.place.results, Progress::new());
+        progress.phase("plan", &describe(plan));
+        let run = simulation::save_in(&results.join("simulated"), plan)?;
+        run.make_latest(results).unwrap_or_else(|error| progress.phase("warning", &error.message));
+        self.conclude(&judge_run(&run)?, &run, plan)
+    }
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    let (series, place) = (&args.series, &args.series.place);
+    if series.runs.is_some() || series.budget.is_some() {
+        let of_one = [
+            ("--keep-going", args.keep_going),
+            ("--pcap", args.pcap),
+            ("--verbose", args.verbose),
+            ("--plan", args.plan.is_some()),
+        ];
+        super::refuse_unused("in a series of runs", &of_one)?;
+        return series.run(args.suite(), &series.options());
+    }
+    let of_many = [
+        ("--search", args.search.is_some()),
+        ("--shard", series.shard.is_some()),
+        ("--jobs", series.jobs.is_some()),
+        ("--keep-runs", series.keep_runs),
+    ];
+    super::refuse_unused("without --runs or --budget", &of_many)?;
+    let seed = series.seed.unwrap_or_else(super::fresh_seed);
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
-    let mut plan = match &args.plan {
+    let (consent, mut plan) = match &args.plan {
         Some(path) => {
             let options = args.spec.to_options();
             super::refuse_unused(
                 "with --plan",
-                &[(&options, !options.is_empty()), ("--seed", args.seed.is_some())],
+                &[(&options, !options.is_empty()), ("--seed", series.seed.is_some())],
             )?;
-            let mut plan = Plan::read(path)?;
-            if plan.simulation.is_some() {
-                return Err(Error::usage(format!("{}: this is the plan of a simulated run", path.display()))
-                    .help("use `harness replay` with its run directory; add --real for real processes"));
-            }
-            consent::admit(&mut plan, args.allow_programs)?;
+            let plan = Admitted::plan(Plan::read(path)?, args.allow_programs)?;
             plan.check_system()?;
-            if plan.schedule.needs(nemesis::faults::Needs::Disks) {
+            if plan.simulation.is_some() {
+                return args.simulate(&plan);
+            } else if plan.schedule.needs(nemesis::faults::Needs::Disks) {
                 nemesis::disk::self_test().map_err(|error| Error::harness(&error).help(error.help()))?;
             }
             // The settings may have been edited, so derive the expectations that depend on them again.
-            plan.in_environment(None)
+            (plan.consent(), Plan::clone(&plan).in_environment(None))
+        }
+        None if args.spec.simulated && !series.print_spec => {
+            return args.simulate(&simulation::Planner::new(&args.spec)?.plan(seed)?);
         }
         None => {
-            let config = args.spec.resolve(&args.place.tun)?;
-            if let Some(spec) = config.spec.as_ref().filter(|_| args.print_spec) {
+            let config = Admitted::spec(args.spec.clone(), true)?
+                .resolve((!args.spec.simulated).then_some(&place.tun))?;
+            if let Some(spec) = config.spec.as_ref().filter(|_| series.print_spec) {
                 return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
             }
-            let plan = plan(&config, args.seed.unwrap_or_else(super::fresh_seed))?;
-            consent::remember(&plan);
-            plan
+            let plan = plan(&config, seed)?;
+            (config, plan)
         }
     };
     // The program file may have changed since the plan was drawn.
@@ -97,10 +147,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             None => program.verify()?,
         }
     }
-    let request = Request { tun: args.place.tun.clone(), ..Request::default() };
+    let plan = consent.admit(plan)?;
+    let request = Request { tun: place.tun.clone(), ..Request::default() };
     let sandbox = net::enter(&request).map_err(|error| super::sandbox_error(&error))?;
 
-    let results = &args.place.results;
+    let results = &place.results;
     let directory = RunDir::create(results, &plan, Purpose::Test)?;
     log_to(&directory)?;
     let progress = Progress::new();
@@ -132,15 +183,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         run::run(&plan, &directory, &sandbox, options, &progress, &stop).await
     });
     directory.free_space(&plan);
-    let judgement = judgement?;
-
-    let text = if args.json {
-        let path = super::short_path(directory.path());
-        format!("{}\n", report::object(&judgement, Some(&JudgedRun { path: &path, plan: &plan })))
-    } else {
-        report::outcome(&judgement, &super::next_steps(&judgement, &directory, &plan), args.verbose)
-    };
-    super::conclude(judgement.verdict, super::print(&text))
+    args.conclude(&judgement?, &directory, &plan)
 }
 
 fn describe(plan: &Plan) -> String {

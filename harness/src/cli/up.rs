@@ -15,14 +15,14 @@ use tokio::net::TcpListener;
 
 use super::place::Place;
 use crate::boot::boot;
-use crate::consent;
+use crate::consent::Admitted;
 use crate::forward::{Limits, forward};
 use crate::plan::plan;
 use crate::report::Progress;
 use crate::run;
 use crate::run_dir::{Purpose, RunDir};
 use crate::spec::ClusterSpec;
-use crate::spec::RunConfig;
+use crate::spec::{RunConfig, RunSpec};
 use crate::stop::Stop;
 use crate::workload;
 
@@ -64,7 +64,9 @@ impl Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    let (system, program) = args.cluster.system()?;
+    let (system, _) = args.cluster.system()?;
+    let program =
+        Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?.program()?;
     let idle = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
     // The clients that check whether nodes are ready need a workload that the system supports.
     let workload = workload::known_to(system)
@@ -78,7 +80,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
-    consent::remember(&plan);
+    let plan = Admitted::plan(plan, true)?;
     let request = Request { tun: args.place.tun.clone(), host_listeners: args.endpoints()? };
     let mut sandbox = net::enter(&request).map_err(|error| super::sandbox_error(&error))?;
     let listeners = std::mem::take(&mut sandbox.host_listeners);

@@ -13,6 +13,7 @@ use checkers::Verdict;
 use systems::error::{Error, Result};
 
 use crate::child::{Runner, print_progress};
+use crate::consent::Admitted;
 use crate::judge::read_evidence;
 use crate::plan::Plan;
 use crate::report::Many;
@@ -26,9 +27,8 @@ pub use anchor::{anchor, needs_ms, resolve};
 /// The result of repeating a recorded run.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The anomalies of the recorded run. Each pair contains the checker that found an anomaly, and the kind of this
-    /// anomaly.
-    original_kinds: Vec<(String, String)>,
+    /// The anomalies of the recorded run, each as `CHECKER: TITLE`.
+    original_kinds: Vec<String>,
     /// The verdict of the recorded run.
     original_verdict: Verdict,
     /// The repetitions, in the order of their numbers.
@@ -62,19 +62,24 @@ pub struct Repetition {
     pub as_planned: bool,
 }
 
-/// Repeats the recorded run. `plan` is the plan of the recorded run, after [`admit`](crate::consent::admit) has
-/// accepted it.
+/// Repeats the recorded run, whose plan is `admitted`.
 ///
 /// # Errors
 ///
 /// Fails if the recorded run cannot be read, or if no repetition ends with a verdict.
-pub fn replay(recorded: &RunDir, plan: Plan, runner: &Runner, repetition: Repetition) -> Result<Replayed> {
+pub fn replay(
+    recorded: &RunDir,
+    admitted: &Admitted<Plan>,
+    runner: &Runner,
+    repetition: Repetition,
+) -> Result<Replayed> {
     let Repetition { times, jobs, as_planned } = repetition;
     let original = found(recorded.path())?;
-    let plan = if as_planned { plan } else { anchor(&plan, &read_evidence(recorded)?.0) };
+    let plan = if as_planned { Plan::clone(admitted) } else { anchor(admitted, &read_evidence(recorded)?.0) };
     print_progress(&plan.summary());
     plan.commands().iter().for_each(|command| print_progress(command));
-    let original_kinds = kinds(&original);
+    let original_kinds: Vec<_> =
+        original.anomalies().iter().map(|(checker, title)| format!("{checker}: {title}")).collect();
     let checkers = original.failed_checkers();
     let mut runs = BTreeMap::new();
     let progress = Many::new("replay", times);
@@ -83,13 +88,10 @@ pub fn replay(recorded: &RunDir, plan: Plan, runner: &Runner, repetition: Repeti
         let is_same = if checkers.is_empty() {
             found_again.verdict == original.verdict
         } else {
-            found_again.failed_checkers().iter().any(|checker| checkers.contains(checker))
+            found_again.shows(&checkers)
         };
-        let is_same_kind = if original_kinds.is_empty() {
-            is_same
-        } else {
-            kinds(&found_again).iter().any(|kind| original_kinds.contains(kind))
-        };
+        let is_same_kind =
+            if original_kinds.is_empty() { is_same } else { found_again.shows(&original_kinds) };
         let first = found_again
             .findings
             .iter()
@@ -106,20 +108,17 @@ pub fn replay(recorded: &RunDir, plan: Plan, runner: &Runner, repetition: Repeti
     let repeated = if plan.simulation.is_some() {
         (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
     } else {
-        runner.repeat(&plan, times, jobs, |nth, ran| record(nth, ran.run).map(ControlFlow::Continue))
+        runner.repeat(&admitted.consent().admit(plan.clone())?, times, jobs, |nth, ran| {
+            record(nth, ran.run).map(ControlFlow::Continue)
+        })
     };
     progress.clear();
     let trouble = repeated.err();
     if runs.is_empty() {
-        return Err(trouble.unwrap_or_else(|| Error::usage("--times must be at least 1")));
+        return Err(trouble.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
     }
     let runs = runs.into_values().collect();
     Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, trouble })
-}
-
-/// The kinds of the anomalies, each with its checker.
-fn kinds(found: &crate::saved::Found) -> Vec<(String, String)> {
-    found.anomalies().into_iter().map(|(checker, title)| (checker.to_owned(), title.to_owned())).collect()
 }
 
 impl Replayed {
@@ -138,7 +137,7 @@ impl Replayed {
         let times = self.runs.len();
         let original = match &self.original_kinds[..] {
             [] => format!("the run was {}", self.original_verdict),
-            [(checker, title), ..] => format!("{checker} found: {title}"),
+            [kind, ..] => kind.clone(),
         };
         let same_kind = self.runs.iter().filter(|repeat| repeat.is_same_kind).count();
         let rate_text = |hits: usize| {
@@ -162,7 +161,6 @@ impl Replayed {
         serde_json::json!({
             "format": 1,
             "verdict": self.verdict(),
-            "times": self.runs.len(),
             "reproduced": self.hits(),
             "rate": share,
             "runs": runs.collect::<Vec<_>>(),

@@ -133,13 +133,13 @@ pub struct Scenario {
     /// Default number of applied entries between two snapshots (`--snapshot-entries`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
-    /// Default interval between heartbeats (`--heartbeat-ms`).
+    /// Default interval between heartbeats (`--heartbeat`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u64>,
-    /// Default minimum election timeout (`--election-ms`).
+    /// Default minimum election timeout (`--election-timeout`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u64>,
-    /// Default timeout of the clients (`--operation-timeout-ms`).
+    /// Default timeout of the clients (`--operation-timeout`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation_timeout_ms: Option<u64>,
     /// Default TCP parameters (`--tcp-congestion` and others).

@@ -105,6 +105,8 @@ pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
 /// The options that `harness test --scenario FILE` needs in addition, so that the run has the settings of the plan.
 pub(crate) fn options(plan: &Plan) -> String {
     let (settings, defaults) = (&plan.settings, plan.default_settings());
+    let declared = systems::of(&plan.system, plan.described.as_ref()).map(|system| system.facts().parameters);
+    let parameters = declared.map(|declared| settings.parameters.changed(declared)).unwrap_or_default();
     let switch = |on: bool| if on { "on" } else { "off" };
     let reads = match settings.reads {
         Reads::ReadIndex => "read-index",
@@ -125,10 +127,8 @@ pub(crate) fn options(plan: &Plan) -> String {
             Some(_) => format!("--other-version {}", other.version),
             None => format!("--other-binary {}", systems::shell::quoted(&other.path)),
         }),
-        (!settings.parameters.is_empty()).then(|| format!("--param {}", settings.parameters)),
+        (!parameters.is_empty()).then(|| format!("--param {parameters}")),
         settings.unsafe_no_fsync.then(|| "--unsafe-no-fsync".to_owned()),
-        (settings.wait_replicas > 0).then(|| format!("--wait-replicas {}", settings.wait_replicas)),
-        (!settings.tuning.is_default()).then(|| settings.tuning.options().join(" ")),
         settings.bug.as_ref().map(|bug| format!("--bug {bug}")),
         (plan.workload != "register").then(|| format!("--workload {}", plan.workload)),
         (settings.pre_vote != defaults.pre_vote)
@@ -136,12 +136,10 @@ pub(crate) fn options(plan: &Plan) -> String {
         (settings.check_quorum != defaults.check_quorum)
             .then(|| format!("--check-quorum {}", switch(settings.has_check_quorum()))),
         (settings.heartbeat_ms != defaults.heartbeat_ms)
-            .then(|| format!("--heartbeat-ms {}", settings.heartbeat_ms)),
+            .then(|| format!("--heartbeat {}ms", settings.heartbeat_ms)),
         (settings.election_ms != defaults.election_ms)
-            .then(|| format!("--election-ms {}", settings.election_ms)),
+            .then(|| format!("--election-timeout {}ms", settings.election_ms)),
         (settings.reads != defaults.reads).then(|| format!("--reads {reads}")),
-        (settings.lease_margin_percent != defaults.lease_margin_percent)
-            .then(|| format!("--lease-margin {}", settings.lease_margin_percent)),
         Some(format!("--seed {}", plan.seed)),
     ];
     options.into_iter().flatten().collect::<Vec<_>>().join(" ")

@@ -245,7 +245,7 @@ fn fewer_clients(plan: &Plan) -> Vec<Edit> {
 fn default_settings(plan: &Plan) -> Vec<Edit> {
     type Change = (&'static str, fn(&mut Settings, &Settings));
     let defaults = plan.default_settings();
-    let changes: [Change; 6] = [
+    let changes: [Change; 5] = [
         ("PreVote", |settings, defaults| settings.pre_vote = defaults.pre_vote),
         ("CheckQuorum", |settings, defaults| settings.check_quorum = defaults.check_quorum),
         ("reads", |settings, defaults| settings.reads = defaults.reads),
@@ -253,7 +253,6 @@ fn default_settings(plan: &Plan) -> Vec<Edit> {
         ("timeouts", |settings, defaults| {
             (settings.heartbeat_ms, settings.election_ms) = (defaults.heartbeat_ms, defaults.election_ms);
         }),
-        ("lease margin", |settings, defaults| settings.lease_margin_percent = defaults.lease_margin_percent),
     ];
     let changed = changes.into_iter().filter_map(|(name, change)| {
         let mut settings = plan.settings.clone();

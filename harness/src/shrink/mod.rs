@@ -31,7 +31,8 @@ use systems::error::{Error, Result};
 
 pub(crate) use self::describe::describe_plan;
 use self::edit::{Edit, PASSES};
-use crate::child::{RunResult, Runner};
+use crate::child::Runner;
+use crate::consent::Admitted;
 use crate::judge::read_evidence;
 use crate::plan::Plan;
 use crate::replay::{anchor, resolve};
@@ -149,14 +150,20 @@ pub(crate) struct Shrunk {
 ///
 /// Fails if the verdict of the run is not `invalid`, if its plan does not fail again, or if a run ends without a
 /// verdict.
-pub(crate) fn shrink(failed: &RunDir, directory: &Path, runner: &Runner, effort: Effort) -> Result<Shrunk> {
+pub(crate) fn shrink(
+    failed: &RunDir,
+    original: &Admitted<Plan>,
+    directory: &Path,
+    runner: &Runner,
+    effort: Effort,
+) -> Result<Shrunk> {
     let file = directory.join("shrink.json");
     let budget_s = u32::try_from(effort.budget.as_secs()).unwrap_or(u32::MAX);
     let began = Instant::now();
     let last_measured = Cell::new(began);
     let progress = Many::new("shrink", budget_s);
-    let context = SearchContext { runner, effort, began, last_measured, progress };
-    let mut search = match Search::read(&file)? {
+    let context = SearchContext { original, runner, effort, began, last_measured, progress };
+    let mut search = match Search::read(&file, original)? {
         Some(search) => {
             context.progress.line(&format!("continuing after {}", count(search.candidates, "candidate")));
             search
@@ -211,7 +218,7 @@ pub(crate) fn shrink(failed: &RunDir, directory: &Path, runner: &Runner, effort:
 }
 
 impl Search {
-    fn read(file: &Path) -> Result<Option<Self>> {
+    fn read(file: &Path, original: &Admitted<Plan>) -> Result<Option<Self>> {
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -224,7 +231,15 @@ impl Search {
             return Err(Error::usage(format!("{}: unknown format {}", file.display(), search.format))
                 .help("delete the file to start a new search"));
         }
-        search.before.iter().chain([&search.best]).try_for_each(|plan| plan.check(file))?;
+        for plan in search.before.iter().chain([&search.best]) {
+            plan.check(file)?;
+            let named =
+                |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
+            if original.consent().admit(plan.clone()).map_err(named)?.streams != original.streams {
+                return Err(Error::usage(format!("{}: this search belongs to another run", file.display()))
+                    .help("delete the file to start a new search"));
+            }
+        }
         Ok(Some(search))
     }
 
@@ -245,7 +260,7 @@ impl Search {
         let can_succeed = |hits: u32, left: u32| hits + left >= needed;
         let mut best: Option<(Plan, u32, u32)> = None;
         context.progress.line(&format!("reproducing the failure ({})", checkers.join(", ")));
-        for (about, plan) in first_plans(failed)? {
+        for (about, plan) in first_plans(failed, Plan::clone(context.original))? {
             let Repeated { hits, tries, .. } = context.repeat(&plan, &checkers, tries, can_succeed)?;
             context.progress.line(&format!("  {about}, {}: failed in {hits} of {tries}", plan.summary()));
             // Prefer the plan with the most failures per second: a short plan that fails sometimes is better than a
@@ -268,7 +283,7 @@ impl Search {
         let hits = hits + more.hits;
         if hits == 0 {
             return Err(Error::usage(format!("the plan did not fail again in {tries} runs"))
-                .help("measure the failure rate with `harness replay --times 20`, and increase --tries"));
+                .help("measure the failure rate with `harness replay --runs 20`, and increase --runs"));
         }
         Ok(Self {
             format: FORMAT,
@@ -393,8 +408,8 @@ impl Search {
 }
 
 /// The plans with which a search may start, each with a description. The shortest plan comes first.
-fn first_plans(failed: &RunDir) -> Result<Vec<(&'static str, Plan)>> {
-    let (plan, (evidence, _)) = (failed.read_plan()?, read_evidence(failed)?);
+fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
+    let (evidence, _) = read_evidence(failed)?;
     let findings = found(failed.path())?.findings;
     let invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
     // Use the earliest violation, because later violations may be its consequences.
@@ -448,6 +463,8 @@ struct Repeated {
 }
 
 struct SearchContext<'a> {
+    /// The plan of the failed run.
+    original: &'a Admitted<Plan>,
     runner: &'a Runner,
     effort: Effort,
     began: Instant,
@@ -487,19 +504,24 @@ impl SearchContext<'_> {
         goes_on: impl Fn(u32, u32) -> bool + Sync,
     ) -> Result<Repeated> {
         let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
-        self.runner.repeat(plan, tries, self.effort.jobs, |_, ran| {
-            outcome.tries += 1;
-            if fails(&ran, checkers) {
-                outcome.hits += 1;
-                outcome.failed.replace(ran.run).map(RunDir::remove).transpose()?;
-            } else {
-                ran.run.remove()?;
-            }
-            Ok(match goes_on(outcome.hits, tries - outcome.tries) {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            })
-        })?;
+        self.runner.repeat(
+            &self.original.consent().admit(plan.clone())?,
+            tries,
+            self.effort.jobs,
+            |_, ran| {
+                outcome.tries += 1;
+                if ran.found.shows(checkers) {
+                    outcome.hits += 1;
+                    outcome.failed.replace(ran.run).map(RunDir::remove).transpose()?;
+                } else {
+                    ran.run.remove()?;
+                }
+                Ok(match goes_on(outcome.hits, tries - outcome.tries) {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                })
+            },
+        )?;
         Ok(outcome)
     }
 }
@@ -507,12 +529,6 @@ impl SearchContext<'_> {
 /// The duration of a run of this plan, if no violation ends it early.
 fn run_duration(plan: &Plan) -> Duration {
     Duration::from_millis(plan.time_limit_ms) + RUN_OVERHEAD
-}
-
-/// Whether one of these checkers found a violation in the run.
-pub(crate) fn fails(ran: &RunResult, checkers: &[String]) -> bool {
-    let invalid = ran.found.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-    invalid.into_iter().any(|finding| checkers.contains(&finding.checker))
 }
 
 impl Shrunk {

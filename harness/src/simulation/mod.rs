@@ -20,7 +20,6 @@ mod openings;
 mod operator;
 mod planner;
 mod saved;
-mod sweep;
 mod tracer;
 mod world;
 
@@ -31,11 +30,10 @@ use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::{RaftKv, System};
 
-pub use planner::{Planner, SimulationSpec};
-pub use saved::{is_same, save, save_in, shrink};
-pub use sweep::sweep;
-
 use crate::plan::Plan;
+pub use crate::queue::sweep;
+pub use planner::Planner;
+pub use saved::{is_same, save, save_in, shrink};
 
 /// The speed of the simulated machines and links while no fault affects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +98,7 @@ pub fn simulate_with_files(plan: &Plan) -> Result<Recording> {
 fn check_plan(plan: &Plan) -> Result<()> {
     check_system(&plan.system)?;
     let refuse =
-        |what: &str| Err(Error::usage(format!("{what} cannot be simulated")).help("use `harness test`"));
+        |what: &str| Err(Error::usage(format!("{what} cannot be simulated")).help("remove --simulated"));
     if !plan.tcp.is_default() {
         return refuse("TCP parameters (--tcp-…, or [tcp] in a scenario)");
     }

@@ -3,7 +3,6 @@
 //! Independent faults almost never hit a short-lived state, such as a snapshot transfer. An opening creates such a state
 //! on three nodes, and then hits it with a random fault. Unlike a scenario, it requires nothing, and varies with the seed.
 
-use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
 use rand::RngExt;
@@ -183,7 +182,7 @@ impl Opening {
     pub(super) fn prepare(&self, config: &mut RunConfig) {
         (config.nodes, config.rate, config.concurrency) = (3, self.rate, self.concurrency);
         config.settings.snapshot_entries = self.snapshot_entries;
-        config.settings.tuning.snapshot_chunk_bytes = NonZeroU32::new(64);
+        config.settings.parameters.set("snapshot_chunk_bytes", 64);
         config.time_limit_ms = 14 * config.settings.election_ms;
     }
 

@@ -1,10 +1,8 @@
 //! Draws the plans of simulated runs.
 //!
-//! With `--faults` or `--scenario`, a seed has the same plan as in `harness test`, except that the timeout of the clients
+//! With `--faults` or `--scenario`, a seed has the same plan as on real processes, except that the timeout of the clients
 //! is not drawn. Otherwise, the seed also draws every
 //! setting that the user has not set, and a [dense schedule](super::dense).
-
-use std::num::NonZeroU32;
 
 use checkers::MajorityService;
 use rand::seq::IndexedRandom;
@@ -15,7 +13,7 @@ use systems::error::Result;
 
 use super::openings::Opening;
 use super::{Environment, check_plan, check_system, dense};
-use crate::left_out::{Kind, LeftOut};
+use crate::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::spec::{RunConfig, RunSpec, Variety};
 
@@ -35,20 +33,9 @@ const WORKLOADS: &[&str] = &[
     "txn",
 ];
 
-/// The options of simulated runs.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub struct SimulationSpec {
-    /// The options that real runs also have.
-    #[command(flatten)]
-    pub run: RunSpec,
-    /// Also change the rates of clocks while nodes serve reads under leases, which makes stale reads possible
-    #[arg(long)]
-    pub skewed_clocks: bool,
-}
-
 /// Draws a plan for each seed.
 pub struct Planner {
-    spec: SimulationSpec,
+    spec: RunSpec,
     config: RunConfig,
 }
 
@@ -62,18 +49,11 @@ impl Planner {
     /// # Errors
     ///
     /// Returns a usage error that names the invalid option.
-    pub fn new(spec: SimulationSpec) -> Result<Self> {
-        spec.run.cluster.system.as_deref().map(check_system).transpose()?;
-        let mut config =
-            RunConfig { spec: None, draws_operation_timeout: false, ..spec.run.resolve_on(None)? };
-        if spec.run.faults.is_none() && spec.run.scenario.is_none() {
-            spec.run.leave_out_fault_options(
-                &mut config.left_out,
-                "without --faults, the simulation draws its own schedule",
-            );
-        } else if spec.skewed_clocks {
-            config.left_out.add(Kind::Option, "--skewed-clocks", "--faults or --scenario selects the faults");
-        }
+    pub fn new(spec: &RunSpec) -> Result<Self> {
+        let spec = RunSpec { simulated: true, ..spec.clone() };
+        spec.cluster.system.as_deref().map(check_system).transpose()?;
+        let config = Admitted::spec(spec.clone(), false)?.resolve(None)?;
+        let config = RunConfig { spec: None, draws_operation_timeout: false, ..RunConfig::clone(&config) };
         let planner = Self { spec, config };
         check_plan(&planner.plan(1)?).map(|()| planner)
     }
@@ -84,12 +64,7 @@ impl Planner {
     ///
     /// Returns a usage error that names the invalid option.
     pub fn from_words(options: &str) -> Result<Self> {
-        Self::new(SimulationSpec { run: RunSpec::from_words(options)?, skewed_clocks: false })
-    }
-
-    /// What was requested, but is not part of any plan.
-    pub fn left_out(&self) -> &LeftOut {
-        &self.config.left_out
+        Self::new(&RunSpec::from_words(options)?)
     }
 
     /// Draws the plan of a seed. The plan does not depend on the planted bug.
@@ -99,7 +74,7 @@ impl Planner {
     /// Returns a usage error if the options contradict each other.
     pub fn plan(&self, seed: u64) -> Result<Plan> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let is_dense = self.spec.run.faults.is_none() && self.spec.run.scenario.is_none();
+        let is_dense = self.spec.faults.is_none() && self.spec.scenario.is_none();
         // Slow links and disks keep a cluster for longer in the states between two messages.
         let slowest_us = self.config.settings.election_ms as u32 * if is_dense { 40 } else { 2 };
         let mut time_us = || slowest_us / pick(&[1, 1, 4, 20], rng);
@@ -132,16 +107,16 @@ impl Planner {
 
     /// Whether the user has set none of the options that an opening sets.
     fn allows_openings(&self) -> bool {
-        let (run, cluster) = (&self.spec.run, &self.spec.run.cluster);
+        let (run, cluster) = (&self.spec, &self.spec.cluster);
         cluster.nodes.is_none()
             && cluster.snapshot_entries.is_none()
             && run.rate.or(run.concurrency).is_none()
             && run.time_limit.is_none()
-            && self.config.settings.tuning.snapshot_chunk_bytes.is_none()
+            && cluster.param.as_ref().and_then(|given| given.get::<u64>("snapshot_chunk_bytes")).is_none()
     }
 
     fn draw_settings(&self, rng: &mut Pcg64Mcg) -> RunConfig {
-        let (run, cluster) = (&self.spec.run, &self.spec.run.cluster);
+        let (run, cluster) = (&self.spec, &self.spec.cluster);
         let mut config = RunConfig { faults: Vec::new(), variety: Variety::Every, ..self.config.clone() };
         let settings = &mut config.settings;
         let election_ms = settings.election_ms;
@@ -153,25 +128,27 @@ impl Planner {
         if rng.random_ratio(1, 4) && settings.has_check_quorum() && cluster.reads.is_none() {
             settings.reads = Reads::Lease;
         }
-        settings.heartbeat_ms = cluster.heartbeat_ms.unwrap_or(election_ms / pick(&[4, 4, 5, 10], rng));
+        settings.heartbeat_ms =
+            cluster.heartbeat.map_or(election_ms / pick(&[4, 4, 5, 10], rng), |time| time.0);
         settings.snapshot_entries = cluster.snapshot_entries.unwrap_or(pick(&[2, 5, 10, 20, 1000], rng));
-        let tuning = &mut settings.tuning;
         let sizes: [(_, &[u32]); 5] = [
-            (&mut tuning.segment_bytes, &[200, 500, 2000, 5000]),
-            (&mut tuning.snapshot_chunk_bytes, &[64, 500, 65_536]),
-            (&mut tuning.append_entries_max, &[1, 2, 128]),
-            (&mut tuning.pipeline_max, &[2, 4, 16]),
-            (&mut tuning.request_timeout_ms, &[500, 5000, 5000, 5000]),
+            ("segment_bytes", &[200, 500, 2000, 5000]),
+            ("snapshot_chunk_bytes", &[64, 500, 65_536]),
+            ("append_entries_max", &[1, 2, 128]),
+            ("pipeline_max", &[2, 4, 16]),
+            ("request_timeout_ms", &[500, 5000, 5000, 5000]),
         ];
-        for (size, values) in sizes {
-            *size = size.or(NonZeroU32::new(pick(values, rng)));
+        for (name, values) in sizes {
+            settings.parameters.set(name, pick(values, rng));
         }
-        tuning.retry_writes |= rng.random_ratio(1, 4);
+        settings.parameters.set("retry_writes", if rng.random_ratio(1, 4) { "on" } else { "off" });
+        settings.parameters = cluster.param.clone().unwrap_or_default().over(&settings.parameters);
         config.nodes = cluster.nodes.unwrap_or(pick(&[3, 3, 3, 4, 5, 5], rng));
         config.workload = run.workload.as_deref().unwrap_or(pick(WORKLOADS, rng)).to_owned();
         config.concurrency = run.concurrency.unwrap_or(u32::from(config.nodes) * pick(&[1, 2, 3], rng));
         config.rate = run.rate.unwrap_or(pick(&[1, 1, 2, 2, 2, 3, 3, 5, 8, 16], rng));
-        config.operation_timeout_ms = run.operation_timeout_ms.unwrap_or(pick(&[1000, 2000, 5000], rng));
+        config.operation_timeout_ms =
+            run.operation_timeout.map_or(pick(&[1000, 2000, 5000], rng), |time| time.0);
         if run.time_limit.is_none() {
             config.time_limit_ms = 20 * election_ms;
         }

@@ -11,7 +11,7 @@ use systems::error::{Error, Result};
 use super::{simulate, simulate_with_files, sweep};
 use crate::judge::judge_run;
 use crate::plan::Plan;
-use crate::run_dir::{RunDir, fresh_directory};
+use crate::run_dir::{RunDir, dated_directory};
 
 /// Number of interleavings that are tried for each smaller plan.
 const TRIES: u64 = 32;
@@ -39,7 +39,7 @@ pub fn save(directory: &Path, plan: &Plan) -> Result<RunDir> {
 ///
 /// As for [`save`].
 pub fn save_in(parent: &Path, plan: &Plan) -> Result<RunDir> {
-    save(&fresh_directory(parent, &format!("simulated-{}", plan.seed))?, plan)
+    save(&dated_directory(parent, plan.seed)?, plan)
 }
 
 /// Simulates a saved run again. Returns whether the new history and the new traces are identical to the saved files.

@@ -279,13 +279,12 @@ fn settings(plan: &Plan, node: u16) -> Settings {
         joins: false,
         pre_vote: settings.has_pre_vote(),
         check_quorum: settings.has_check_quorum(),
-        lease_margin: (settings.reads == Reads::Lease)
-            .then(|| f64::from(settings.lease_margin_percent) / 100.0),
+        lease_margin: (settings.reads == Reads::Lease).then(|| systems::RaftKv::lease_margin(settings)),
         heartbeat_ms: settings.heartbeat_ms as u32,
         election_ms: settings.election_ms as u32,
         snapshot_entries: settings.snapshot_entries,
         seed: 0,
         bug: settings.bug.as_deref().and_then(raft_kv::bugs::find),
-        tuning: settings.tuning,
+        tuning: systems::RaftKv::tuning(settings),
     }
 }

@@ -5,7 +5,7 @@ use systems::names::is_plain_name;
 use systems::program::Program;
 use systems::{DescriptionFile, Settings, TIMEOUT_MAX_MS};
 
-use super::RunSpec;
+use super::{RunSpec, Span};
 use crate::left_out::LeftOut;
 use crate::scenario::Scenario;
 use checkers::Consistency;
@@ -150,12 +150,6 @@ impl RunConfig {
         if self.described.is_none() {
             self.settings.check_timing()?;
         }
-        if !self.settings.tuning.is_default() && self.system != "raft-kv" {
-            return Err(Error::usage(format!(
-                "{}: only raft-kv has this setting",
-                self.settings.tuning.options()[0]
-            )));
-        }
         // The version is used as the name of a directory, so it must not contain path separators.
         if let Some(program) =
             self.program.iter().chain(&self.other_program).find(|program| !is_plain_name(&program.version))
@@ -171,20 +165,24 @@ impl RunConfig {
             }
             Err(Error::usage(format!("{option} must be 1 to {max}")))
         };
+        let time_within = |option: &str, ms: u64, max_ms: u64| {
+            let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
+            within(option, ms, max_ms).map_err(too_long)
+        };
         within("--max-concurrent-faults", self.max_concurrent_faults as u64, CONCURRENT_FAULTS_MAX)?;
         within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
-        within("--operation-timeout-ms", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
-        within("--tcp-rto-min-ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
+        time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
+        time_within("--tcp-rto-min", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
         within("--tcp-initial-window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
         if !is_plain_name(&self.tcp.congestion) || self.tcp.congestion.len() > TCP_NAME_BYTES_MAX {
             return Err(Error::usage(
                 "--tcp-congestion must be the name of an algorithm, such as cubic or reno",
             ));
         }
-        within("--time-limit", self.time_limit_ms.div_ceil(1000), PHASE_MAX_S)?;
-        within("--recovery-limit", self.recovery_limit_ms.div_ceil(1000), PHASE_MAX_S)?;
-        within("--unavailable-max-ms", self.unavailable_max_ms.unwrap_or(1), PHASE_MAX_S * 1000)?;
+        time_within("--time-limit", self.time_limit_ms, PHASE_MAX_S * 1000)?;
+        time_within("--recovery-limit", self.recovery_limit_ms, PHASE_MAX_S * 1000)?;
+        time_within("--unavailable-max", self.unavailable_max_ms.unwrap_or(1), PHASE_MAX_S * 1000)?;
         if let Consistency::StaleWithinMs(bound_ms) = self.consistency
             && bound_ms > PHASE_MAX_S * 1000
         {
@@ -245,16 +243,16 @@ mod tests {
         let error = |config: RunConfig| config.check().expect_err("out of range").message;
         let max = u64::MAX;
         let limit = error(RunConfig { time_limit_ms: max, ..default_config() });
-        assert_eq!(limit, "--time-limit must be 1 to 86400");
+        assert_eq!(limit, "--time-limit must be 1ms to 24h");
         assert!(error(RunConfig { rate: 0, ..default_config() }).starts_with("--rate"));
         assert!(error(RunConfig { concurrency: u32::MAX, ..default_config() }).starts_with("--concurrency"));
         assert!(
             error(RunConfig { recovery_limit_ms: max, ..default_config() }).starts_with("--recovery-limit")
         );
         let timeout = RunConfig { operation_timeout_ms: max, ..default_config() };
-        assert!(error(timeout).starts_with("--operation-timeout-ms"));
+        assert!(error(timeout).starts_with("--operation-timeout"));
         let settings = Settings { heartbeat_ms: max, ..Settings::default() };
-        assert!(error(RunConfig { settings, ..default_config() }).starts_with("--heartbeat-ms"));
+        assert!(error(RunConfig { settings, ..default_config() }).starts_with("--heartbeat"));
         let settings =
             Settings { reads: systems::Reads::Lease, check_quorum: Some(false), ..Settings::default() };
         assert!(error(RunConfig { settings, ..default_config() }).starts_with("--reads lease"));

@@ -1,16 +1,14 @@
 //! The specification of a run: the options that a user sets, on the command line or in a file.
 //!
-//! The command line, a side of `compare`, a system of `elections` and a row of `conformance` are all parsed into a
-//! [`RunSpec`]. The fields of a [`RunSpec`] have the names of the options of `harness test`. Fields that the user does
-//! not set get their value from the scenario, the workload, the system or a general default. [`RunSpec::resolve`] sets
-//! these fields, checks the specification, and returns the [`RunConfig`] from which a plan is drawn. The plan also
-//! contains the complete specification.
+//! The command line, a side of `compare` and an entry of a suite are all parsed into a [`RunSpec`]. Its fields have the
+//! names of the options of `harness test`. Fields that the user does not set get their value from the scenario, the
+//! workload, the system or a general default. [`Admitted::resolve`] sets these fields, checks the specification, and returns
+//! the [`RunConfig`] from which a plan is drawn. The plan also contains the complete specification.
 
 use std::path::Path;
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
-use raft_kv::node::Tuning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use systems::error::{Error, Result};
@@ -18,16 +16,19 @@ use systems::parameters::Assignments;
 use systems::program::Program;
 use systems::{Reads, Settings, System, fetch, names, shell};
 
+use crate::consent::Admitted;
 use crate::faults;
-use crate::left_out::{Kind, LeftOut};
+use crate::left_out::Kind;
 use crate::scenario::{self, Scenario};
 use crate::workload::{self, Load};
 
 pub(crate) use config::RATE_MAX;
 pub use config::{RunConfig, Variety, parse_consistency};
+pub use span::{Span, Timeout};
 pub use tcp::TcpSpec;
 
 mod config;
+mod span;
 mod tcp;
 
 /// The value of an option that is `on` or `off`.
@@ -50,26 +51,32 @@ impl From<bool> for Switch {
 #[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct ClusterSpec {
-    /// System under test (`harness list systems`), downloaded if necessary; or a file that describes your own system
-    /// [default: raft-kv]
-    #[arg(long, value_name = "NAME[@VERSION]|FILE.toml", value_parser = NonEmptyStringValueParser::new())]
+    /// System under test, or its description file
+    ///
+    /// NAME[@VERSION] (`harness list systems`) is downloaded if necessary. FILE.toml describes your own system [default: raft-kv]
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system: Option<String>,
     /// Program file of the system, instead of a downloaded one
     #[arg(long, value_name = "PATH")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub binary: Option<String>,
-    /// Number of nodes [default: 5, or as in the scenario]
+    /// Number of nodes [default: 5]
+    ///
+    /// A scenario has its own default
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nodes: Option<u16>,
-    /// Parameters of the system (`harness list parameters --system NAME`), for example `w=2,r=1`
-    #[arg(long, value_name = "NAME=VALUE,…")]
+    /// Settings that only this system has, such as w=2,r=1
+    ///
+    /// `harness list parameters --system NAME` shows all
+    #[arg(long, value_name = "LIST")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub param: Option<Assignments>,
-    /// PreVote: a node asks whether it could win before it starts an election (Raft thesis, 9.6) [default: on, or as in the
-    /// system's description]
-    #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = CLUSTER)]
+    /// Whether nodes use PreVote [default: on]
+    ///
+    /// A node asks whether it could win before it starts an election (Raft thesis, 9.6). A description has its own default
+    #[arg(long, value_name = "on|off", hide_possible_values = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pre_vote: Option<Switch>,
     /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2) [default: on, or as in
@@ -77,15 +84,15 @@ pub struct ClusterSpec {
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = CLUSTER)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check_quorum: Option<Switch>,
-    /// Interval between heartbeats, in milliseconds [default: 100, or as in the system's description]
-    #[arg(long, value_name = "MS", help_heading = CLUSTER)]
+    /// Interval between heartbeats [default: 100ms, or as in the system's description]
+    #[arg(long, value_name = "TIME", help_heading = CLUSTER)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub heartbeat_ms: Option<u64>,
-    /// Minimum election timeout, in milliseconds; each timeout is random, up to twice as long [default: 1000, or as in the
+    pub heartbeat: Option<Timeout>,
+    /// Minimum election timeout; each timeout is random, up to twice as long [default: 1s, or as in the
     /// system's description]
-    #[arg(long, value_name = "MS", help_heading = CLUSTER)]
+    #[arg(long, value_name = "TIME", help_heading = CLUSTER)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub election_ms: Option<u64>,
+    pub election_timeout: Option<Timeout>,
     /// Number of applied log entries between two snapshots [default: 1000, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -100,26 +107,14 @@ pub struct ClusterSpec {
     )]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reads: Option<Reads>,
-    /// Duration of a read lease, in percent of the election timeout [default: 90]
-    #[arg(long, value_name = "PERCENT", help_heading = CLUSTER)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub lease_margin: Option<u32>,
     /// Start the nodes without fsync, if the system has such a setting
     #[arg(long, help_heading = CLUSTER)]
     #[serde(skip_serializing_if = "is_false")]
     pub unsafe_no_fsync: bool,
-    /// Number of replicas that must confirm a write, if clients of the system can request it (Redis: WAIT) [default: 0]
-    #[arg(long, value_name = "N", help_heading = CLUSTER)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub wait_replicas: Option<u16>,
-    /// Run raft-kv with this planted bug (`harness list bugs`)
+    /// Planted bug of raft-kv (`harness list bugs`)
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// The settings that only raft-kv has.
-    #[command(flatten)]
-    #[serde(flatten)]
-    pub tuning: Tuning,
 }
 
 /// A complete run: the cluster, the client requests, the faults, and the limits that the checkers apply.
@@ -130,28 +125,41 @@ pub struct RunSpec {
     #[command(flatten)]
     #[serde(flatten)]
     pub cluster: ClusterSpec,
-    /// Faults (`harness list faults`) or groups of them (`harness list groups`), for example `kill,pause:leader` [default:
-    /// kill,pause,partition]
+    /// Faults or groups [default: kill,pause,partition]
+    ///
+    /// For example `kill,pause:leader` or `all`; see `harness list faults` and `harness list groups`
     #[arg(long, value_name = "LIST", value_parser = list)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub faults: Option<String>,
-    /// A fixed sequence of faults instead of random ones (`harness list scenarios`), or a scenario file
-    #[arg(
-        long,
-        value_name = "NAME|FILE.toml",
-        conflicts_with = "faults",
-        value_parser = NonEmptyStringValueParser::new()
-    )]
+    /// A fixed sequence of faults instead of random ones
+    ///
+    /// A name from `harness list scenarios`, or a scenario file
+    #[arg(long, value_name = "NAME", conflicts_with = "faults", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
-    /// Requests that clients send (`harness list workloads`) [default: register]
+    /// Requests that clients send [default: register]
+    ///
+    /// `harness list workloads` shows all
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// Duration of faults and client requests, in seconds [default: 30, but at least 30 election timeouts, or as in the scenario]
-    #[arg(long, value_name = "S", value_parser = whole_seconds)]
+    /// Duration of faults and requests [default: 30s]
+    ///
+    /// The default is at least 30 election timeouts. A scenario has its own default
+    #[arg(long, value_name = "TIME")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub time_limit: Option<u64>,
+    pub time_limit: Option<Span>,
+    /// Simulate raft-kv in virtual time; starts no nodes
+    ///
+    /// With --faults or --scenario, a seed has the same plan as on real processes. Otherwise, each seed draws many overlapping
+    /// faults, and also the size, settings, workload and rate that you do not set
+    #[arg(long)]
+    #[serde(skip_serializing_if = "is_false")]
+    pub simulated: bool,
+    /// In the simulation, also change the rates of clocks while nodes serve reads under leases, which makes stale reads possible
+    #[arg(long, help_heading = FAULT)]
+    #[serde(skip_serializing_if = "is_false")]
+    pub skewed_clocks: bool,
     /// Version of the system as which the fault `change-version` restarts nodes, downloaded if necessary
     #[arg(long, value_name = "VERSION", value_parser = NonEmptyStringValueParser::new(), help_heading = FAULT)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -161,12 +169,12 @@ pub struct RunSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_binary: Option<String>,
     /// Maximum number of faults that are active at the same time [default: 2]
-    #[arg(long, alias = "overlap", value_name = "N", help_heading = FAULT)]
-    #[serde(alias = "overlap", skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N", help_heading = FAULT)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub max_concurrent_faults: Option<usize>,
     /// Allow concurrent faults to affect so many nodes that no majority is left
-    #[arg(long, alias = "beyond-quorum", help_heading = FAULT)]
-    #[serde(alias = "beyond-quorum", skip_serializing_if = "is_false")]
+    #[arg(long, help_heading = FAULT)]
+    #[serde(skip_serializing_if = "is_false")]
     pub allow_quorum_loss: bool,
     /// Vary the run with the seed: omit some faults other than kill, pause and partition, and change the settings of
     /// cluster and clients
@@ -174,8 +182,8 @@ pub struct RunSpec {
     #[serde(skip_serializing_if = "is_false")]
     pub swarm: bool,
     /// Situations that the run must reach (`harness list situations`); otherwise the verdict is UNKNOWN
-    #[arg(long, alias = "aim", value_name = "NAME,…", value_parser = list, help_heading = FAULT)]
-    #[serde(alias = "aim", skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "NAME,…", value_parser = list, help_heading = FAULT)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub require_situation: Option<String>,
     /// Requests per second, of all clients together [default: 300, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
@@ -186,11 +194,11 @@ pub struct RunSpec {
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
-    /// Time after which a client stops waiting for a response, in milliseconds [default: drawn from the seed, 1000 to
-    /// 10000; 2000 in scenarios and in runs of less than 15 s]
-    #[arg(long, value_name = "MS", help_heading = CLIENT)]
+    /// Time after which a client stops waiting for a response [default: drawn from the seed, 1s to 10s; 2s in scenarios and
+    /// in runs of less than 15s]
+    #[arg(long, value_name = "TIME", help_heading = CLIENT)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub operation_timeout_ms: Option<u64>,
+    pub operation_timeout: Option<Timeout>,
     /// Consistency that the system promises [default: linearizable, or as in the workload]
     ///
     /// `linearizable`: operations take effect one at a time, in real-time order, on whichever node. `sequential`: operations
@@ -201,17 +209,17 @@ pub struct RunSpec {
     #[arg(long, value_name = "LEVEL", value_parser = consistency, help_heading = VERDICT)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
-    /// Time after the last fault within which every node must serve requests again, in seconds [default: 20]
-    #[arg(long, value_name = "S", help_heading = VERDICT)]
+    /// Time after the last fault within which every node must serve requests again [default: 20s]
+    #[arg(long, value_name = "TIME", help_heading = VERDICT)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub recovery_limit: Option<u64>,
-    /// Time within which a connected majority must serve requests, in milliseconds [default: a few election timeouts]
+    pub recovery_limit: Option<Span>,
+    /// Time within which a connected majority must serve requests [default: a few election timeouts]
     ///
     /// With this option, the limit also applies to each node and each kind of request, while the node is connected to every
     /// node that could lead.
-    #[arg(long, value_name = "MS", help_heading = VERDICT)]
+    #[arg(long, value_name = "TIME", help_heading = VERDICT)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unavailable_max_ms: Option<u64>,
+    pub unavailable_max: Option<Timeout>,
     /// The TCP parameters.
     #[command(flatten)]
     #[serde(flatten)]
@@ -261,20 +269,13 @@ const RECOVERY_LIMIT_S: u64 = 20;
 const CONCURRENCY_MIN: u32 = 10;
 
 impl ClusterSpec {
-    /// The system and the program that its nodes run. Downloads the program if it is not in the cache. Call this
-    /// function before the process enters the sandbox, which has no access to the internet.
+    /// The system with the requested version. Starts and downloads nothing.
     ///
     /// # Errors
     ///
-    /// Fails if the system does not exist, or if its program is missing.
-    pub fn system(&self) -> Result<(&'static dyn System, Option<Program>)> {
-        let (system, version) = systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))?;
-        let binary = self.binary.as_deref().map(Path::new);
-        let program = match binary {
-            Some(path) => Some(fetch::from_file(system, version, path)?),
-            None => fetch::program(system, version)?,
-        };
-        Ok((system, program))
+    /// Fails if the system does not exist, or if its description is invalid.
+    pub fn system(&self) -> Result<(&'static dyn System, Option<&str>)> {
+        systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))
     }
 
     /// Number of nodes.
@@ -290,19 +291,16 @@ impl ClusterSpec {
         Settings {
             pre_vote: is_on(self.pre_vote, defaults.pre_vote),
             check_quorum: is_on(self.check_quorum, defaults.check_quorum),
-            heartbeat_ms: self.heartbeat_ms.unwrap_or(defaults.heartbeat_ms),
-            election_ms: self.election_ms.unwrap_or(defaults.election_ms),
+            heartbeat_ms: self.heartbeat.map_or(defaults.heartbeat_ms, |time| time.0),
+            election_ms: self.election_timeout.map_or(defaults.election_ms, |time| time.0),
             snapshot_entries: self.snapshot_entries.unwrap_or(defaults.snapshot_entries),
             reads: self.reads.unwrap_or(defaults.reads),
-            lease_margin_percent: self.lease_margin.unwrap_or(defaults.lease_margin_percent),
             unsafe_no_fsync: self.unsafe_no_fsync,
-            wait_replicas: self.wait_replicas.unwrap_or(defaults.wait_replicas),
             parameters: self
                 .param
                 .clone()
                 .unwrap_or_default()
                 .over(&Assignments::defaults(system.facts().parameters)),
-            tuning: self.tuning,
             bug: self.bug.clone(),
         }
     }
@@ -316,29 +314,36 @@ impl ClusterSpec {
             param: Some(settings.parameters.clone()).filter(|values| !values.is_empty()),
             pre_vote: settings.pre_vote.map(Switch::from),
             check_quorum: settings.check_quorum.map(Switch::from),
-            heartbeat_ms: Some(settings.heartbeat_ms),
-            election_ms: Some(settings.election_ms),
+            heartbeat: Some(Span(settings.heartbeat_ms)),
+            election_timeout: Some(Span(settings.election_ms)),
             snapshot_entries: Some(settings.snapshot_entries),
             reads: Some(settings.reads),
-            lease_margin: Some(settings.lease_margin_percent),
             unsafe_no_fsync: settings.unsafe_no_fsync,
-            wait_replicas: Some(settings.wait_replicas),
-            tuning: settings.tuning,
             bug: settings.bug.clone(),
         }
     }
 }
 
 impl RunSpec {
-    /// Parses options in the format of `compare` and `elections`, for example `pre-vote=off,param.w=2`.
+    /// Parses options in the format of `compare` and `vary`, for example `pre-vote=off,faults=kill,pause,param.w=2`.
     ///
     /// # Errors
     ///
     /// Returns a usage error that names the invalid option.
     pub fn from_settings(text: &str) -> Result<Self> {
-        let settings = text.split(',').filter(|setting| !setting.is_empty());
+        let (known, mut settings) = (Self::names(), Vec::<String>::new());
+        for item in text.split(',').filter(|item| !item.is_empty()) {
+            let name = item.split(['=', '.']).next().unwrap_or_default().trim_start_matches('-');
+            let is_list = |last: &&mut String| {
+                ["faults=", "require-situation="].iter().any(|start| last.starts_with(start))
+            };
+            match settings.last_mut().filter(is_list) {
+                Some(list) if !known.iter().any(|known| known == name) => *list += &format!(",{item}"),
+                _ => settings.push(item.to_owned()),
+            }
+        }
         Self::from_options(
-            settings.map(|setting| setting.split_once('=').map_or((setting, None), with_value)),
+            settings.iter().map(|item| item.split_once('=').map_or((&**item, None), with_value)),
         )
     }
 
@@ -393,8 +398,7 @@ impl RunSpec {
     /// Returns a usage error that names the invalid option.
     pub fn from_table(fields: Map<String, Json>) -> Result<Self> {
         let known = Self::names();
-        let aliases = Self::aliases();
-        if let Some(name) = fields.keys().find(|name| !known.contains(name) && !aliases.contains(name)) {
+        if let Some(name) = fields.keys().find(|name| !known.contains(name)) {
             let known = known.iter().map(|known| format!("--{known}")).collect::<Vec<_>>();
             let known = known.iter().map(String::as_str);
             return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help"));
@@ -421,13 +425,6 @@ impl RunSpec {
         command.get_arguments().filter_map(|argument| argument.get_long().map(str::to_owned)).collect()
     }
 
-    /// Former names of fields, which are still accepted.
-    fn aliases() -> Vec<String> {
-        let command = <Self as clap::Args>::augment_args(clap::Command::new("run"));
-        let aliases = command.get_arguments().filter_map(clap::Arg::get_all_aliases).flatten();
-        aliases.map(str::to_owned).collect()
-    }
-
     fn from_fields(fields: Map<String, Json>) -> serde_json::Result<Self> {
         serde_json::from_value(Json::Object(fields))
     }
@@ -439,11 +436,13 @@ impl RunSpec {
         }
     }
 
-    /// A copy of this specification, in which the fields that are not set are taken from `base`.
+    /// A copy of this specification, in which the fields that are not set are taken from `base`. An empty value, as in
+    /// `bug=`, removes the option.
     #[must_use]
     pub fn over(&self, base: &Self) -> Self {
         let mut fields = base.fields();
         fields.extend(self.fields());
+        fields.retain(|_, value| *value != "");
         if let (Some(own), Some(base)) = (&self.cluster.param, &base.cluster.param) {
             fields["param"] = serde_json::json!(own.over(base));
         }
@@ -457,19 +456,19 @@ impl RunSpec {
         Self::from_fields(fields).expect("all fields come from valid specifications")
     }
 
-    /// Sets all missing fields of the specification and checks the result. `tun` is the path of the TUN device, which
-    /// is needed to find out which faults this machine can inject.
-    ///
-    /// # Errors
-    ///
-    /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
-    pub fn resolve(&self, tun: &Path) -> Result<RunConfig> {
-        self.resolve_on(Some(tun))
+    /// The work of [`Admitted::resolve`].
+    pub(crate) fn resolve(admitted: &Admitted<Self>, tun: Option<&Path>) -> Result<RunConfig> {
+        admitted.complete(admitted.program()?, admitted.other_program()?, tun)
     }
 
-    /// Like [`resolve`](Self::resolve). `tun` is `None` for the simulation, which needs nothing from the machine.
-    pub(crate) fn resolve_on(&self, tun: Option<&Path>) -> Result<RunConfig> {
-        let (system, program) = self.cluster.system()?;
+    fn complete(
+        &self,
+        program: Option<Program>,
+        other_program: Option<Program>,
+        tun: Option<&Path>,
+    ) -> Result<RunConfig> {
+        let (system, _) = self.cluster.system()?;
+        self.refuse_unused_fault_options()?;
         let facts = system.facts();
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
             return Err(Error::usage("--scenario cannot be used with --faults or --swarm"));
@@ -482,18 +481,18 @@ impl RunSpec {
         if let Some(Scenario { nodes, time_limit_s, rate, concurrency, snapshot_entries, .. }) = &scenario {
             spec.cluster.nodes = spec.cluster.nodes.or(Some(*nodes));
             spec.cluster.snapshot_entries = spec.cluster.snapshot_entries.or(*snapshot_entries);
-            spec.time_limit = spec.time_limit.or(Some(*time_limit_s));
+            spec.time_limit = spec.time_limit.or(Some(seconds(*time_limit_s)));
             (spec.rate, spec.concurrency) = (spec.rate.or(*rate), spec.concurrency.or(*concurrency));
         }
         if let Some(Scenario { heartbeat_ms, election_ms, operation_timeout_ms, .. }) = &scenario {
-            spec.cluster.heartbeat_ms = spec.cluster.heartbeat_ms.or(*heartbeat_ms);
-            spec.cluster.election_ms = spec.cluster.election_ms.or(*election_ms);
-            spec.operation_timeout_ms.get_or_insert(operation_timeout_ms.unwrap_or(OPERATION_TIMEOUT_MS));
+            spec.cluster.heartbeat = spec.cluster.heartbeat.or(heartbeat_ms.map(Span));
+            spec.cluster.election_timeout = spec.cluster.election_timeout.or(election_ms.map(Span));
+            spec.operation_timeout.get_or_insert(Span(operation_timeout_ms.unwrap_or(OPERATION_TIMEOUT_MS)));
         }
-        spec.time_limit = spec.time_limit.or(defaults.time_limit_s);
-        spec.recovery_limit = spec.recovery_limit.or(defaults.recovery_limit_s);
+        spec.time_limit = spec.time_limit.or(defaults.time_limit_s.map(seconds));
+        spec.recovery_limit = spec.recovery_limit.or(defaults.recovery_limit_s.map(seconds));
         if let Some(Load { concurrency, rate, time_limit_s }) = workload.load() {
-            spec.time_limit = spec.time_limit.or(Some(time_limit_s));
+            spec.time_limit = spec.time_limit.or(Some(seconds(time_limit_s)));
             (spec.rate, spec.concurrency) =
                 (spec.rate.or(Some(rate)), spec.concurrency.or(Some(concurrency)));
         }
@@ -506,7 +505,6 @@ impl RunSpec {
             None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
         };
         let mut chosen = faults::choose(&faults, system, tun)?;
-        let other_program = self.other_program(system)?;
         chosen.match_versions(&faults, other_program.is_some())?;
         let variety = match (spec.swarm, chosen.is_all) {
             (true, _) => Variety::Swarm,
@@ -531,7 +529,6 @@ impl RunSpec {
         }
         if let Some(scenario) = &scenario {
             scenario.leave_out_unstated(&settings, &mut left_out);
-            self.leave_out_fault_options(&mut left_out, "a scenario has its own schedule");
         }
         required_situations.extend(
             spec.require_situation
@@ -558,15 +555,15 @@ impl RunSpec {
             variety,
             max_concurrent_faults: *spec.max_concurrent_faults.get_or_insert(MAX_CONCURRENT_FAULTS),
             allow_quorum_loss: spec.allow_quorum_loss,
-            time_limit_ms: spec.time_limit.get_or_insert(time_limit_s).saturating_mul(1000),
+            time_limit_ms: spec.time_limit.get_or_insert(seconds(time_limit_s)).0,
             rate: *spec.rate.get_or_insert(RATE),
             // Two clients per node: one client sends all kinds of requests, and the other client only reads.
             concurrency: *spec.concurrency.get_or_insert_with(|| (u32::from(nodes) * 2).max(CONCURRENCY_MIN)),
-            operation_timeout_ms: spec.operation_timeout_ms.unwrap_or(OPERATION_TIMEOUT_MS),
-            draws_operation_timeout: spec.operation_timeout_ms.is_none(),
+            operation_timeout_ms: spec.operation_timeout.map_or(OPERATION_TIMEOUT_MS, |time| time.0),
+            draws_operation_timeout: spec.operation_timeout.is_none(),
             tcp: spec.tcp.over(scenario.as_ref().map(|scenario| scenario.tcp.clone()).unwrap_or_default()),
-            recovery_limit_ms: spec.recovery_limit.get_or_insert(RECOVERY_LIMIT_S).saturating_mul(1000),
-            unavailable_max_ms: spec.unavailable_max_ms,
+            recovery_limit_ms: spec.recovery_limit.get_or_insert(seconds(RECOVERY_LIMIT_S)).0,
+            unavailable_max_ms: spec.unavailable_max.map(|time| time.0),
             scenario,
             consistency,
             settings,
@@ -577,34 +574,26 @@ impl RunSpec {
         Ok(config)
     }
 
-    /// Records the options that shape a random schedule, for a run whose schedule does not depend on them.
-    pub(crate) fn leave_out_fault_options(&self, left_out: &mut LeftOut, reason: &str) {
+    /// Refuses the options that shape a schedule of faults, if the schedule of this run does not depend on them.
+    fn refuse_unused_fault_options(&self) -> Result<()> {
+        let is_dense = self.simulated && self.faults.is_none() && self.scenario.is_none();
+        if self.skewed_clocks && !is_dense {
+            return Err(Error::usage(
+                "--skewed-clocks has no effect without --simulated, or with --faults or --scenario",
+            ));
+        }
         let has_limit = self.max_concurrent_faults.is_some_and(|limit| limit != MAX_CONCURRENT_FAULTS);
         let options = [
             ("--max-concurrent-faults", has_limit),
             ("--allow-quorum-loss", self.allow_quorum_loss),
             ("--swarm", self.swarm),
         ];
-        for (name, _) in options.into_iter().filter(|(_, is_set)| *is_set) {
-            left_out.add(Kind::Option, name, reason);
-        }
-    }
-
-    /// The program of the other version, if the specification has one.
-    fn other_program(&self, system: &dyn System) -> Result<Option<Program>> {
-        let version = self.other_version.as_deref();
-        let renamed =
-            |error: Error| Error { message: error.message.replace("--binary", "--other-binary"), ..error };
-        match (&self.other_binary, version) {
-            (Some(path), _) => fetch::from_file(system, version, Path::new(path)).map(Some).map_err(renamed),
-            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
-                "--other-version: {} has no versions to download",
-                system.name()
-            ))
-            .help("choose a system from `harness systems list`, or use --other-binary for your own system")),
-            (None, Some(_)) => fetch::program(system, version)
-                .map_err(|error| error.help("to change to your own program, use --other-binary PATH")),
-            (None, None) => Ok(None),
+        match &self.scenario {
+            Some(_) => refuse_unused("with a scenario, which has its own schedule", &options),
+            None if is_dense => {
+                refuse_unused("in a simulation without --faults, which draws its own schedule", &options)
+            }
+            None => Ok(()),
         }
     }
 
@@ -630,13 +619,50 @@ impl RunSpec {
     }
 }
 
+impl Admitted<RunSpec> {
+    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
+    /// process enters the sandbox, which has no access to the internet.
+    pub(crate) fn program(&self) -> Result<Option<Program>> {
+        let (system, version) = self.cluster.system()?;
+        match &self.cluster.binary {
+            Some(path) => fetch::from_file(system, version, Path::new(path)).map(Some),
+            None => fetch::program(system, version),
+        }
+    }
+
+    /// The program of the other version, if the specification has one.
+    fn other_program(&self) -> Result<Option<Program>> {
+        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
+        let renamed =
+            |error: Error| Error { message: error.message.replace("--binary", "--other-binary"), ..error };
+        match (&self.other_binary, version) {
+            (Some(path), _) => fetch::from_file(system, version, Path::new(path)).map(Some).map_err(renamed),
+            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
+                "--other-version: {} has no versions to download",
+                system.name()
+            ))
+            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
+            (None, Some(_)) => fetch::program(system, version)
+                .map_err(|error| error.help("to change to your own program, use --other-binary PATH")),
+            (None, None) => Ok(None),
+        }
+    }
+}
+
+/// Refuses the first of these options that is set, because it has no effect in this `case`.
+pub(crate) fn refuse_unused(case: &str, options: &[(&str, bool)]) -> Result<()> {
+    match options.iter().find(|(_, is_set)| *is_set) {
+        Some((name, _)) => Err(Error::usage(format!("{name} has no effect {case}")).help("remove it")),
+        None => Ok(()),
+    }
+}
+
 fn with_value<'a>((name, value): (&'a str, &'a str)) -> (&'a str, Option<&'a str>) {
     (name, Some(value))
 }
 
-/// Parses a duration on the command line.
-fn whole_seconds(text: &str) -> std::result::Result<u64, &'static str> {
-    text.parse().map_err(|_| "enter a whole number of seconds, such as 30")
+fn seconds(seconds: u64) -> Span {
+    Span(seconds.saturating_mul(1000))
 }
 
 #[cfg(test)]
@@ -684,9 +710,12 @@ mod tests {
     #[test]
     fn set_fields_override_those_of_the_base() {
         let read = |text| RunSpec::from_settings(text).expect("these are options");
-        let common = read("nodes=3,election-ms=800,scenario=half-split");
-        let side = read("pre-vote=off,election-ms=500").over(&common);
-        assert_eq!(side, read("nodes=3,election-ms=500,pre-vote=off,scenario=half-split"));
+        let common = read("nodes=3,election-timeout=800ms,scenario=half-split");
+        let side = read("pre-vote=off,election-timeout=500ms").over(&common);
+        assert_eq!(side, read("nodes=3,election-timeout=500ms,pre-vote=off,scenario=half-split"));
         assert_eq!(read("faults=kill").over(&common).scenario, None);
+        assert_eq!(read("bug=").over(&read("bug=stale-read")), RunSpec::default());
+        let list = read("faults=kill,delay:delay_ms=5,nodes=3");
+        assert_eq!((list.faults.as_deref(), list.cluster.nodes), (Some("kill,delay:delay_ms=5"), Some(3)));
     }
 }

@@ -3,7 +3,7 @@
 use nemesis::net::Tcp;
 use serde::{Deserialize, Serialize};
 
-use super::Switch;
+use super::{Switch, Timeout};
 
 const HEADING: &str = "TCP settings";
 
@@ -15,10 +15,10 @@ pub struct TcpSpec {
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_congestion: Option<String>,
-    /// Minimum retransmission timeout, in milliseconds [default: 200, or as in the scenario]
-    #[arg(long, value_name = "MS", help_heading = HEADING)]
+    /// Minimum retransmission timeout [default: 200ms, or as in the scenario]
+    #[arg(long, value_name = "TIME", help_heading = HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub tcp_rto_min_ms: Option<u32>,
+    pub tcp_rto_min: Option<Timeout>,
     /// Initial congestion window, in segments [default: 10, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -34,7 +34,7 @@ impl TcpSpec {
     pub(crate) fn over(&self, base: Tcp) -> Tcp {
         Tcp {
             congestion: self.tcp_congestion.clone().unwrap_or(base.congestion),
-            rto_min_ms: self.tcp_rto_min_ms.unwrap_or(base.rto_min_ms),
+            rto_min_ms: self.tcp_rto_min.map_or(base.rto_min_ms, |time| time.0 as u32),
             initial_window: self.tcp_initial_window.unwrap_or(base.initial_window),
             slow_start_after_idle: self
                 .tcp_slow_start_after_idle

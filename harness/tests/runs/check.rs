@@ -88,7 +88,7 @@ fn a_limit_is_named_if_it_ends_a_check() {
     // The memory of the process always exceeds one megabyte.
     let output = check(&["-", "--max-memory", "1M"], text.as_bytes());
     expect(&output, 2, &["UNKNOWN", "--max-memory 1M was reached"]);
-    expect(&check(&["-", "--max-time", "soon"], b""), 254, &["such as 30s or 10m"]);
+    expect(&check(&["-", "--max-time", "soon"], b""), 254, &["such as 500ms, 30s"]);
 }
 
 #[test]

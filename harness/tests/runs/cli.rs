@@ -75,7 +75,7 @@ fn an_unknown_option_is_a_usage_error() {
 #[test]
 fn invalid_settings_are_rejected_before_any_process_starts() {
     assert_error(&run(&["test", "--nodes", "0"]), 254, &["choose 1 to 99 nodes"]);
-    assert_error(&run(&["test", "--election-ms", "100"]), 254, &["too short for --heartbeat-ms"]);
+    assert_error(&run(&["test", "--election-timeout", "100ms"]), 254, &["too short for --heartbeat"]);
     assert_error(&run(&["test", "--time-limit", "1"]), 254, &["time limit"]);
     assert_error(&run(&["test", "--time-limit", "18446744073709551615"]), 254, &["--time-limit"]);
     assert_error(&run(&["test", "--nodes", "1"]), 254, &["partition", "at least 2 nodes", "--faults"]);
@@ -230,7 +230,7 @@ fn workspace_members_have_only_allowed_dependencies() {
 }
 
 #[test]
-fn test_conformance_and_compare_print_the_same_specification() {
+fn test_suite_and_compare_print_the_same_specification() {
     let printed = |args: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_harness"))
             .args(args)
@@ -242,9 +242,28 @@ fn test_conformance_and_compare_print_the_same_specification() {
     };
     let scenario = printed(&["test", "--scenario", "half-split"]);
     assert!(scenario.contains("nodes = 4\n"), "{scenario}");
-    assert_eq!(printed(&["conformance", "raft-kv-half-split"]), format!("# raft-kv-half-split\n{scenario}"));
+    assert_eq!(
+        printed(&["suite", "conformance", "raft-kv-half-split"]),
+        format!("# raft-kv-half-split\n{scenario}")
+    );
     let sides = printed(&["compare", "--scenario", "half-split", "--a", "nodes=4", "--b", "nodes=5"]);
-    assert!(sides.starts_with(&format!("# a\n{scenario}\n# b\n")), "{sides}");
+    assert!(sides.starts_with(&format!("# compare, nodes=4\n{scenario}\n# compare, nodes=5\n")), "{sides}");
+}
+
+#[test]
+fn there_are_thirteen_commands_and_the_help_of_test_fits_on_one_screen() {
+    let help = |args: &[&str]| String::from_utf8(run(args).stdout).expect("text");
+    let commands = help(&["--help"]);
+    assert_eq!(
+        commands
+            .lines()
+            .filter(|line| line.starts_with("  ") && line.chars().nth(2).is_some_and(char::is_alphabetic))
+            .count(),
+        13,
+        "{commands}"
+    );
+    let short = help(&["test", "-h"]);
+    assert!(short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80), "{short}");
 }
 
 #[test]

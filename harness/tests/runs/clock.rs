@@ -28,7 +28,7 @@ fn followers_with_fast_clocks_campaign_against_a_working_leader() {
     let scratch = Scratch::new("campaign");
     let faults = "clock-rate:followers:clock=monotonic:rate_percent=1500";
     let mut args = vec!["test", "--seed", "3", "--nodes", "3", "--time-limit", "8", "--faults", faults];
-    args.extend(["--pre-vote", "off", "--heartbeat-ms", "300", "--rate", "2", "--json"]);
+    args.extend(["--pre-vote", "off", "--heartbeat", "300ms", "--rate", "2", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_ne!(output.status.code(), Some(1), "{}", shown(&output));
     let object = object(&output);
@@ -92,9 +92,9 @@ fn election_timeouts_follow_the_clock_of_the_node() {
     let scenario = scratch.path().join("killed.toml");
     std::fs::write(&scenario, SKEWED_CLOCKS_SCENARIO).expect("a temporary file");
     let scenario = scenario.to_str().expect("a plain path");
-    let election_ms = ELECTION_MS.to_string();
-    let mut args = vec!["test", "--seed", "1", "--scenario", scenario, "--election-ms", &election_ms];
-    args.extend(["--heartbeat-ms", "50", "--rate", "50", "--json"]);
+    let election_ms = format!("{ELECTION_MS}ms");
+    let mut args = vec!["test", "--seed", "1", "--scenario", scenario, "--election-timeout", &election_ms];
+    args.extend(["--heartbeat", "50ms", "--rate", "50", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
 

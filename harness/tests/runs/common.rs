@@ -39,7 +39,7 @@ impl Drop for Scratch {
 /// Downloads a version of a system, unless this version is in the cache.
 pub(crate) fn fetch(system: &str) {
     let fetched = Command::new(env!("CARGO_BIN_EXE_harness"))
-        .args(["systems", "fetch", system])
+        .args(["doctor", "--fetch", system])
         .output()
         .expect("the harness starts");
     assert!(fetched.status.success(), "{system} cannot be fetched: {}", shown(&fetched));

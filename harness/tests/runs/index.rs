@@ -1,4 +1,4 @@
-//! Tests the commands that show many runs: the index of a results directory, `serve` and `clean`. Also tests that the text of a
+//! Tests the commands that show many runs: the index of a results directory, `report --serve` and `clean`. Also tests that the text of a
 //! run never becomes markup.
 
 use std::fs;
@@ -79,7 +79,7 @@ fn the_server_serves_the_directory_and_nothing_else() {
     fs::write(scratch.path().join("secret"), "secret").expect("the directory is ours");
     symlink("../secret", results.join("link")).expect("the directory is ours");
     let mut server = Command::new(env!("CARGO_BIN_EXE_harness"))
-        .args(["serve", "--port", "0", text(&results)])
+        .args(["report", "--serve", "--port", "0", text(&results)])
         .stdout(Stdio::piped())
         .spawn()
         .expect("the harness starts");

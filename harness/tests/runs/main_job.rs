@@ -132,17 +132,19 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 
     let directory = scratch.path().join("nightly/2026-12-05-1of1");
     let read = |name: &str| fs::read_to_string(directory.join(name)).expect(name);
-    let night: Json = serde_json::from_str(&read("night.json")).expect("it is JSON");
-    let units = read("runs.jsonl")
+    let night: Json = serde_json::from_str(&read("summary.json")).expect("it is JSON");
+    let lines = read("journal.jsonl")
         .lines()
         .map(|line| serde_json::from_str(line).expect("it is JSON"))
         .collect::<Vec<Json>>();
-    let run_of_entry = |entry: &str| run_of(units.iter().find(|unit| unit["entry"] == entry).expect(entry));
+    let run_of_case = |case: usize| {
+        directory.join(run_of(
+            &lines.iter().find(|line| line["work"]["case"] == case).expect("it has run")["work"],
+        ))
+    };
     let reports = ["summary.md", "index.html", "junit.xml"].map(read);
-    for (entry, required) in
-        [("main", ["partition", "kill", "clock-rate"]), ("all", ["partition", "kill", "pause"])]
-    {
-        let record = Record::read(run_of_entry(entry));
+    for (entry, required) in [(0, ["partition", "kill", "clock-rate"]), (1, ["partition", "kill", "pause"])] {
+        let record = Record::read(&run_of_case(entry));
         let mut installed = BTreeMap::<_, u64>::new();
         record
             .injections()
@@ -150,8 +152,11 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
             .for_each(|injection| *installed.entry(injection.fault).or_default() += 1);
         assert!(required.iter().all(|fault| installed.contains_key(*fault)), "{entry}: {installed:?}");
         let changes = record.leaders(0..Time::MAX).len() - 1;
-        let tested = &night["entries"][entry]["tested"];
-        assert_eq!((&tested["faults"], &tested["leader_changes"]), (&json!(installed), &json!(changes)));
+        let tested = &night["cases"][entry];
+        assert_eq!(
+            (&tested["covered"]["faults"], &tested["leader_changes"]),
+            (&json!(installed), &json!(changes))
+        );
 
         let installed = installed.iter().map(|(fault, times)| format!("{fault} {times}")).collect::<Vec<_>>();
         for line in
@@ -162,7 +167,22 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     }
 
     // Every report names a fault that `all` leaves out: those of the night, and those of its run.
-    let run = run_of_entry("all");
+    let run = &run_of_case(1);
+    let plan = RunDir::open(run).and_then(|run| run.read_plan()).expect("it was kept");
+    let mut single = harness(&scratch.path().join("single"), &["test", "--seed", &plan.seed.to_string()]);
+    let mut single = single
+        .args("--faults all --swarm --time-limit 15 --rate 40".split(' '))
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("the harness starts");
+    let of_single = scratch.path().join("single/latest/plan.json");
+    crate::common::wait_for("the plan of a single run", || of_single.exists());
+    single.kill().and_then(|()| single.wait()).expect("it is our child");
+    assert_eq!(
+        harness::plan::Plan::read(&of_single).expect("a plan"),
+        plan,
+        "a seed has the same plan in a night"
+    );
     let print = |args: &[&str]| {
         let command = std::process::Command::new(env!("CARGO_BIN_EXE_harness")).args(args).arg(run).output();
         shown(&command.expect("the harness starts"))
@@ -173,7 +193,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
         print(&["check", "--json"]),
         fs::read_to_string(run.join("report.html")).expect("written"),
     ];
-    for report in reports.iter().chain(&of_run).chain([&read("night.json")]) {
+    for report in reports.iter().chain(&of_run).chain([&read("summary.json")]) {
         assert!(
             report.contains("it needs --other-version") || report.contains("has only one version"),
             "{report}"

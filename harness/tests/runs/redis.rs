@@ -65,5 +65,5 @@ fn options_that_redis_does_not_support_are_rejected_before_any_process_starts() 
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(rejection(&["--workload", "txn"]).contains("--workload txn"));
-    assert!(rejection(&["--heartbeat-ms", "50"]).contains("no setting for the ping interval"));
+    assert!(rejection(&["--heartbeat", "50ms"]).contains("no setting for the ping interval"));
 }

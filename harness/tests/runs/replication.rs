@@ -15,9 +15,9 @@ fn run(name: &str, words: &str, status: i32) -> Json {
 
 /// Checks that the mode `lossy` loses writes in the scenario, and that the mode `safe` does not.
 fn check_losses(lossy: &str, safe: &str, scenario: &str) {
-    let table = run(lossy, &format!("replication {lossy} {safe} --scenario {scenario}"), 0);
-    let has_lost = |nth: usize| table["runs"][nth]["lost_writes"].as_f64().map(|lost| lost > 0.0);
-    assert_eq!([0, 1].map(has_lost), [Some(true), Some(false)], "{table}");
+    let summary = run(lossy, &format!("suite replication {lossy} {safe} --vary scenario={scenario}"), 0);
+    let lost = |case: usize| summary["cases"][case]["samples"]["1"]["values"]["lost_writes"].as_f64();
+    assert_eq!([0, 1].map(|case| lost(case).map(|lost| lost > 0.0)), [Some(true), Some(false)], "{summary}");
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn semi_synchronous_replication_loses_rows_after_its_timeout() {
 #[test]
 #[ignore = "downloads MariaDB and Galera"]
 fn galera_keeps_its_rows_when_a_node_is_cut_off() {
-    run("galera", "replication galera --scenario first-node-cut-off", 0);
+    run("galera", "suite replication galera --vary scenario=first-node-cut-off", 0);
 }
 
 #[test]

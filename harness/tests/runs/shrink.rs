@@ -39,7 +39,7 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     assert_eq!(failed.status.code(), Some(1), "{}", shown(&failed));
     let run = object(&failed)["run"].as_str().expect("a path").to_owned();
 
-    let args = ["replay", &run, "--times", "2", "--jobs", "2", "--json"];
+    let args = ["replay", &run, "--runs", "2", "--jobs", "2", "--json"];
     let replayed = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_eq!(replayed.status.code(), Some(1), "{}", shown(&replayed));
     let output = object(&replayed);
@@ -52,7 +52,7 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     );
 
     // Interrupt the search as soon as a candidate has been judged.
-    let shrink = ["shrink", &run, "--tries", "1", "--confirmations", "2", "--jobs", "2"];
+    let shrink = ["shrink", &run, "--runs", "1", "--jobs", "2"];
     let mut first = harness(scratch.path(), &shrink).stderr(Stdio::null()).spawn().expect("it starts");
     let name = run.rsplit('/').next().expect("a path has a name");
     let place = scratch.path().join("shrink").join(name);

@@ -1,15 +1,14 @@
 //! Tests the simulation and the kill matrix. Runs of correct Raft must be valid, and planted bugs must be found.
-//! `harness simulate` runs any number of seeds, and the nightly run uses thousands.
+//! `harness test --simulated` runs any number of seeds, and the nightly run uses thousands.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::{Duration, Instant};
 
 use checkers::situations::{self, Observed};
 use checkers::{Finding, Verdict};
 use harness::judge::{judge_run, read_evidence};
 use harness::plan::Plan;
-use harness::simulation::{Planner, SimulationSpec, is_same, save_in, shrink, simulate, sweep};
+use harness::simulation::{Planner, is_same, save_in, shrink, simulate, sweep};
 use harness::spec::RunSpec;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
@@ -100,7 +99,7 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
 /// A follower used to start again with each new snapshot of its leader.
 #[test]
 fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
-    let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --snapshot-chunk-bytes 8";
+    let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --param snapshot_chunk_bytes=8";
     assert_eq!(
         findings(&plan(options, 1).in_environment(Some(harness::simulation::Environment {
             latency_us: 3000,
@@ -130,9 +129,10 @@ fn removed_nodes_need_not_serve_clients() {
 #[test]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {
-        let run = RunSpec::from_words(&format!("--reads {reads} --workload register --rate 10"))
-            .expect("valid options");
-        let planner = Planner::new(SimulationSpec { run, skewed_clocks: true }).expect("valid options");
+        let run =
+            RunSpec::from_words(&format!("--reads {reads} --workload register --rate 10 --skewed-clocks"))
+                .expect("valid options");
+        let planner = Planner::new(&run).expect("valid options");
         let findings = sweep(0..100, |seed| findings(&planner.plan(seed).expect("valid options")));
         findings.into_values().flatten().map(|finding| finding.checker).collect::<BTreeSet<_>>()
     };
@@ -172,12 +172,17 @@ fn an_option_without_effect_is_refused_or_named() {
     let run = save_in(scratch.path(), &plan(options, 1)).expect("writable").path().display().to_string();
     let call = |args: &[&str]| harness(scratch.path(), args).output().expect("the harness starts");
     assert_eq!(object(&call(&["replay", &run, "--json"]))["verdict"], "invalid");
-    let refused: [&[&str]; 5] = [
-        &["replay", &run, "--times", "5"],
-        &["shrink", &run, "--tries", "5"],
+    let refused: [&[&str]; 10] = [
+        &["replay", &run, "--runs", "5"],
+        &["shrink", &run, "--runs", "5"],
         &["test", "--plan", "plan.json", "--nodes", "3"],
-        &["bugs", "--simulate", "--runs", "3"],
-        &["compare", "--a", "nodes=3", "--b", "nodes=5", "--pcap"],
+        &["test", "--jobs", "3"],
+        &["test", "--runs", "3", "--pcap"],
+        &["test", "--skewed-clocks"],
+        &["test", "--simulated", "--allow-quorum-loss"],
+        &["test", "--scenario", "half-split", "--max-concurrent-faults", "3"],
+        &["test", "--param", "lease_margin=50"],
+        &["suite", "finds", "--night", "2026-12-05"],
     ];
     for output in refused.map(call) {
         assert!(
@@ -186,14 +191,9 @@ fn an_option_without_effect_is_refused_or_named() {
             shown(&output)
         );
     }
-    for (options, name) in [
-        ("--allow-quorum-loss", "--allow-quorum-loss: "),
-        ("--scenario half-split --max-concurrent-faults 3", "--max-concurrent-faults: "),
-        ("--faults partitions --nodes 3", "needs a cluster of at least"),
-    ] {
-        let left_out = plan(options, 1).left_out.to_text();
-        assert!(left_out.contains(name), "{options}: {left_out}");
-    }
+    assert!(
+        plan("--faults partitions --nodes 3", 1).left_out.to_text().contains("needs a cluster of at least")
+    );
 }
 
 #[test]
@@ -206,22 +206,16 @@ fn a_message_storm_ends_the_run_with_a_finding() {
 #[test]
 fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
     let scratch = Scratch::new("kill-matrix");
-    // Only a comparison of many seeds finds this bug.
-    let (slow, fast): (Vec<_>, Vec<_>) =
-        BUGS.iter().map(|bug| bug.name).partition(|name| *name == "no-leader-stickiness");
-    for (names, seeds) in [(slow, "30"), (fast, "6")] {
-        let output = harness(scratch.path(), &["bugs", "--simulate", "--seeds", seeds, "--json"])
-            .args(&names)
-            .output()
-            .expect("the harness starts");
-        assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-        let object = object(&output);
-        let caught = object["bugs"].as_array().expect("a list").iter().filter(|bug| bug["caught"] == true);
-        assert_eq!(caught.count(), names.len());
-    }
-    for file in ["README.md", "index.html"] {
-        assert!(fs::read_to_string(scratch.path().join(file)).expect(file).contains("stale-read"), "{file}");
-    }
+    let args = ["suite", "bugs", "exposing", "--simulated", "--json"];
+    let output = harness(scratch.path(), &args).output().expect("the harness starts");
+    let summary = object(&output);
+    let cases = summary["cases"].as_array().expect("a list");
+    let others = cases
+        .iter()
+        .filter(|case| case["outcome"] != "as-expected")
+        .map(|case| (&case["name"], &case["outcome"]));
+    assert_eq!((others.collect::<Vec<_>>(), output.status.code()), (Vec::new(), Some(0)));
+    assert_eq!(cases.len(), 2 * BUGS.len(), "each bug has its control");
 }
 
 #[test]

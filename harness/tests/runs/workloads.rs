@@ -74,7 +74,7 @@ fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
 #[test]
 fn serializable_reads_are_sequential_and_not_linearizable() {
     // Use short timeouts, so that a new leader is elected long before the partition ends.
-    let reads = ["--reads", "serializable", "--heartbeat-ms", "30", "--election-ms", "300"];
+    let reads = ["--reads", "serializable", "--heartbeat", "30ms", "--election-timeout", "300ms"];
     let reads = [&reads[..], &["--faults", "partition:leader", "--time-limit", "5"]].concat();
     let (status, object) = run("serializable", &reads);
     assert_eq!((status, verdict(&object, "linearizable")), (1, &Json::from("invalid")), "{object}");

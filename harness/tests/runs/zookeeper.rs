@@ -89,7 +89,7 @@ fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_start
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(rejection(&["--pre-vote", "off"]).contains("--pre-vote off"));
-    assert!(rejection(&["--election-ms", "1050"]).contains("a multiple of --heartbeat-ms"));
+    assert!(rejection(&["--election-timeout", "1050ms"]).contains("a multiple of --heartbeat"));
     assert!(rejection(&["--workload", "guarded-txn"]).contains("compare ranges"));
     assert!(rejection(&["--workload", "unguarded-append"]).contains("guards every update"));
     // The logs of ZooKeeper do not mention candidates, so split votes cannot be detected.

@@ -13,7 +13,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a leader commits entries of earlier terms by counting replicas (Raft §5.4.2 and Figure 8)",
     source: "Raft Figure 8",
     breaks: &["durable-commit"],
-    exposed_by: "--scenario elections-on-slow-links --append-entries-max 1",
+    exposed_by: "--scenario elections-on-slow-links --param append_entries_max=1",
     rules: &CommitOldTerm,
 };
 

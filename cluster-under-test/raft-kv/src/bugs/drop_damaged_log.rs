@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "recovery treats a damaged record as the end of the log, although later records were synced (Raft Figure 2)",
     source: "Alagappan and others, FAST 2018",
     breaks: &["monotone", "durable-votes"],
-    exposed_by: "--scenario damaged-first-segment --segment-bytes 500",
+    exposed_by: "--scenario damaged-first-segment --param segment_bytes=500",
     rules: &DropDamagedLog,
 };
 

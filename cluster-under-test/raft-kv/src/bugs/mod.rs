@@ -2,7 +2,7 @@
 //!
 //! Each bug has one line in [`BUGS`] and its own file, which overrides one or two decisions of [`Rules`]. A node with a
 //! planted bug continues when an invariant is violated, so that the checkers can find the effects of the bug. Each bug
-//! lists the checkers that are expected to find it, and `harness bugs` checks this list.
+//! lists the checkers that are expected to find it, and `harness suite bugs` checks this list.
 
 use crate::rules::Rules;
 

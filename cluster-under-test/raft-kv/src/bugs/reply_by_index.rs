@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a node reports success when any entry is applied at the index of a request (Raft §8)",
     source: "Raft §8",
     breaks: &["linearizable", "lost-writes"],
-    exposed_by: "--faults partition:leader --workload set --operation-timeout-ms 5000",
+    exposed_by: "--faults partition:leader --workload set --operation-timeout 5s",
     rules: &ReplyByIndex,
 };
 

@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a node deletes its damaged data and starts with an empty disk under its old id (Raft thesis §3.8)",
     source: "Raft thesis §3.8",
     breaks: &["durable-votes", "monotone"],
-    exposed_by: "--scenario damaged-first-segment --segment-bytes 500",
+    exposed_by: "--scenario damaged-first-segment --param segment_bytes=500",
     rules: &RestartEmpty,
 };
 

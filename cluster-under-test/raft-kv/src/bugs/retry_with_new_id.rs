@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a node repeats an unanswered write as a new request (Raft thesis §6.3)",
     source: "redisraft#13",
     breaks: &["linearizable", "append"],
-    exposed_by: "--scenario elections-on-slow-links --retry-writes --operation-timeout-ms 4000 --workload unguarded-append",
+    exposed_by: "--scenario elections-on-slow-links --param retry_writes=on --operation-timeout 4s --workload unguarded-append",
     rules: &RetryWithNewId,
 };
 

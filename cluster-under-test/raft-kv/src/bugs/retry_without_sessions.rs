@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "nodes retry writes, but the state machine does not detect duplicates (Raft thesis §6.3)",
     source: "etcd#18424",
     breaks: &["at-most-once"],
-    exposed_by: "--scenario elections-on-slow-links --retry-writes --operation-timeout-ms 4000",
+    exposed_by: "--scenario elections-on-slow-links --param retry_writes=on --operation-timeout 4s",
     rules: &RetryWithoutSessions,
 };
 

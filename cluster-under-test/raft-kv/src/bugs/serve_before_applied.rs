@@ -12,7 +12,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a follower serves a read before it has applied all entries up to the read index (Raft thesis §6.4)",
     source: "Raft thesis §6.4",
     breaks: &["linearizable"],
-    exposed_by: "--faults kill:follower --append-entries-max 1 --pipeline-max 1",
+    exposed_by: "--faults kill:follower --param append_entries_max=1,pipeline_max=1",
     rules: &ServeBeforeApplied,
 };
 

@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "a snapshot omits the session table (Raft thesis §6.3)",
     source: "Raft thesis §6.3",
     breaks: &["snapshot-matches-log", "at-most-once"],
-    exposed_by: "--faults kill --snapshot-entries 20 --retry-writes",
+    exposed_by: "--faults kill --snapshot-entries 20 --param retry_writes=on",
     rules: &SnapshotWithoutSessions,
 };
 

@@ -11,7 +11,7 @@ pub(super) const BUG: Bug = Bug {
     about: "the API reports that a write had no effect when it has only timed out (Raft §8)",
     source: "jepsen#596",
     breaks: &["linearizable"],
-    exposed_by: "--faults slow-fsync:all:delay_ms=200 --request-timeout-ms 100",
+    exposed_by: "--faults slow-fsync:all:delay_ms=200 --param request_timeout_ms=100",
     rules: &TimeoutMeansFailure,
 };
 

@@ -73,12 +73,6 @@ pub struct Tuning {
 }
 
 impl Tuning {
-    /// Whether no value is set.
-    #[must_use]
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the values that are set, as command-line options.
     #[must_use]
     pub fn options(&self) -> Vec<String> {

@@ -143,10 +143,10 @@ pub enum Argument {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [settings]")]
 pub struct NodeSettings {
-    /// The default of `--heartbeat-ms`.
+    /// The default of `--heartbeat`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u64>,
-    /// The default of `--election-ms`. The durations of faults are multiples of the election timeout.
+    /// The default of `--election-timeout`. The durations of faults are multiples of the election timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u64>,
     /// The time within which a connected majority serves clients again after a fault begins, in milliseconds. The default

@@ -31,6 +31,37 @@ impl DescriptionFile {
         Ok(Program { version, path, sha256, package: None })
     }
 
+    /// Returns the program of the nodes as the description writes it.
+    pub fn first_word(&self) -> PathBuf {
+        self.description
+            .node
+            .command
+            .iter()
+            .flat_map(Argument::texts)
+            .next()
+            .map(PathBuf::from)
+            .unwrap_or_default()
+    }
+
+    /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and those that the
+    /// command of a node names by an absolute path.
+    pub fn own_files(&self) -> Vec<PathBuf> {
+        let text = serde_json::to_string(&self.description).expect("a description has only string keys");
+        let Ok(directory) = self.directory() else { return Vec::new() };
+        let words = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
+        let names = words.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
+        let arguments = self
+            .description
+            .node
+            .command
+            .iter()
+            .flat_map(Argument::texts)
+            .flat_map(|text| text.split([' ', '=', ':']));
+        let names =
+            names.chain(arguments.filter(|word| word.starts_with('/') && !word.starts_with("/proc/")));
+        names.map(|name| directory.join(name)).filter(|path| path.is_file()).collect()
+    }
+
     /// Returns the value of a placeholder that is the same for all nodes with this program.
     pub(super) fn value(&self, name: &str, program: Option<&Program>) -> Option<String> {
         match name {

@@ -124,23 +124,17 @@ impl StartNode for Etcd {
         if settings.reads == Reads::Lease {
             return refuse("--reads lease", "etcd has no lease reads; it confirms each read with a majority");
         }
-        if settings.wait_replicas > 0 {
-            return refuse(
-                "--wait-replicas",
-                "etcd always waits for a majority before it acknowledges a write",
-            );
-        }
         if settings.unsafe_no_fsync && program.version.starts_with("3.4.") {
             return refuse("--unsafe-no-fsync", "this option needs etcd 3.5 or later");
         }
         if settings.election_ms < HEARTBEATS_MIN * settings.heartbeat_ms {
             return refuse(
-                "--election-ms",
+                "--election-timeout",
                 "etcd needs an election timeout of at least five heartbeat intervals",
             );
         }
         if settings.election_ms >= ELECTION_MAX_MS {
-            return refuse("--election-ms", "etcd needs an election timeout below 50 s");
+            return refuse("--election-timeout", "etcd needs an election timeout below 50 s");
         }
         Ok(())
     }
@@ -264,17 +258,16 @@ mod tests {
             "--check-quorum off"
         );
         assert_eq!(
-            rejected_option("3.4.23", &Settings { wait_replicas: 1, ..defaults() }),
-            "--wait-replicas"
-        );
-        assert_eq!(
             rejected_option("3.4.23", &Settings { bug: Some("no-fsync".into()), ..defaults() }),
             "--bug"
         );
         let no_fsync = || Settings { unsafe_no_fsync: true, ..defaults() };
         assert_eq!(rejected_option("3.4.23", &no_fsync()), "--unsafe-no-fsync");
         assert_eq!(rejection("3.5.1", &no_fsync()), None);
-        assert_eq!(rejected_option("3.5.1", &Settings { election_ms: 400, ..defaults() }), "--election-ms");
+        assert_eq!(
+            rejected_option("3.5.1", &Settings { election_ms: 400, ..defaults() }),
+            "--election-timeout"
+        );
         assert!(Etcd.check(3, None, &defaults()).is_err(), "without a program");
     }
 }

@@ -46,10 +46,8 @@ pub(super) fn server(node: &NodeSpec, settings: &Settings) -> String {
         node.address,
         if settings.unsafe_no_fsync { "no" } else { "always" },
     );
-    for name in PARAMETERS.keys() {
-        let value = settings.parameters.resolve(&PARAMETERS, name, node.members.len());
-        line(&mut text, &format!("{name} {}", value.expect("the plan was checked")));
-    }
+    let is_logged = settings.parameters.resolve(&PARAMETERS, "appendonly", node.members.len());
+    line(&mut text, &format!("appendonly {}", is_logged.expect("the plan was checked")));
     if settings.has_check_quorum() && majority > 1 {
         let lag_s = settings.election_ms.div_ceil(1000);
         line(&mut text, &format!("min-replicas-to-write {}", majority - 1));

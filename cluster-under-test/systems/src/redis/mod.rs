@@ -9,11 +9,11 @@
 //!
 //! | setting | Redis |
 //! |---|---|
-//! | `--election-ms` | `down-after-milliseconds`; `failover-timeout` is three times this value |
+//! | `--election-timeout` | `down-after-milliseconds`; `failover-timeout` is three times this value |
 //! | `--pre-vote off` | `quorum` 1: a sentinel starts a failover even if no other sentinel considers the master to be down |
 //! | `--check-quorum on` | `min-replicas-to-write`: a master that is not connected to a majority of the nodes rejects writes |
 //! | `--unsafe-no-fsync` | `appendfsync no` instead of `always` |
-//! | `--wait-replicas N` | clients send `WAIT N` after each write |
+//! | `--param wait_replicas=N` | clients send `WAIT N` after each write |
 //! | `--reads serializable` | clients read from the server of their node |
 
 use std::io;
@@ -29,7 +29,7 @@ use checkers::history::OpKind;
 use crate::error::{Error, Result};
 use crate::fetch::Package;
 use crate::node::write_file;
-use crate::parameters::{Domain, Parameter, Parameters, Value};
+use crate::parameters::{Parameter, Parameters};
 use crate::program::Program;
 use crate::settings::{Reads, Settings};
 use crate::version::VersionChanges;
@@ -55,15 +55,11 @@ static VALKEY_PACKAGES: LazyLock<Vec<Package>> = LazyLock::new(|| {
     vec![debian("9.1.2", "sid"), debian("8.1.1", "trixie")]
 });
 
-/// The name of each parameter is that of a directive in the configuration of the server.
 static PARAMETERS: LazyLock<Parameters> = LazyLock::new(|| {
-    let [yes, no] = ["yes", "no"].map(|word| Value(word.to_owned()));
-    let about = "a server logs its writes, so that a restart does not lose them".to_owned();
-    [(
-        "appendonly".to_owned(),
-        Parameter { about, default: yes.clone(), values: Domain::OneOf(vec![yes, no]) },
-    )]
-    .into()
+    let log =
+        Parameter::choice("a server logs its writes, so that a restart does not lose them", &["yes", "no"]);
+    let wait = Parameter::number("the number of replicas that must confirm a write (WAIT)", [0, 98], 0);
+    [("appendonly".to_owned(), log), ("wait_replicas".to_owned(), wait)].into()
 });
 
 /// Redis with Sentinel.
@@ -142,14 +138,14 @@ impl StartNode for Redis {
             );
         }
         if settings.heartbeat_ms != defaults.heartbeat_ms {
-            return refuse("--heartbeat-ms", "Redis has no setting for the ping interval of sentinels");
+            return refuse("--heartbeat", "Redis has no setting for the ping interval of sentinels");
         }
         if settings.snapshot_entries != defaults.snapshot_entries {
             return refuse("--snapshot-entries", "Redis has no Raft log, so it has no snapshot threshold");
         }
-        if settings.wait_replicas >= nodes {
+        if settings.parameters.get("wait_replicas") >= Some(nodes) {
             return refuse(
-                "--wait-replicas",
+                "--param wait_replicas",
                 "the value must be smaller than the number of nodes, because the master is not a replica",
             );
         }
@@ -257,8 +253,8 @@ mod tests {
         };
         check("--bug", |settings| settings.bug = Some("no-fsync".to_owned()));
         check("--reads lease", |settings| settings.reads = Reads::Lease);
-        check("--heartbeat-ms", |settings| settings.heartbeat_ms = 50);
+        check("--heartbeat", |settings| settings.heartbeat_ms = 50);
         check("--snapshot-entries", |settings| settings.snapshot_entries = 20);
-        check("--wait-replicas", |settings| settings.wait_replicas = 3);
+        check("--param wait_replicas", |settings| settings.parameters.set("wait_replicas", 3));
     }
 }

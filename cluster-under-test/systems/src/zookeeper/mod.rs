@@ -149,14 +149,11 @@ impl StartNode for ZooKeeper {
         if !settings.has_check_quorum() {
             return refuse("--check-quorum off", "a ZooKeeper leader always steps down without a quorum");
         }
-        if settings.lease_margin_percent != Settings::default().lease_margin_percent {
-            return refuse("--lease-margin", "ZooKeeper has no such setting");
-        }
         if settings.snapshot_entries < SNAPSHOT_ENTRIES_MIN {
             return refuse("--snapshot-entries 1", "ZooKeeper needs at least two");
         }
         if !settings.election_ms.is_multiple_of(settings.heartbeat_ms) {
-            return refuse("--election-ms", "ZooKeeper needs a multiple of --heartbeat-ms");
+            return refuse("--election-timeout", "ZooKeeper needs a multiple of --heartbeat");
         }
         Ok(())
     }

@@ -1,0 +1,104 @@
+//! The options that `test`, `compare` and `suite` have in common, and the series that they start.
+
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use systems::error::Result;
+
+use super::place::Place;
+use crate::consent::Admitted;
+use crate::run_dir::date;
+use crate::series::suite::{Suite, cases};
+use crate::series::{self, Finished, Judging, Options, Shard};
+use crate::spec::Span;
+
+/// Heading of options in `--help`.
+pub(super) const HEADING: &str = "Series of runs";
+
+#[derive(Clone, Debug, clap::Args)]
+#[group(id = "series")]
+pub(super) struct Args {
+    /// Number from which all random choices come
+    ///
+    /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for a single run; 1 for
+    /// several; for a suite, as in its file, or from the date]
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+    /// Number of runs of each configuration
+    ///
+    /// Without this option, a series ends as soon as it has its answer
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    pub runs: Option<u64>,
+    /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its budget
+    #[arg(long, value_name = "TIME", help_heading = HEADING)]
+    pub budget: Option<Span>,
+    /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
+    #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = HEADING)]
+    pub shard: Option<Shard>,
+    /// Number of runs at the same time [default: as many as the processors sustain]
+    #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
+    pub jobs: Option<u32>,
+    /// Keep the directories of all runs on real processes, and not only an example of each failure
+    #[arg(long, help_heading = HEADING)]
+    pub keep_runs: bool,
+    /// Print the complete specification of each configuration as TOML and exit
+    #[arg(long, conflicts_with_all = ["json", "shard", "jobs", "keep_runs"])]
+    pub print_spec: bool,
+    /// Print the result as one JSON object
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub place: Place,
+}
+
+impl Args {
+    /// The options of a series whose programs come from the command line.
+    pub(super) fn options(&self) -> Options {
+        Options {
+            night: date(SystemTime::now()),
+            shard: self.shard.unwrap_or(Shard::WHOLE),
+            budget: self.budget.map(Into::into),
+            jobs: self.jobs.map(|jobs| jobs as usize),
+            is_exhaustive: self.runs.is_some(),
+            keeps_runs: self.keep_runs,
+            allows_programs: true,
+            results: self.place.results.clone(),
+            tun: self.place.tun.clone(),
+            judging: Judging::default(),
+        }
+    }
+
+    pub(super) fn run(&self, mut suite: Suite, options: &Options) -> Result<ExitCode> {
+        for entry in &mut suite.entries {
+            (entry.seed, entry.runs) = (self.seed.or(entry.seed), self.runs.or(entry.runs));
+        }
+        let cases = cases(&suite.entries)?;
+        let is_simulated = cases.iter().all(|case| case.spec.simulated);
+        super::refuse_unused(
+            "in the simulation, whose seeds repeat their runs",
+            &[("--keep-runs", self.keep_runs && is_simulated)],
+        )?;
+        if !self.print_spec {
+            return print(&series::run(&suite, options)?, self.json);
+        }
+        super::refuse_unused(
+            "in a guided search, whose runs differ",
+            &[("--print-spec", cases.iter().any(|case| case.is_guided))],
+        )?;
+        let mut texts = Vec::new();
+        for case in cases {
+            let tun = (!case.spec.simulated).then_some(&*options.tun);
+            let config = Admitted::spec(case.spec, options.allows_programs)?.resolve(tun)?;
+            texts.extend(config.spec.iter().map(|spec| format!("# {}\n{}", case.name, spec.to_toml())));
+        }
+        super::print(&texts.join("\n")).map(|()| ExitCode::SUCCESS)
+    }
+}
+
+/// Prints the result. An error of the output does not hide a violation.
+pub(super) fn print(finished: &Finished, is_json: bool) -> Result<ExitCode> {
+    match super::print(if is_json { &finished.json } else { &finished.text }) {
+        Err(error) if finished.status != 1 => Err(error),
+        _ => Ok(ExitCode::from(finished.status)),
+    }
+}

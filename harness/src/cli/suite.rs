@@ -1,0 +1,109 @@
+//! `harness suite`, also called `nightly`, and `harness init`.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::builder::NonEmptyStringValueParser;
+use systems::error::{Error, Result};
+
+use crate::series::suite::{FILES, Suite, cases};
+use crate::series::{Judging, Options};
+
+/// The file that is used if none is named.
+const FILE: &str = "nightly.toml";
+
+#[derive(clap::Args)]
+pub(super) struct Args {
+    /// File of a suite, or the name of a built-in one (`harness list suites`) [default: nightly.toml if it exists, or nightly]
+    #[arg(value_name = "FILE|NAME", value_parser = NonEmptyStringValueParser::new())]
+    suite: Option<String>,
+    /// Run only these entries; `etcd-*` selects all that begin with `etcd-`
+    #[arg(value_name = "ENTRY", value_parser = NonEmptyStringValueParser::new())]
+    entries: Vec<String>,
+    /// List the cases with their options and expectations, and exit
+    #[arg(long, conflicts_with_all = ["json", "print_spec", "budget", "shard", "jobs", "keep_runs"])]
+    list: bool,
+    /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be repeated
+    #[arg(long, value_name = "LIST", value_parser = crate::spec::list)]
+    vary: Vec<String>,
+    /// Run all entries in the simulation of raft-kv
+    #[arg(long)]
+    simulated: bool,
+    /// Allow the file to start programs that you have not run before
+    #[arg(long)]
+    allow_programs: bool,
+    /// Date of the night, from which the seeds come [default: today, UTC]
+    #[arg(long, value_name = "DATE")]
+    night: Option<String>,
+    #[command(flatten)]
+    judging: Judging,
+    #[command(flatten)]
+    series: super::series::Args,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Init {
+    /// File to write; it must not exist
+    #[arg(default_value = FILE, value_name = "FILE")]
+    file: PathBuf,
+}
+
+impl Args {
+    pub(super) fn suite(&self) -> Result<Suite> {
+        let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
+        let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), self.simulated)?;
+        suite.select(&self.entries)?;
+        suite.vary(&self.vary);
+        suite.is_changed |= self.simulated || self.series.seed.is_some();
+        suite.entries.iter_mut().for_each(|entry| entry.run.simulated |= self.simulated);
+        Ok(suite)
+    }
+}
+
+pub(super) fn run(args: &Args) -> Result<ExitCode> {
+    let suite = args.suite()?;
+    if args.list {
+        let lines = cases(&suite.entries)?.into_iter().map(|case| {
+            let (search, about) =
+                (if case.is_guided { " --search guided" } else { "" }, &suite.entries[case.entry].about);
+            format!(
+                "  {}\n    harness test {}{search}\n    {}",
+                case.name,
+                case.spec.to_options(),
+                format!("{}; {about}", case.expect).trim_end_matches("; ")
+            )
+        });
+        return super::print(&(lines.collect::<Vec<_>>().join("\n") + "\n")).map(|()| ExitCode::SUCCESS);
+    }
+    let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
+    super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;
+    let Judging { history, fail_on } = &args.judging;
+    let of_nights =
+        [("--history", history.is_some()), ("--fail-on new", *fail_on == Some(crate::series::FailOn::New))];
+    super::refuse_unused(
+        "with fixed seeds, or for a part of a suite",
+        if suite.is_night() { &[] } else { &of_nights },
+    )?;
+    let options = args.series.options();
+    let options = Options {
+        night: args.night.clone().unwrap_or(options.night.clone()),
+        allows_programs: args.allow_programs || suite.is_built_in,
+        judging: args.judging.clone(),
+        ..options
+    };
+    args.series.run(suite, &options)
+}
+
+pub(super) fn init(args: &Init) -> Result<ExitCode> {
+    File::create_new(&args.file).and_then(|mut file| file.write_all(FILES[0].1.as_bytes())).map_err(
+        |error| {
+            Error::usage(format!("cannot write {}: {error}", args.file.display()))
+                .help("choose a file that does not exist")
+        },
+    )?;
+    let file = super::short_path(&args.file);
+    super::print(&format!("  {file} was written; `harness nightly {file}` runs it\n"))
+        .map(|()| ExitCode::SUCCESS)
+}

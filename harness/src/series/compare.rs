@@ -1,0 +1,149 @@
+//! Compares the two cases of an entry within pairs of runs that have the same seed.
+//!
+//! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
+//! is sequential, so an entry can end as soon as it shows a difference.
+
+use checkers::finding::count;
+use serde::Serialize;
+
+use super::suite::Entry;
+use super::tally::Tally;
+use crate::statistics::{self, Estimate, median};
+
+/// The measures that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
+pub(crate) const DECISIVE: [(&str, &str); 5] = [
+    ("lost_writes", "lost write"),
+    ("term_rise", "new term"),
+    ("leader_changes", "leader change"),
+    ("leaderless_ms", "without a leader"),
+    ("write_gap_ms", "without writes"),
+];
+
+/// The statistics of one measure, over all pairs in which both runs have a value for it.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    pub measure: String,
+    pub a: Estimate,
+    pub b: Estimate,
+    /// The median of B − A within pairs.
+    pub difference: Estimate,
+    /// The numbers of pairs in which A, and in which B, was higher.
+    pub higher: [usize; 2],
+    pub pairs: usize,
+    /// Whether the pairs show a difference; `false` means undecided. `None` if the measure is not tested.
+    pub differs: Option<bool>,
+}
+
+/// The values of the pairs with a seed below `end`, in the order of their seeds.
+fn pairs(tallies: &[Tally], measure: &str, end: u64) -> Vec<(f64, f64)> {
+    let [a, b] = tallies else { return Vec::new() };
+    let values = a
+        .samples
+        .range(..end)
+        .filter_map(|(seed, a)| Some((*a.values.get(measure)?, *b.samples.get(seed)?.values.get(measure)?)));
+    values.collect()
+}
+
+fn differences(pairs: &[(f64, f64)]) -> Vec<f64> {
+    pairs.iter().map(|(a, b)| b - a).collect()
+}
+
+/// Whether the pairs with a seed below `end` differ in a tested measure.
+pub(super) fn differs(entry: &Entry, tallies: &[Tally], end: u64) -> bool {
+    entry
+        .compare
+        .iter()
+        .any(|measure| statistics::differs(&differences(&pairs(tallies, measure, end)), entry.compare.len()))
+}
+
+/// One row per measure. Empty if the entry is no comparison.
+pub(super) fn rows(entry: &Entry, tallies: &[Tally]) -> Vec<Row> {
+    let untested =
+        entry.measures.iter().filter(|measure| !entry.compare.is_empty() && !entry.compare.contains(measure));
+    let row = |measure: &String| {
+        let pairs = pairs(tallies, measure, u64::MAX);
+        let ((a, b), differences): ((Vec<_>, Vec<_>), _) =
+            (pairs.iter().copied().unzip(), differences(&pairs));
+        Some(Row {
+            measure: measure.clone(),
+            a: median(&a)?,
+            b: median(&b)?,
+            difference: median(&differences)?,
+            higher: [-1.0, 1.0]
+                .map(|sign| differences.iter().filter(|difference| *difference * sign > 0.0).count()),
+            pairs: pairs.len(),
+            differs: entry
+                .compare
+                .contains(measure)
+                .then(|| statistics::differs(&differences, entry.compare.len())),
+        })
+    };
+    entry.compare.iter().chain(untested).filter_map(row).collect()
+}
+
+impl Row {
+    /// Whether this side, 0 for A or 1 for B, is significantly higher.
+    pub(super) fn is_higher(&self, side: usize) -> bool {
+        self.differs == Some(true) && self.higher[side] > self.higher[1 - side]
+    }
+}
+
+/// Says in one sentence which side is better. Less is better.
+pub(super) fn answer(labels: [&str; 2], rows: &[Row]) -> String {
+    let amount = |row: &&Row| {
+        let (by, known) =
+            (row.difference.value.abs(), DECISIVE.iter().find(|(name, _)| *name == row.measure));
+        match known {
+            Some((name, what)) if name.ends_with("_ms") => format!("{:.1} s {what}", by / 1000.0),
+            Some((_, what)) => format!("{} {what}{}", number(by), if by == 1.0 { "" } else { "s" }),
+            None => format!("{} {}", number(by), row.measure),
+        }
+    };
+    let sentence = |better: usize| {
+        let avoided = rows.iter().filter(|row| row.is_higher(1 - better)).collect::<Vec<_>>();
+        let pairs = avoided.iter().map(|row| row.higher[1 - better]).min()?;
+        let all = avoided.iter().map(|row| row.pairs).max()?;
+        let amounts = avoided.iter().map(amount).collect::<Vec<_>>().join(", ");
+        let amounts =
+            amounts.rsplit_once(", ").map_or(amounts.clone(), |(first, last)| format!("{first} and {last}"));
+        Some(format!("{} avoided {amounts} in {pairs} of {all} pairs", labels[better]))
+    };
+    let sentences = [0, 1].into_iter().filter_map(sentence).collect::<Vec<_>>();
+    if !sentences.is_empty() {
+        return sentences.join(", but ");
+    }
+    let pairs = count(rows.iter().map(|row| row.pairs).max().unwrap_or(0), "pair");
+    format!("undecided after {pairs}: too few to show a difference between {} and {}", labels[0], labels[1])
+}
+
+/// Formats a number with one decimal place. Integers and numbers of at least 100 get none.
+pub(super) fn number(value: f64) -> String {
+    if value.fract() == 0.0 || value.abs() >= 100.0 { format!("{value:.0}") } else { format!("{value:.1}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tally::Sample;
+    use super::*;
+
+    #[test]
+    fn the_answer_claims_only_significant_differences() {
+        let entry = Entry { compare: DECISIVE.map(|(name, _)| name.to_owned()).into(), ..Entry::default() };
+        let answer = |values: [f64; 2], pairs: u64| {
+            let sample = |value| Sample {
+                verdict: checkers::Verdict::Valid,
+                run: None,
+                values: [("leader_changes".to_owned(), value)].into(),
+            };
+            let tallies = values.map(|value| Tally {
+                samples: (0..pairs).map(|seed| (seed, sample(value))).collect(),
+                ..Tally::default()
+            });
+            answer(["off", "on"], &rows(&entry, &tallies))
+        };
+        assert_eq!(answer([2.0, 1.0], 9), "on avoided 1 leader change in 9 of 9 pairs");
+        assert_eq!(answer([0.0, 3.0], 10), "off avoided 3 leader changes in 10 of 10 pairs");
+        assert!(answer([10.0, 0.0], 3).starts_with("undecided after 3 pairs"));
+        assert!(answer([1.0, 1.0], 20).starts_with("undecided after 20 pairs"));
+    }
+}

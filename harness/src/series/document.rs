@@ -1,0 +1,120 @@
+//! A report as a list of blocks, and its three forms: for the terminal, in Markdown, and as a web page.
+
+use checkers::Verdict;
+use checkers::plain::one_line;
+use maud::{DOCTYPE, PreEscaped, html};
+
+use crate::page::{STYLE, content_security_policy};
+
+const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
+    .table { overflow-x: auto; } td { font-variant-numeric: tabular-nums; overflow-wrap: normal; } img { max-width: 100%; }";
+
+pub(super) enum Block {
+    /// The verdict, with the result in one sentence.
+    Title(Verdict, String),
+    Heading(String),
+    Text(String),
+    /// The first row is the head. A row with a verdict shows it in its second cell.
+    Table(Vec<(Option<Verdict>, Vec<String>)>),
+    /// A name with lines about it, and the directory of its example, relative to the report.
+    Item(String, Vec<String>, Option<String>),
+    /// A file beside the report.
+    Picture(&'static str),
+}
+
+/// Formats the blocks for the terminal. Paths begin with `directory`.
+pub(super) fn text(blocks: &[Block], directory: &str) -> String {
+    let lines = |block: &Block| match block {
+        Block::Title(verdict, text) => vec![format!("{:<9}{text}", verdict.to_string().to_uppercase())],
+        Block::Heading(text) => vec![String::new(), text.clone()],
+        Block::Text(text) => vec![text.clone()],
+        Block::Table(rows) => {
+            let width =
+                |column: usize| rows.iter().map(|(_, row)| row[column].chars().count()).max().unwrap_or(0);
+            let widths = (0..rows[0].1.len()).map(width).collect::<Vec<_>>();
+            let line = |(_, row): &(_, Vec<String>)| {
+                row.iter().zip(&widths).map(|(cell, width)| format!("  {cell:<width$}")).collect()
+            };
+            rows.iter().map(line).collect()
+        }
+        Block::Item(name, lines, example) => {
+            let example = example.iter().map(|path| format!("example: {directory}/{path}"));
+            [format!("  {name}")]
+                .into_iter()
+                .chain(lines.iter().cloned().chain(example).map(|line| format!("    {line}")))
+                .collect()
+        }
+        Block::Picture(file) => vec![format!("  picture: {directory}/{file}")],
+    };
+    blocks
+        .iter()
+        .flat_map(lines)
+        .map(|line| format!("  {}", one_line(&line)).trim_end().to_owned() + "\n")
+        .collect()
+}
+
+pub(super) fn markdown(blocks: &[Block]) -> String {
+    let plain = |text: &str| one_line(text).replace('|', "\\|").replace('<', "&lt;").replace('[', "\\[");
+    let block = |block: &Block| match block {
+        Block::Title(verdict, text) => format!("# {}: {}\n", verdict.to_string().to_uppercase(), plain(text)),
+        Block::Heading(text) => format!("## {}\n", plain(text)),
+        Block::Text(text) => format!("{}\n", plain(text)),
+        Block::Table(rows) => {
+            let line = |(_, row): &(_, Vec<String>)| {
+                format!("| {} |\n", row.iter().map(|cell| plain(cell)).collect::<Vec<_>>().join(" | "))
+            };
+            format!(
+                "{}|{}\n{}",
+                line(&rows[0]),
+                "---|".repeat(rows[0].1.len()),
+                rows[1..].iter().map(line).collect::<String>()
+            )
+        }
+        Block::Item(name, lines, example) => {
+            let lines = lines
+                .iter()
+                .map(|line| plain(line))
+                .chain(example.iter().map(|path| format!("example: `{path}`")));
+            format!("**{}**\n\n{}", plain(name), lines.map(|line| format!("- {line}\n")).collect::<String>())
+        }
+        Block::Picture(file) => format!("![Leaders over time]({file})\n"),
+    };
+    blocks.iter().map(block).collect::<Vec<_>>().join("\n")
+}
+
+pub(super) fn page(title: &str, blocks: &[Block]) -> String {
+    let style = format!("{STYLE}{PAGE_STYLE}");
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta http-equiv="Content-Security-Policy" content={ (content_security_policy("", &[&style])) "; img-src 'self' file:" };
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) }
+                style { (PreEscaped(&style)) }
+            }
+            body { p.note { (title) } @for block in blocks { @match block {
+                Block::Title(verdict, text) => h1 class=(verdict) { span.verdict { (verdict) } " " (one_line(text)) },
+                Block::Heading(text) => h2 { (one_line(text)) },
+                Block::Text(text) => p { (one_line(text)) },
+                Block::Table(rows) => div.table { table {
+                    thead { tr { @for cell in &rows[0].1 { th scope="col" { (one_line(cell)) } } } }
+                    tbody { @for (verdict, row) in &rows[1..] { tr class=[verdict] {
+                        @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
+                    } } }
+                } },
+                Block::Item(name, lines, example) => {
+                    h3 { (one_line(name)) }
+                    ul {
+                        @for line in lines { li { (one_line(line)) } }
+                        @if let Some(path) = example { li { a href={ (path) "/report.html" } { "report of an example" } } }
+                    }
+                },
+                Block::Picture(file) => p { img src=(file) alt="Leaders over time"; },
+            } } }
+        }
+    };
+    page.into_string()
+}

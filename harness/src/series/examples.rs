@@ -1,0 +1,164 @@
+//! One small example of each signature, with the logs of the nodes around the failure. Examples of new violations are
+//! repeated, to measure how often they fail, and shrunk, as far as the budget allows.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use checkers::{Budget, CHECKERS, Timeline, Verdict};
+use systems::error::{Error, Result};
+
+use super::history::Night;
+use super::journal::Line;
+use super::runner::Runner;
+use super::tally::Group;
+use crate::child::{self, is_interrupted, print_progress};
+use crate::judge::{Judgement, judge_run, read_evidence};
+use crate::replay::{Repetition, replay};
+use crate::run_dir::RunDir;
+use crate::saved::{self, Found};
+use crate::shrink::{Effort, shrink};
+use crate::signature::Signature;
+use crate::{logs, queue, simulation};
+
+/// The part of the budget that is reserved for examples, if there are violations.
+pub(super) const SHARE: f64 = 0.2;
+const REPETITIONS: u32 = 5;
+/// The file of an example that contains the smallest plan that still fails.
+const SMALLEST: &str = "smallest.json";
+
+/// The directory of an example, relative to that of its series.
+pub(super) fn path(signature: &Signature) -> PathBuf {
+    Path::new("examples").join(signature.directory_name())
+}
+
+pub(super) fn exists(series: &Path, signature: &Signature) -> bool {
+    series.join(path(signature)).join("findings.json").exists()
+}
+
+pub(super) fn is_violation(group: &Group) -> bool {
+    group.verdict == Verdict::Invalid
+}
+
+/// Copies the files that are needed to judge a run, its logs around the failure, and its smallest plan.
+pub(super) fn copy(run: &RunDir, place: &Path) -> Result<()> {
+    let (evidence, _) = read_evidence(run)?;
+    let Judgement { findings, diagnosis, .. } = judge_run(run)?;
+    let (_, until_ms) = Timeline::new(&evidence, &findings, &[], diagnosis.as_ref(), 1).focus;
+    let until_ns = evidence.history.header().origin_ns + (until_ms * 1e6) as u64;
+    let nodes = run.node_ids(&run.read_plan()?).into_iter().map(|node| run.node(node));
+    let logs = nodes.flat_map(|node| ["stdout.log", "stderr.log", "client.log"].map(|name| node.join(name)));
+    // A shard from an untrusted source could contain links to any file of the user.
+    let is_own = |file: &PathBuf| file.is_file() && file.canonicalize().is_ok_and(|real| real == *file);
+    let smallest = run.path().join(SMALLEST);
+    for from in logs.chain([run.log(), smallest.clone()]).filter(is_own) {
+        let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
+        let copy = |()| {
+            if from == smallest {
+                fs::copy(&from, &to).map(drop)
+            } else {
+                logs::copy_around(&from, &to, until_ns)
+            }
+        };
+        fs::create_dir_all(to.parent().unwrap_or(place))
+            .and_then(copy)
+            .map_err(|error| Error::io("copy", &from, &error))?;
+    }
+    // This comes last, because the report of the copy shows the logs.
+    saved::copy(run, place)
+}
+
+/// Repeats and shrinks the examples of violations that earlier nights did not have, within their share of the budget.
+pub(super) fn investigate(runner: &Runner<'_>, earlier: &[Night]) -> Result<()> {
+    let Some(budget_s) = runner.budget.map(|budget| budget.as_secs_f64()) else { return Ok(()) };
+    let tallies = runner.state().tallies.clone();
+    let groups = tallies
+        .iter()
+        .enumerate()
+        .flat_map(|(case, tally)| tally.failures.iter().map(move |group| (case, group)));
+    let is_new = |group: &Group| {
+        earlier.iter().flat_map(|night| &night.failures).all(|known| known.signature != group.signature)
+    };
+    let mut new = groups.filter(|(_, group)| is_violation(group) && is_new(group)).collect::<Vec<_>>();
+    new.sort_by_key(|(_, group)| &group.signature);
+    new.dedup_by_key(|(_, group)| group.signature.clone());
+    let end_s = budget_s.min(runner.elapsed_s() + budget_s * SHARE);
+    let results = runner.journal.directory.join("repetitions");
+    for (nth, (case, group)) in new.iter().enumerate().take_while(|_| !is_interrupted()) {
+        let time = Duration::from_secs_f64((end_s - runner.elapsed_s()).max(0.0) / (new.len() - nth) as f64);
+        match repeat(runner, *case, &group.signature, &results, time) {
+            Ok(remarks) => remarks
+                .into_iter()
+                .try_for_each(|text| runner.journal.append(&Line::Example(group.signature.clone(), text)))?,
+            // The example itself is worth more than its repetitions.
+            Err(error) => print_progress(&format!("warning  {}: {}", group.signature, error.message)),
+        }
+        let _ = fs::remove_dir_all(&results);
+    }
+    Ok(())
+}
+
+fn repeat(
+    series: &Runner<'_>,
+    case: usize,
+    signature: &Signature,
+    results: &Path,
+    time: Duration,
+) -> Result<Vec<String>> {
+    let (failed, deadline) =
+        (RunDir::open(&series.journal.directory.join(path(signature)))?, Instant::now() + time);
+    let plan = failed.read_plan()?;
+    let keep = |plan: &crate::plan::Plan| {
+        plan.write(&failed.path().join(SMALLEST)).map(|()| format!("{SMALLEST}: {}", plan.summary()))
+    };
+    if plan.simulation.is_some() {
+        return Ok(vec![keep(&simulation::shrink(&plan, &signature.checker, deadline))?]);
+    }
+    let (jobs, run_time) =
+        (queue::cores() as u32, Duration::from_millis(plan.time_limit_ms) + Duration::from_secs(5));
+    let Some(config) = series.cases[case].config().filter(|_| time >= run_time * REPETITIONS.div_ceil(jobs))
+    else {
+        return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
+    };
+    let plan = config.admit(plan)?;
+    let runner =
+        child::Runner { results: results.to_owned(), tun: series.options.tun.clone(), keep_going: false };
+    let hits =
+        replay(&failed, &plan, &runner, Repetition { times: REPETITIONS, jobs, as_planned: false })?.hits();
+    let (mut remarks, left) = (
+        vec![format!("recurred in {hits} of {REPETITIONS} replays")],
+        deadline.saturating_duration_since(Instant::now()),
+    );
+    // A search shorter than a few runs finds nothing.
+    if hits > 0 && left > run_time * 4 {
+        let effort = Effort { tries: 4, jobs, confirmations: 1, budget: left - run_time };
+        let shrunk = shrink(&failed, &plan, &results.join("shrink"), &runner, effort)
+            .and_then(|shrunk| keep(&shrunk.plan));
+        remarks.push(shrunk.unwrap_or_else(|error| format!("not shrunk: {}", error.message)));
+    }
+    Ok(remarks)
+}
+
+/// Checks the saved failures in a directory again. Returns those for which this version has other findings.
+pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
+    let mut changed = Vec::new();
+    let places = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?;
+    let places = places
+        .flatten()
+        .map(|place| place.path())
+        .filter(|place| place.join("plan.json").is_file())
+        .collect::<Vec<_>>();
+    changed.extend(places.is_empty().then(|| format!("{} contains no saved failure", directory.display())));
+    for place in places {
+        let findings =
+            checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
+        let current = Found { verdict: checkers::verdict(&findings), findings, not_checked: Vec::new() };
+        let [then, now] = [saved::found(&place)?, current].map(|found| found.failed_checkers().join(", "));
+        changed.extend(
+            (then != now)
+                .then(|| format!("{}: found by {then} when it was saved, now by {now}", place.display())),
+        );
+    }
+    changed.sort();
+    Ok(changed)
+}

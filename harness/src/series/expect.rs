@@ -1,0 +1,165 @@
+//! The expected result of a case, and the known finds that a failure resembles.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::LazyLock;
+
+use checkers::history::{Event, FaultPhase, Outcome};
+use checkers::{CHECKERS, Evidence, Finding};
+use raft_kv::bugs::Bug;
+use serde::{Deserialize, Serialize};
+use systems::error::Result;
+use systems::names;
+
+use super::suite::{Entry, Suite};
+use crate::run_dir::RunDir;
+use crate::signature::is_of_kind;
+use crate::spec::refuse_unused;
+
+/// The entries of the suite `finds`.
+pub(super) static FINDS: LazyLock<Vec<Entry>> =
+    LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
+
+/// What the runs of a case must show. By default, all must be valid. [`is_of_kind`] describes the kinds of violations.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    rename_all = "kebab-case",
+    expecting = "\"valid\", \"invalid\" or a table"
+)]
+pub(crate) struct Expect {
+    /// At least one run must have a violation of one of these kinds, and meet the following three conditions.
+    pub violations: Vec<String>,
+    /// A fault was injected whose name begins with one of these, unless the list is empty.
+    pub faults: Vec<String>,
+    /// Whether a fault discarded data that a node had not synced.
+    pub lost_unsynced: Option<bool>,
+    /// The standard error of a node contains this text.
+    pub log: Option<String>,
+    /// Further kinds of violations that are no failure of the case.
+    pub allowed: Vec<String>,
+    /// The least value of these measures in each valid run.
+    pub at_least: BTreeMap<String, u64>,
+    /// A compared measure must be significantly higher than in the control. This can stand in for a violation.
+    pub higher: bool,
+    /// Whether the case passes even if no run shows the violation.
+    pub optional: bool,
+}
+
+impl Expect {
+    /// A planted bug counts as found only by a checker of the rule that it breaks.
+    pub(super) fn of_bug(bug: &Bug) -> Self {
+        let violations = bug.breaks.iter().map(ToString::to_string).collect();
+        Self { violations, allowed: vec!["any".to_owned()], ..Self::default() }
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        let kinds = self.violations.iter().chain(&self.allowed).filter(|kind| *kind != "any");
+        for name in kinds.filter_map(|kind| kind.split(": ").next()) {
+            names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name())?;
+        }
+        let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();
+        let unused = [("expect.faults, lost-unsynced or log", has_conditions && self.violations.is_empty())];
+        refuse_unused("without expect.violations", &unused)?;
+        refuse_unused("without a flaw to show", &[("expect.optional", self.optional && !self.is_flaw())])?;
+        refuse_unused(
+            "with a flaw to show",
+            &[("expect.at-least", !self.at_least.is_empty() && self.is_flaw())],
+        )
+    }
+
+    /// Whether the case must show a flaw.
+    pub(super) fn is_flaw(&self) -> bool {
+        !self.violations.is_empty() || self.higher
+    }
+
+    pub(super) fn allows(&self, finding: &Finding) -> bool {
+        is_of_kind(finding, &self.violations) || is_of_kind(finding, &self.allowed)
+    }
+
+    /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
+    pub(super) fn fits(&self, evidence: &Evidence, run: Option<&RunDir>) -> bool {
+        let injections = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. }
+                if receipt.outcome != Outcome::Skipped =>
+            {
+                Some((fault, effect))
+            }
+            _ => None,
+        });
+        let has_logged = |text: &String| {
+            let mut logs = evidence
+                .expectations
+                .nodes
+                .iter()
+                .filter_map(|&node| std::fs::read(run?.node(node).join("stderr.log")).ok());
+            logs.any(|log| String::from_utf8_lossy(&log).contains(text))
+        };
+        let is_listed = |fault: &String| self.faults.iter().any(|start| fault.starts_with(start));
+        (self.faults.is_empty() || injections.clone().any(|(fault, _)| is_listed(fault)))
+            && self.lost_unsynced.is_none_or(|lost| {
+                lost == injections.clone().any(|(_, effect)| !effect.lost_unsynced.is_empty())
+            })
+            && self.log.as_ref().is_none_or(has_logged)
+    }
+}
+
+impl fmt::Display for Expect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let violations = self.violations.join(" or ");
+        match (self.violations.is_empty(), self.allowed.is_empty()) {
+            (false, _) => {
+                write!(f, "{}invalid by {violations}", if self.optional { "perhaps " } else { "" })?;
+            }
+            (true, true) => f.write_str("valid")?,
+            (true, false) => write!(f, "valid, or invalid by {}", self.allowed.join(" or "))?,
+        }
+        self.at_least.iter().try_for_each(|(measure, least)| write!(f, ", {measure} at least {least}"))?;
+        f.write_str(if self.higher { ", or higher than the control" } else { "" })
+    }
+}
+
+/// The first find whose symptoms a finding has, unless this version is known to be fixed. This does not prove the same cause.
+pub(super) fn known_find(
+    system_label: &str,
+    finding: &Finding,
+    evidence: &Evidence,
+    run: &RunDir,
+) -> Option<&'static str> {
+    let variation = format!("system={system_label}");
+    let is_possible = |find: &&Entry| {
+        find.vary.iter().any(|affected| affected.split('@').next() == variation.split('@').next())
+            && !find.controls.contains(&variation)
+    };
+    let explains = |expect: &Expect| {
+        let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
+        is_of_kind(finding, &related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
+    };
+    FINDS
+        .iter()
+        .filter(is_possible)
+        .find(|find| find.expect.as_ref().is_some_and(explains))
+        .map(|find| &*find.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn saved_failures_resemble_only_their_finds() {
+        let find = |name: &str| {
+            let run =
+                RunDir::open(format!("{}/../results/saved/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
+                    .expect(name);
+            let (evidence, _) = crate::judge::read_evidence(&run).expect(name);
+            let system = run.read_plan().expect(name).system_label();
+            let findings = crate::saved::found(run.path()).expect(name).findings;
+            findings.iter().find_map(|finding| known_find(&system, finding, &evidence, &run))
+        };
+        assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));
+        assert_eq!(find("zookeeper-lost-write"), Some("zookeeper-lost-write"));
+        assert_eq!(find("power-loss-without-fsync"), None);
+    }
+}

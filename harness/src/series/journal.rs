@@ -1,0 +1,244 @@
+//! The journal of one shard of a series: a header, one line per finished unit of work, and a last line when it has ended.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
+use systems::names::is_plain_name;
+
+use super::suite::{Entry, cases, within};
+use super::tally::Tally;
+use crate::child::print_progress;
+use crate::run_dir::fresh_directory;
+use crate::signature::Signature;
+
+pub(crate) const FILE: &str = "journal.jsonl";
+
+/// Part `number` of a series, counted from 1, for one of several machines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shard {
+    pub number: u64,
+    pub of: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Line {
+    Header(Header),
+    Work(Box<Record>),
+    /// What the repetitions of an example have shown.
+    Example(Signature, String),
+    End(End),
+}
+
+/// What the results depend on.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub suite: String,
+    /// The date of a night, such as `2026-12-22`, or a digest of the entries.
+    pub label: String,
+    pub shard: Shard,
+    /// The SHA-256 of the harness.
+    pub harness: String,
+    /// A digest of the programs under test of each case; `None` if this machine cannot run the case.
+    pub programs: Vec<Option<String>>,
+    pub entries: Vec<Entry>,
+}
+
+/// A finished unit: a run on real processes, or a batch of simulated runs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// The position of the case.
+    pub case: usize,
+    /// The number of the unit within its case. `None` if it repeats a failure of the last night.
+    pub unit: Option<u64>,
+    pub seed: u64,
+    /// The run directory, if it was kept, relative to the directory of the series.
+    pub run: Option<PathBuf>,
+    /// The time since the start of the series, without interruptions, in seconds.
+    pub ended_s: f64,
+    pub tally: Tally,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct End {
+    pub is_interrupted: bool,
+    /// The budget, if it has ended the series.
+    pub budget: Option<Duration>,
+    /// The cases that have not got all their runs, by position, each with the reason.
+    pub unfinished: BTreeMap<usize, String>,
+    pub trouble: Vec<String>,
+}
+
+/// A journal to which only this process writes.
+pub(super) struct Journal {
+    pub directory: PathBuf,
+    pub header: Header,
+    file: File,
+}
+
+impl Journal {
+    /// Returns the journal with its finished units. A series continues if it was interrupted, or has more budget than when it
+    /// ended. Otherwise, and if the header differs, the earlier results are moved away.
+    pub(super) fn open(
+        directory: &Path,
+        header: Header,
+        budget: Option<Duration>,
+    ) -> Result<(Self, Vec<Record>)> {
+        let path = directory.join(FILE);
+        let failed = |error| Error::io("write", &path, &error);
+        fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .custom_flags(libc::O_NOFOLLOW)
+            .open(&path)
+            .map_err(failed)?;
+        // Some network file systems have no locks.
+        if let Err(TryLockError::WouldBlock) = file.try_lock() {
+            return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
+                .help("wait for it, or choose another directory with --results"));
+        }
+        let journal = Self { directory: directory.to_owned(), header, file };
+        if journal.file.metadata().map_err(failed)?.len() == 0 {
+            return journal.append(&Line::Header(journal.header.clone())).map(|()| (journal, Vec::new()));
+        }
+        let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
+        let reason = match read(directory) {
+            Err(error) => error.message,
+            Ok((earlier, ..)) if earlier != journal.header => {
+                format!("{} changed", earlier.difference(&journal.header))
+            }
+            Ok((_, lines, _)) if matches!(lines.last(), Some(Line::End(end)) if !end.is_interrupted && !end.budget.is_some_and(has_more)) => {
+                "this series has ended before".to_owned()
+            }
+            Ok((_, lines, length)) => {
+                journal.file.set_len(length).map_err(failed)?;
+                // If this attempt is killed, no earlier end may stand for it.
+                journal.append(&Line::End(End { is_interrupted: true, ..End::default() }))?;
+                super::report::FILES.iter().for_each(|name| drop(fs::remove_file(directory.join(name))));
+                let done = lines
+                    .into_iter()
+                    .filter_map(|line| if let Line::Work(record) = line { Some(*record) } else { None });
+                let done = done.collect::<Vec<_>>();
+                print_progress(&format!(
+                    "continuing after {} runs",
+                    done.iter().map(|record| record.tally.runs).sum::<u64>()
+                ));
+                return Ok((journal, done));
+            }
+        };
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        let place = fresh_directory(&directory.with_file_name("replaced"), &name)?;
+        fs::rename(directory, &place).map_err(|error| Error::io("move", directory, &error))?;
+        print_progress(&format!(
+            "{reason}, so the series starts anew; its earlier results are in {}",
+            place.display()
+        ));
+        Self::open(directory, journal.header, budget)
+    }
+
+    pub(super) fn append(&self, line: &Line) -> Result<()> {
+        let written = (&self.file)
+            .write_all((super::json(line) + "\n").as_bytes())
+            .and_then(|()| self.file.sync_data());
+        written.map_err(|error| Error::io("write", &self.directory.join(FILE), &error))
+    }
+}
+
+/// Reads a journal that may come from anyone. Returns its header, its other complete lines, and their end in bytes.
+pub(super) fn read(directory: &Path) -> Result<(Header, Vec<Line>, u64)> {
+    let path = directory.join(FILE);
+    let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
+    let bytes = fs::read(&path).map_err(|error| refuse(error.to_string()))?;
+    let complete = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
+    let parse = |(nth, line)| {
+        serde_json::from_slice(line).map_err(|error| refuse(format!("line {} is damaged: {error}", nth + 1)))
+    };
+    let mut lines = complete.clone().enumerate().map(parse).collect::<Result<Vec<Line>>>()?.into_iter();
+    let Some(Line::Header(header)) = lines.next() else {
+        return Err(refuse("the header is missing".to_owned()));
+    };
+    let count = cases(&header.entries).map_err(|error| within(&path.display().to_string(), error))?.len();
+    let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
+    let is_wrong = |line: &Line| match line {
+        Line::Work(record) => {
+            record.case >= count
+                || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
+        }
+        Line::Header(_) => true,
+        Line::Example(..) | Line::End(_) => false,
+    };
+    let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
+    // The names become names of files.
+    if !is_plain_name(&header.suite)
+        || header.night().is_none() && !is_digest
+        || !header.shard.is_valid()
+        || lines.as_slice().iter().any(is_wrong)
+    {
+        return Err(refuse("this is not a shard that the harness has written".to_owned()));
+    }
+    Ok((header, lines.collect(), complete.map(|line| line.len() as u64).sum()))
+}
+
+impl Header {
+    /// The date, if the series is a night.
+    pub(super) fn night(&self) -> Option<&str> {
+        first_seed(&self.label).is_ok().then_some(&self.label)
+    }
+
+    /// Names what differs, if the headers differ.
+    pub(super) fn difference(&self, other: &Self) -> &'static str {
+        match () {
+            () if self.label != other.label => "the night or the entries",
+            () if self.suite != other.suite || self.entries != other.entries => "the entries",
+            () if self.shard.of != other.shard.of => "the number of shards",
+            () if self.harness != other.harness => "the build of the harness",
+            () => "a program, description or scenario",
+        }
+    }
+}
+
+impl Shard {
+    pub(crate) const WHOLE: Self = Self { number: 1, of: 1 };
+
+    /// Parses `2/8`.
+    pub(crate) fn parse(text: &str) -> std::result::Result<Self, &'static str> {
+        let shard = text
+            .split_once('/')
+            .and_then(|(number, of)| Some(Self { number: number.parse().ok()?, of: of.parse().ok()? }));
+        shard
+            .filter(|shard| shard.is_valid())
+            .ok_or("write the number of the shard and the number of shards, such as 2/8")
+    }
+
+    fn is_valid(self) -> bool {
+        (1..=self.of).contains(&self.number) && self.of <= 10_000
+    }
+
+    /// Whether the shard performs this unit of an entry. Entries begin in different shards, so that few runs spread too.
+    pub(super) fn has(self, entry: usize, unit: u64) -> bool {
+        (unit + entry as u64) % self.of == self.number - 1
+    }
+}
+
+impl std::fmt::Display for Shard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}of{}", self.number, self.of)
+    }
+}
+
+/// The first seed of a night: its date, followed by six digits for the number of the run.
+pub(super) fn first_seed(night: &str) -> Result<u64> {
+    let digits = night.replace('-', "");
+    let is_date =
+        night.split('-').map(str::len).eq([4, 2, 2]) && digits.bytes().all(|digit| digit.is_ascii_digit());
+    let date = digits.parse::<u64>().ok().filter(|_| is_date);
+    date.map(|date| date * 1_000_000)
+        .ok_or_else(|| Error::usage(format!("--night {night}: write a date such as 2026-12-22")))
+}

@@ -1,0 +1,138 @@
+//! Series of runs: nights, comparisons, the built-in suites, and `harness test --runs`.
+//!
+//! ```text
+//! suite ─ cases ─ runner ─ work ─ journal ─ summary ─ report
+//!  data   plans    order   runs    lines    outcomes   text
+//! ```
+//!
+//! Each finished unit of work is one line of the journal, and all reports are made from journals alone. So a series that
+//! was interrupted continues, and the journals of several shards merge into the report of the whole series.
+
+mod case;
+mod compare;
+mod document;
+mod examples;
+mod expect;
+mod guided;
+mod history;
+mod journal;
+mod report;
+mod runner;
+pub(crate) mod suite;
+mod summary;
+mod tally;
+mod work;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use systems::error::{Error, Result};
+use systems::program::{sha256, sha256_of};
+
+use crate::child::{cancel_on_signals, print_progress};
+use case::Prepared;
+pub(crate) use compare::DECISIVE;
+pub(crate) use journal::{FILE as JOURNAL, Shard};
+use journal::{Header, Journal, Line};
+pub(crate) use report::Finished;
+use runner::Runner;
+use suite::Suite;
+pub(crate) use summary::{FailOn, Judging};
+
+/// The budget of a suite with an entry that has no number of runs.
+const BUDGET: Duration = Duration::from_secs(3600);
+/// How often a series starts anew because a program under test changes while it runs.
+const RESTARTS_MAX: u32 = 3;
+
+/// How a series runs, and where it writes.
+pub(crate) struct Options {
+    /// The date from which the seeds come, for entries that have no seed.
+    pub night: String,
+    pub shard: Shard,
+    pub budget: Option<Duration>,
+    /// The number of runs at the same time. `None`: as many as the processors sustain.
+    pub jobs: Option<usize>,
+    /// Whether every case gets all its runs, even if its entry is decided.
+    pub is_exhaustive: bool,
+    pub keeps_runs: bool,
+    pub allows_programs: bool,
+    pub results: PathBuf,
+    pub tun: PathBuf,
+    pub judging: Judging,
+}
+
+/// Runs a series, or the rest of an interrupted one.
+///
+/// # Errors
+///
+/// Fails if an entry is invalid or a file cannot be written. Trouble with a single run is part of the result.
+pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
+    let is_open = suite.entries.iter().any(|entry| entry.runs.is_none());
+    let (budget, began) = (options.budget.or(is_open.then_some(BUDGET)), Instant::now());
+    let (night, shard) = (suite.is_night().then(|| options.night.clone()), options.shard);
+    let mut entries = suite.entries.clone();
+    let first_seed = journal::first_seed(&options.night)?;
+    entries.iter_mut().for_each(|entry| entry.seed = entry.seed.or(Some(first_seed)));
+    let label = night.clone().unwrap_or_else(|| digest(&entries)[..8].to_owned());
+    let directory = options.results.join(&suite.name).join(format!("{label}-{shard}"));
+    let harness = sha256(Path::new("/proc/self/exe"))?;
+    for restarts in 0..=RESTARTS_MAX {
+        // This probes the machine, so it must come before the first thread.
+        let cases = Prepared::all(&entries, suite.is_built_in, options)?;
+        let earlier = options.judging.earlier(&options.results, &suite.name, night.as_deref())?;
+        let header = Header {
+            suite: suite.name.clone(),
+            label: label.clone(),
+            shard,
+            harness: harness.clone(),
+            programs: cases.iter().map(Prepared::digest).collect(),
+            entries: entries.clone(),
+        };
+        crate::self_check::test_checkers()?;
+        let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
+        let (journal, done) = Journal::open(&directory, header, budget)?;
+        if restarts == 0 {
+            cancel_on_signals()?;
+        }
+        let runner = Runner::new(&cases, &journal, done, earlier.last(), budget, options);
+        let Some(mut end) = runner.run()? else {
+            print_progress("a program under test has changed");
+            continue;
+        };
+        if let Some(saved) = &suite.saved {
+            end.trouble.extend(examples::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
+        }
+        examples::investigate(&runner, &earlier)?;
+        journal.append(&Line::End(end))?;
+        return report::write(
+            std::slice::from_ref(&directory),
+            Some(&directory),
+            &options.results,
+            &options.judging,
+        );
+    }
+    Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
+}
+
+/// Writes the report of the shards in these directories. A shard that is missing or has not ended is named in it.
+///
+/// # Errors
+///
+/// Fails if a journal is damaged, if a shard is named twice, or if the shards belong to different series.
+pub(crate) fn merge(directories: &[PathBuf], results: &Path, judging: &Judging) -> Result<Finished> {
+    report::write(directories, None, results, judging)
+}
+
+/// Whether the name of a directory ends like that of a shard, as in `2026-12-22-2of8`.
+pub(crate) fn is_named_as_shard(directory: &Path) -> bool {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    name.rsplit_once('-').is_some_and(|(_, shard)| Shard::parse(&shard.replace("of", "/")).is_ok())
+}
+
+fn json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are strings")
+}
+
+fn digest(value: &impl serde::Serialize) -> String {
+    sha256_of(json(value).as_bytes())
+}

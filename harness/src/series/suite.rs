@@ -1,0 +1,405 @@
+//! A suite: the data that says what a series runs and expects. `docs/suites.md` describes the file.
+
+use std::path::{Path, PathBuf};
+
+use raft_kv::bugs::{BUGS, Bug};
+use raft_kv::hash::Hasher;
+use serde::{Deserialize, Deserializer, Serialize, de};
+use serde_json::{Map, Value as Json, json};
+use systems::error::{Error, Result};
+use systems::{file, names};
+
+use super::expect::Expect;
+use crate::spec::RunSpec;
+
+/// The built-in suites that are files, each with its text. The first is the default, which `harness init` writes.
+pub(crate) const FILES: [(&str, &str); 5] = [
+    ("nightly", include_str!("suites/nightly.toml")),
+    ("conformance", include_str!("suites/conformance.toml")),
+    ("finds", include_str!("suites/finds.toml")),
+    ("replication", include_str!("suites/replication.toml")),
+    ("elections", include_str!("suites/elections.toml")),
+];
+/// The measure that is not computed from the history: packets per second between nodes, or simulated messages.
+pub(crate) const PACKETS: &str = "packets_per_s";
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Suite {
+    /// The name of its directory in the results.
+    pub name: String,
+    pub about: String,
+    /// The directory of saved failures that are checked again.
+    pub saved: Option<PathBuf>,
+    pub entries: Vec<Entry>,
+    /// Whether the harness contains it. An entry that this machine cannot run is then no mistake of the user.
+    pub is_built_in: bool,
+    /// Whether entries were selected or changed on the command line.
+    pub is_changed: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub(crate) struct Entry {
+    pub name: String,
+    /// Why this result is expected.
+    pub about: String,
+    #[serde(deserialize_with = "options")]
+    pub run: RunSpec,
+    /// Changes of `run`, such as `pre-vote=off`. Each is a case, and all cases get the same seeds.
+    pub vary: Vec<String>,
+    /// Like `vary`, for cases that must be valid, whatever `expect` says.
+    pub controls: Vec<String>,
+    /// `None`: valid, unless the case has a planted bug, which must then be found.
+    pub expect: Option<Expect>,
+    /// The number of runs of each case. `None`: as many as fit into the budget.
+    pub runs: Option<u64>,
+    /// The first seed. `None`: each night has its own.
+    pub seed: Option<u64>,
+    /// The share of the processor time, relative to other entries.
+    pub weight: Option<u32>,
+    pub search: Option<Search>,
+    /// The measures that the report shows.
+    pub measures: Vec<String>,
+    /// The measures in which the two cases are tested for a difference.
+    pub compare: Vec<String>,
+    /// Whether a run need not reach the situations and bounds of its scenario, which assume Raft.
+    pub faults_only: bool,
+}
+
+/// How the plans of an entry are drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Search {
+    /// Each seed has the plan of a single run
+    Random,
+    /// Tactics that have exposed bugs before choose faults, workloads and clients
+    Guided,
+}
+
+/// An entry with one of its variations.
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    /// The position of the entry.
+    pub entry: usize,
+    /// The entry and the variation.
+    pub name: String,
+    pub variation: String,
+    pub spec: RunSpec,
+    pub expect: Expect,
+    pub is_guided: bool,
+}
+
+fn options<'de, D: Deserializer<'de>>(table: D) -> std::result::Result<RunSpec, D::Error> {
+    let explained = |error: Error| {
+        format!("{}; {}", error.message, error.help.as_deref().unwrap_or("see `harness test --help`"))
+    };
+    RunSpec::from_table(Deserialize::deserialize(table)?).map_err(|error| de::Error::custom(explained(error)))
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct File {
+    about: String,
+    saved: Option<PathBuf>,
+    /// The fields of every entry that does not set them.
+    defaults: Map<String, Json>,
+    entries: Vec<Map<String, Json>>,
+}
+
+impl Suite {
+    /// Reads a file, or returns the built-in suite with this name. The suite `bugs` has more runs if it `is_simulated`.
+    pub(crate) fn find(text: &str, is_simulated: bool) -> Result<Self> {
+        let built_in = |suite| Self { is_built_in: true, ..suite };
+        if text == "bugs" {
+            let about =
+                "each planted bug of raft-kv must be found, and the correct system must cause no alarm"
+                    .to_owned();
+            let entries = BUGS.iter().flat_map(|bug| bug_entries(bug, is_simulated)).collect();
+            return Self::of(text, File { about, entries, ..File::default() }).map(built_in);
+        } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
+            return Self::parse(text, toml).map(built_in);
+        } else if !text.contains(['.', '/']) {
+            return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
+        }
+        let name = Path::new(text).file_stem().unwrap_or_default().to_string_lossy();
+        let name = if names::is_plain_name(&name) { &name } else { "suite" };
+        Self::parse(name, &file::read(Path::new(text))?).map_err(|error| within(text, error))
+    }
+
+    /// The names of the built-in suites.
+    pub(crate) fn names<'a>() -> impl Iterator<Item = &'a str> {
+        FILES.iter().map(|(name, _)| *name).chain(["bugs"])
+    }
+
+    fn parse(name: &str, text: &str) -> Result<Self> {
+        let help = "`harness init` writes an example with comments";
+        Self::of(name, toml::from_str(text).map_err(|error| Error::usage(error).help(help))?)
+    }
+
+    fn of(name: &str, File { about, saved, defaults, entries }: File) -> Result<Self> {
+        let entry = |own: Map<String, Json>| {
+            let place = format!("entry {}", own.get("name").and_then(Json::as_str).unwrap_or_default());
+            let mut fields = Map::new();
+            for mut table in [defaults.clone(), own] {
+                // These words stand for a whole table.
+                match table.get("expect").and_then(Json::as_str) {
+                    Some("valid") => {
+                        fields.insert("expect".to_owned(), json!({})).and(table.remove("expect"))
+                    }
+                    Some("invalid") => fields
+                        .insert("expect".to_owned(), json!({ "violations": ["any"] }))
+                        .and(table.remove("expect")),
+                    _ => None,
+                };
+                merge(&mut fields, table);
+            }
+            // Serde does not name a field with a wrong type.
+            for (field, value) in &fields {
+                Entry::deserialize(json!({ field: value }))
+                    .map_err(|error| Error::usage(format!("{place}: {field}: {error}")))?;
+            }
+            Entry::deserialize(Json::Object(fields)).map_err(Error::usage)
+        };
+        let entries = entries.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
+        cases(&entries)?;
+        Ok(Self { name: name.to_owned(), about, saved, entries, ..Self::default() })
+    }
+
+    /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end with `*`.
+    pub(crate) fn select(&mut self, wanted: &[String]) -> Result<()> {
+        let matches = |entry: &Entry, name: &str| match name.strip_suffix('*') {
+            Some(start) => entry.name.starts_with(start),
+            None => entry.name == name || entry.name.split('/').any(|part| part == name),
+        };
+        if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| matches(entry, name)))
+        {
+            return Err(names::unknown(
+                "entry",
+                name,
+                self.entries.iter().map(|entry| &*entry.name),
+                "--list",
+            ));
+        }
+        self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
+        self.is_changed |= !wanted.is_empty();
+        Ok(())
+    }
+
+    /// Replaces the variations of all entries. One that an entry with `vary` does not list there is a control.
+    pub(crate) fn vary(&mut self, variations: &[String]) {
+        for entry in self.entries.iter_mut().filter(|_| !variations.is_empty()) {
+            let is_listed = |text: &String| {
+                entry.vary.contains(text) || entry.vary.is_empty() && !entry.controls.contains(text)
+            };
+            (entry.vary, entry.controls) = variations.iter().cloned().partition(is_listed);
+            if entry.vary.is_empty() {
+                entry.vary = std::mem::take(&mut entry.controls);
+                entry.expect = Some(Expect::default());
+            }
+            self.is_changed = true;
+        }
+    }
+
+    /// Whether the suite has new seeds every night, so that its failures are compared with those of earlier nights.
+    pub(crate) fn is_night(&self) -> bool {
+        !self.is_changed && self.entries.iter().any(|entry| entry.seed.is_none())
+    }
+}
+
+/// Sets fields, also within tables.
+fn merge(base: &mut Map<String, Json>, fields: Map<String, Json>) {
+    for (name, value) in fields {
+        match (base.get_mut(&name), value) {
+            (Some(Json::Object(base)), Json::Object(fields)) => merge(base, fields),
+            (_, value) => drop(base.insert(name, value)),
+        }
+    }
+}
+
+/// Checks the entries and returns their cases. The controls of an entry come first.
+pub(crate) fn cases(entries: &[Entry]) -> Result<Vec<Case>> {
+    let mut all = Vec::<Case>::new();
+    for (position, entry) in entries.iter().enumerate() {
+        let cases = entry.cases(position).map_err(|error| within(&format!("entry {}", entry.name), error))?;
+        for case in cases {
+            if entry.name.is_empty() || all.iter().any(|other| other.name == case.name) {
+                return Err(Error::usage(format!(
+                    "entry `{}`: each entry and variation needs its own name",
+                    case.name
+                )));
+            }
+            all.push(case);
+        }
+    }
+    if all.is_empty() { Err(Error::usage("the file has no [[entries]]")) } else { Ok(all) }
+}
+
+impl Entry {
+    fn cases(&self, position: usize) -> Result<Vec<Case>> {
+        let known = || checkers::measures::MEASURES.iter().map(|measure| measure.name).chain([PACKETS]);
+        let bounded = self.expect.iter().flat_map(|expect| expect.at_least.keys());
+        let mut measures = self.measures.iter().chain(&self.compare).chain(bounded);
+        if let Some(name) = measures.find(|name| !known().any(|known| known == *name)) {
+            return Err(names::unknown("measure", name, known(), "harness list measures"));
+        }
+        self.expect.iter().try_for_each(Expect::check)?;
+        let plain = [String::new()];
+        let varied = if self.vary.is_empty() { &plain[..] } else { &self.vary };
+        let variations =
+            self.controls.iter().map(|text| (text, true)).chain(varied.iter().map(|text| (text, false)));
+        let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
+        for (is_wrong, mistake) in [
+            (self.weight == Some(0) || self.runs == Some(0), "weight and runs must be at least 1"),
+            (!self.compare.is_empty() && variations.clone().count() != 2, "compare needs exactly two cases"),
+            (
+                is_higher && (self.compare.is_empty() || self.controls.len() != 1),
+                "expect.higher needs compare and one control",
+            ),
+            (
+                self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40)).is_none(),
+                "--seed: choose a smaller seed",
+            ),
+        ] {
+            if is_wrong {
+                return Err(Error::usage(mistake));
+            }
+        }
+        let case = |(variation, is_control): (&String, bool)| {
+            let spec = RunSpec::from_settings(variation)
+                .map_err(|error| within(&format!("`{variation}`"), error))?
+                .over(&self.run);
+            let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm || spec.simulated;
+            if is_chosen && self.search == Some(Search::Guided) {
+                return Err(Error::usage("a guided search chooses its faults, on real processes")
+                    .help("remove faults, scenario, swarm and simulated"));
+            }
+            crate::spec::refuse_unused(
+                "without a scenario",
+                &[("faults-only", self.faults_only && spec.scenario.is_none())],
+            )?;
+            let is_guided =
+                self.search.map_or(!is_chosen && !self.is_measured(), |search| search == Search::Guided);
+            let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
+            let expect =
+                self.expect.clone().or(bug.map(Expect::of_bug)).filter(|_| !is_control).unwrap_or_default();
+            let name =
+                if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
+            Ok(Case { entry: position, name, variation: variation.clone(), spec, expect, is_guided })
+        };
+        variations.map(case).collect()
+    }
+
+    /// Whether the measures of the runs are recorded. All runs then last until their time limit.
+    pub(super) fn is_measured(&self) -> bool {
+        !self.measures.is_empty() || !self.compare.is_empty()
+    }
+}
+
+/// The entries of a planted bug: under the faults that expose it, and under faults that are drawn without knowledge of it.
+fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
+    let spec = |words: &str| RunSpec::from_words(words).expect("a test parses the options of all bugs");
+    // Short runs with little load, so that many fit on one machine. A scenario has its own values.
+    let short = if bug.exposed_by.contains("--scenario") { "" } else { "--time-limit 10s --rate 100" };
+    let all =
+        if is_simulated { "" } else { "--faults all --time-limit 20s --rate 60 --snapshot-entries 100" };
+    // Some bugs cause only elections or messages, each of which a fault could have caused too.
+    let higher = bug.breaks.contains(&"disturbance");
+    let entry = |kind: &str, mut run: RunSpec, real_runs: u32, optional: bool| {
+        run.cluster.bug = Some(bug.name.to_owned());
+        let Json::Object(entry) = json!({
+            "name": format!("{}/{kind}", bug.name),
+            "about": bug.about,
+            "run": run,
+            "controls": ["bug="],
+            "expect": Expect { optional, higher, ..Expect::of_bug(bug) },
+            "compare": if higher { vec!["leader_changes", "term_rise", PACKETS] } else { Vec::new() },
+            "runs": if is_simulated { 1000 } else { real_runs },
+            "search": Search::Random,
+            // Each bug has its own seeds, so that no control run repeats another.
+            "seed": Hasher::default().field(bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1,
+        }) else {
+            unreachable!("this is an object")
+        };
+        entry
+    };
+    [
+        entry("exposing", spec(bug.exposed_by).over(&spec(short)), 5, false),
+        entry("all-faults", spec(all), 1, true),
+    ]
+}
+
+/// Puts the place of an error before its message.
+pub(super) fn within(place: &str, error: Error) -> Error {
+    Error { message: format!("{place}: {}", error.message), ..error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_names_the_entry_and_the_field() {
+        for (fields, error) in [
+            ("run = { fault = 'kill' }", "entry a: run: there is no option `--fault`"),
+            ("runs = 'many'", "entry a: runs: invalid type"),
+            ("expect = { violations = ['linearisable'] }", "entry a: there is no checker `linearisable`"),
+            ("vary = ['nodes=3', 'nodes=3']", "its own name"),
+            ("measures = ['speed']", "there is no measure `speed`"),
+            ("search = 'guided'\nrun = { faults = 'kill' }", "chooses its faults"),
+        ] {
+            let message =
+                Suite::parse("n", &format!("[[entries]]\nname = 'a'\n{fields}")).expect_err(fields).message;
+            assert!(message.contains(error), "{message}");
+        }
+    }
+
+    #[test]
+    fn an_entry_keeps_the_defaults_that_it_does_not_set() {
+        let defaults =
+            "defaults = { expect = 'invalid', run = { system = 'quorum', param = { r = 1, w = 1 } } }";
+        let entries =
+            "entries = [{ name = 'a', run = {} }, { name = 'b', expect = 'valid', run.param.w = 2 }]";
+        let cases =
+            cases(&Suite::parse("n", &format!("{defaults}\n{entries}")).expect("it is valid").entries)
+                .expect("it is valid");
+        assert_eq!(
+            (&*cases[0].spec.to_options().replace('\'', ""), cases[0].expect.is_flaw()),
+            ("--system quorum --param r=1,w=1", true)
+        );
+        assert_eq!(
+            (&*cases[1].spec.to_options().replace('\'', ""), cases[1].expect.is_flaw()),
+            ("--system quorum --param r=1,w=2", false)
+        );
+    }
+
+    #[test]
+    fn only_an_entry_without_faults_is_guided() {
+        let is_guided = |run: &str| {
+            let suite = Suite::parse("n", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}")).expect(run);
+            cases(&suite.entries).expect(run)[0].is_guided
+        };
+        assert_eq!(["nodes = 3", "faults = 'all'", "simulated = true"].map(is_guided), [true, false, false]);
+    }
+
+    #[test]
+    fn an_unlisted_version_of_a_find_must_be_valid() {
+        let mut suite = Suite::find("finds", false).expect("it is built in");
+        suite.select(&["etcd-lost-write".to_owned()]).expect("it exists");
+        suite.vary(&["system=etcd@3.4.23".to_owned(), "system=etcd@3.5.1".to_owned()]);
+        let cases = cases(&suite.entries).expect("they are valid");
+        assert_eq!(cases.iter().map(|case| case.expect.is_flaw()).collect::<Vec<_>>(), [false, true]);
+    }
+
+    #[test]
+    fn every_find_has_a_page_with_links_to_it() {
+        for Entry { name, .. } in Suite::find("finds", false).expect("it is built in").entries {
+            let read = |path: &str| {
+                std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
+            };
+            assert!(read(&format!("docs/finds/{name}.md")).contains(&format!("harness suite finds {name}")));
+            for index in ["README.md", "docs/finds.md", "docs/SUMMARY.md"] {
+                assert!(read(index).contains(&format!("finds/{name}.md")), "{index} lacks {name}");
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! The result of a series as data, from the journals of its shards. It is saved as `summary.json`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use checkers::Verdict;
+use serde::Serialize;
+use systems::error::{Error, Result};
+
+use super::compare;
+use super::examples::is_violation;
+use super::history::{self, Night, Row, State};
+use super::journal::{self, Header, Line, Shard};
+use super::suite::{Case, cases};
+use super::tally::{Tally, add_group};
+use crate::signature::Signature;
+
+/// Which failures determine the exit status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum FailOn {
+    /// Failures that earlier nights did not have
+    New,
+    /// All failures
+    Any,
+}
+
+/// How the failures of a night are compared with earlier nights.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct Judging {
+    /// Directory with one small file per night, which shows whether a failure is new [default: RESULTS/SUITE/history]
+    #[arg(long, value_name = "DIR")]
+    pub history: Option<PathBuf>,
+    /// Failures that determine the exit status of a night [default: new]
+    #[arg(long, value_name = "new|any", hide_possible_values = true)]
+    pub fail_on: Option<FailOn>,
+}
+
+impl Judging {
+    pub(super) fn history(&self, results: &Path, suite: &str) -> PathBuf {
+        self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
+    }
+
+    /// The nights before this one, oldest first. A series that is no night has none.
+    pub(super) fn earlier(&self, results: &Path, suite: &str, night: Option<&str>) -> Result<Vec<Night>> {
+        night.map_or(Ok(Vec::new()), |night| history::read(&self.history(results, suite), night))
+    }
+}
+
+/// What the runs of a case say about its expectation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Outcome {
+    AsExpected,
+    /// A run has a violation that the case does not allow.
+    Violated,
+    /// A run is unknown.
+    Unknown,
+    /// No run has shown the expected flaw.
+    Missed,
+    /// The case has too few runs with a result.
+    Untested,
+    /// The flaw was not shown, but it is optional, or other shards decide.
+    Open,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct CaseResult {
+    #[serde(skip)]
+    pub case: Case,
+    pub name: String,
+    pub options: String,
+    pub outcome: Outcome,
+    /// Whether the runs fall short of what the case asks for, also if they have a violation.
+    pub is_incomplete: bool,
+    /// Why the case has not got all its runs.
+    pub unfinished: Option<String>,
+    #[serde(flatten)]
+    pub tally: Tally,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Summary {
+    pub format: u32,
+    /// The worst result, also of known failures.
+    pub verdict: Verdict,
+    /// 1 after a violation, otherwise 255 after trouble, otherwise 2 if something is unknown. Known failures may not count.
+    pub status: u8,
+    #[serde(flatten)]
+    pub header: Header,
+    /// What the harness could not do, and the shards that are missing.
+    pub trouble: Vec<String>,
+    pub cases: Vec<CaseResult>,
+    pub failures: Vec<Row>,
+    /// The rows of each entry that is a comparison.
+    pub comparisons: BTreeMap<String, Vec<compare::Row>>,
+    /// What the repetitions of examples have shown.
+    pub remarks: Vec<(Signature, String)>,
+    /// The history, which ends with this series.
+    #[serde(skip)]
+    pub nights: Vec<Night>,
+}
+
+impl Summary {
+    /// Reads the journals. If they are `merged`, they must be all shards of their series.
+    pub(super) fn of(
+        directories: &[PathBuf],
+        is_merged: bool,
+        results: &Path,
+        judging: &Judging,
+    ) -> Result<Self> {
+        let (mut trouble, mut remarks, mut unfinished) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (mut headers, mut tallies) = (Vec::<Header>::new(), BTreeMap::<usize, Tally>::new());
+        for directory in directories {
+            if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
+                trouble.push(format!("{} contains no journal", directory.display()));
+                continue;
+            }
+            let (header, lines, _) = journal::read(directory)?;
+            headers.iter().try_for_each(|other| check_same_series(directory, &header, other))?;
+            match lines.last() {
+                Some(Line::End(end)) if !end.is_interrupted => {
+                    trouble.extend(end.trouble.clone());
+                    unfinished.extend(end.unfinished.clone());
+                }
+                _ if header.shard == Shard::WHOLE => {
+                    trouble.push("the series was interrupted; the same command continues it".to_owned());
+                }
+                _ => trouble.push(format!(
+                    "shard {} has not ended: it was interrupted or killed, or still runs",
+                    header.shard
+                )),
+            }
+            for line in lines {
+                match line {
+                    Line::Work(mut record) => {
+                        let runs = record.tally.samples.values_mut().flat_map(|sample| &mut sample.run);
+                        runs.for_each(|run| *run = directory.join(&run));
+                        tallies.entry(record.case).or_default().add(record.tally);
+                    }
+                    Line::Example(signature, remark) => remarks.push((signature, remark)),
+                    Line::Header(_) | Line::End(_) => (),
+                }
+            }
+            headers.push(header);
+        }
+        let mut header = headers
+            .first()
+            .cloned()
+            .ok_or_else(|| Error::usage(trouble.join("\n")).help("name the directories of the shards"))?;
+        if is_merged {
+            let all = (1..=header.shard.of).map(|number| Shard { number, ..header.shard });
+            let missing = all.filter(|shard| headers.iter().all(|known| known.shard != *shard));
+            trouble.extend(missing.map(|shard| format!("shard {shard} is missing")));
+            header.shard = Shard::WHOLE;
+        }
+        let cases = cases(&header.entries)?;
+        let tallies =
+            (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect::<Vec<_>>();
+        let mut night = Night { night: header.label.clone(), ..Night::default() };
+        let (mut comparisons, mut all) = (BTreeMap::new(), Vec::new());
+        for (position, (case, tally)) in cases.into_iter().zip(tallies.iter().cloned()).enumerate() {
+            let entry = &header.entries[case.entry];
+            if !entry.compare.is_empty() && !comparisons.contains_key(&entry.name) {
+                comparisons
+                    .insert(entry.name.clone(), compare::rows(entry, &tallies[position..position + 2]));
+            }
+            let is_higher =
+                comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
+            let unfinished = unfinished.remove(&position);
+            let outcome =
+                outcome(&case, &tally, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
+            let is_incomplete = matches!(outcome, Outcome::Missed | Outcome::Untested);
+            let outcome = if tally.failures.iter().any(is_violation) { Outcome::Violated } else { outcome };
+            // With some planted bugs, a cluster does not even boot.
+            trouble.extend(
+                tally
+                    .errors
+                    .iter()
+                    .filter(|_| case.spec.cluster.bug.is_none() || tally.runs == 0)
+                    .map(|error| format!("{}: {error}", case.name)),
+            );
+            night.runs.insert(case.name.clone(), tally.runs);
+            tally.failures.iter().for_each(|group| add_group(&mut night.failures, group.clone()));
+            all.push(CaseResult {
+                name: case.name.clone(),
+                options: case.spec.to_options(),
+                case,
+                outcome,
+                is_incomplete,
+                unfinished,
+                tally,
+            });
+        }
+        let of_nights = [
+            ("--history", judging.history.is_some()),
+            ("--fail-on new", judging.fail_on == Some(FailOn::New)),
+        ];
+        crate::spec::refuse_unused(
+            "for a series that is no night",
+            if header.night().is_some() { &[] } else { &of_nights },
+        )?;
+        let mut nights = judging.earlier(results, &header.suite, header.night())?;
+        nights.push(night);
+        let failures = history::rows(&nights);
+        let is_unclear = !trouble.is_empty() || all.iter().any(|case| case.is_incomplete);
+        let worst = |counts: &dyn Fn(&Row) -> bool| {
+            let seen = failures
+                .iter()
+                .filter(|row| row.last == header.label && counts(row))
+                .map(|row| row.group.verdict);
+            seen.fold(if is_unclear { Verdict::Unknown } else { Verdict::Valid }, Verdict::max)
+        };
+        let status = match worst(&|row| judging.fail_on == Some(FailOn::Any) || row.state == State::New) {
+            Verdict::Invalid => 1,
+            _ if !trouble.is_empty() => 255,
+            Verdict::Unknown => 2,
+            Verdict::Valid => 0,
+        };
+        Ok(Self {
+            format: 1,
+            verdict: worst(&|_| true),
+            status,
+            header,
+            trouble,
+            cases: all,
+            failures,
+            comparisons,
+            remarks,
+            nights,
+        })
+    }
+}
+
+fn check_same_series(directory: &Path, header: &Header, other: &Header) -> Result<()> {
+    let has_other_programs = header
+        .programs
+        .iter()
+        .zip(&other.programs)
+        .any(|(one, other)| one.is_some() && other.is_some() && one != other);
+    let shard = Shard { number: other.shard.number, ..header.shard };
+    let reason = if has_other_programs
+        || (Header { shard, programs: other.programs.clone(), ..header.clone() }) != *other
+    {
+        format!("this shard differs from the others in {}", header.difference(other))
+    } else if header.shard == other.shard {
+        format!("shard {} is named twice", header.shard)
+    } else {
+        return Ok(());
+    };
+    Err(Error::usage(format!("{}: {reason}", directory.display())).help("name each shard of one series once"))
+}
+
+/// The outcome, apart from unexpected violations.
+fn outcome(case: &Case, tally: &Tally, is_higher: bool, is_unfinished: bool, is_whole: bool) -> Outcome {
+    let (worst, expect) = (tally.failures.iter().map(|group| group.verdict).max(), &case.expect);
+    // Some runs of a guided search always miss their aim.
+    let unknown_max = if case.is_guided { tally.runs.div_ceil(2) } else { tally.runs };
+    match worst {
+        _ if tally.hits > 0 || expect.higher && is_higher => Outcome::AsExpected,
+        _ if !is_whole && !is_unfinished && (expect.is_flaw() || tally.runs == 0) => Outcome::Open,
+        _ if tally.runs == 0 => Outcome::Untested,
+        _ if expect.optional && !is_unfinished => Outcome::Open,
+        _ if expect.optional => Outcome::Untested,
+        _ if expect.is_flaw() => Outcome::Missed,
+        _ if is_unfinished || tally.unknown >= unknown_max => Outcome::Untested,
+        Some(_) => Outcome::Unknown,
+        None => Outcome::AsExpected,
+    }
+}

@@ -1,0 +1,155 @@
+//! What some runs of one case have shown and covered. Tallies add up in any order, so shards and resumed series agree.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use checkers::history::{Event, FaultPhase, Outcome, Time};
+use checkers::{Evidence, Summary, Verdict};
+use serde::{Deserialize, Serialize};
+
+use crate::left_out::LeftOut;
+use crate::plan::Plan;
+use crate::signature::Signature;
+
+/// Maximum number of seeds that are listed for each signature.
+const SEEDS_MAX: usize = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Tally {
+    /// The number of runs with a verdict, and of those that are invalid or unknown.
+    pub runs: u64,
+    pub invalid: u64,
+    pub unknown: u64,
+    /// The number of runs that have shown the expected violation.
+    pub hits: u64,
+    /// The elapsed time and the processor time, in seconds.
+    pub seconds: f64,
+    pub cpu_s: f64,
+    pub leader_changes: u64,
+    pub covered: Coverage,
+    /// What all of the runs have left out. `None` if there is no run.
+    pub left_out: Option<LeftOut>,
+    /// The findings that count against the case, and the others that are not valid, sorted by signature.
+    pub failures: Vec<Group>,
+    pub tolerated: Vec<Group>,
+    /// The measures of each run, by seed, if the entry is measured.
+    pub samples: BTreeMap<u64, Sample>,
+    /// The errors after which a run was attempted again, and those of runs that remained without a verdict.
+    pub first_errors: BTreeSet<String>,
+    pub errors: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub verdict: Verdict,
+    /// The directory of a run on real processes. In the journal, it is relative to the directory of the series.
+    pub run: Option<PathBuf>,
+    pub values: BTreeMap<String, f64>,
+}
+
+/// Findings with the same signature.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Group {
+    pub signature: Signature,
+    pub verdict: Verdict,
+    /// The number of runs in each case.
+    pub cases: BTreeMap<String, u64>,
+    /// Some of the seeds, each with its case.
+    pub seeds: BTreeSet<(String, u64)>,
+    /// What happened in the first of them.
+    pub summary: String,
+}
+
+/// A dimension of the coverage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Kind {
+    /// Installed injections. A fault that was planned but never installed has the number 0.
+    Faults,
+    /// Different faults that were in force at the same time, named by [`pair`].
+    Pairs,
+    Situations,
+    Tactics,
+    Workloads,
+    Scenarios,
+    /// Promises that a run lacked the evidence for.
+    NotChecked,
+}
+
+/// How often each item was covered: faults in injections, all others in runs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Coverage(pub BTreeMap<Kind, BTreeMap<String, u64>>);
+
+/// The name of a pair of faults, in either order.
+pub(super) fn pair(one: &str, other: &str) -> String {
+    format!("{}+{}", one.min(other), one.max(other))
+}
+
+impl Coverage {
+    /// The faults of one run. They are taken from the evidence, not from the plan.
+    pub(super) fn of(plan: &Plan, evidence: &Evidence, summary: &Summary) -> Self {
+        let mut coverage = Self::default();
+        plan.schedule.steps.iter().for_each(|step| coverage.add(Kind::Faults, &step.fault, 0));
+        summary.faults.iter().for_each(|fault| coverage.add(Kind::Faults, &fault.name, fault.installed));
+        let mut spans = BTreeMap::new();
+        for (_, event) in evidence.history.incidents() {
+            let Event::Fault { injection, fault, phase, began, receipt, .. } = event else { continue };
+            if *phase == FaultPhase::Heal {
+                spans.entry(injection).and_modify(|(_, _, until)| *until = *began);
+            } else if receipt.outcome == Outcome::Installed {
+                spans.insert(injection, (fault, *began, Time::MAX));
+            }
+        }
+        let pairs = spans.values().flat_map(|&(fault, from, until)| {
+            let others = spans
+                .values()
+                .filter(move |(other, began, _)| *other != fault && (from..until).contains(began));
+            others.map(move |(other, ..)| (pair(fault, other), 1))
+        });
+        coverage.0.insert(Kind::Pairs, pairs.collect());
+        coverage
+    }
+
+    pub(super) fn add(&mut self, kind: Kind, name: &str, times: u64) {
+        *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
+    }
+
+    pub(super) fn times(&self, kind: Kind, name: &str) -> u64 {
+        self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
+    }
+}
+
+impl Tally {
+    pub(super) fn add(&mut self, other: Self) {
+        self.runs += other.runs;
+        self.invalid += other.invalid;
+        self.unknown += other.unknown;
+        self.hits += other.hits;
+        self.seconds += other.seconds;
+        self.cpu_s += other.cpu_s;
+        self.leader_changes += other.leader_changes;
+        for (kind, items) in other.covered.0 {
+            items.iter().for_each(|(name, times)| self.covered.add(kind, name, *times));
+        }
+        self.left_out = self.left_out.take().into_iter().chain(other.left_out).reduce(LeftOut::common);
+        other.failures.into_iter().for_each(|group| add_group(&mut self.failures, group));
+        other.tolerated.into_iter().for_each(|group| add_group(&mut self.tolerated, group));
+        self.samples.extend(other.samples);
+        self.first_errors.extend(other.first_errors);
+        self.errors.extend(other.errors);
+    }
+}
+
+/// Adds findings to the group with their signature.
+pub(super) fn add_group(groups: &mut Vec<Group>, group: Group) {
+    let known = match groups.binary_search_by(|known| known.signature.cmp(&group.signature)) {
+        Ok(position) => &mut groups[position],
+        Err(position) => return groups.insert(position, group),
+    };
+    group.cases.into_iter().for_each(|(case, runs)| *known.cases.entry(case).or_default() += runs);
+    known.verdict = known.verdict.max(group.verdict);
+    if group.seeds.first() < known.seeds.first() {
+        known.summary = group.summary;
+    }
+    known.seeds = known.seeds.union(&group.seeds).take(SEEDS_MAX).cloned().collect();
+}

@@ -1,0 +1,239 @@
+//! Performs a unit of work, and compares each of its runs with the expectation.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use checkers::history::Phase;
+use checkers::measures::measure;
+use checkers::{Evidence, Finding, Summary, Verdict, situations};
+use nix::time::{ClockId, clock_gettime};
+use systems::error::Result;
+
+use super::examples;
+use super::expect::known_find;
+use super::journal::Record;
+use super::runner::{Runner, Unit};
+use super::suite::PACKETS;
+use super::tally::{Coverage, Group, Kind, Sample, Tally, add_group};
+use crate::child::{self, is_interrupted};
+use crate::judge::read_evidence;
+use crate::plan::Plan;
+use crate::run_dir::RunDir;
+use crate::signature::{Signature, is_of_kind};
+use crate::simulation::{self, simulate};
+
+/// Situations are counted only in this many simulated runs of a case, because that takes longer than the run.
+pub(super) const OBSERVED_RUNS: u64 = 1000;
+
+/// A judged run.
+struct Judged<'a> {
+    plan: &'a Plan,
+    evidence: &'a Evidence,
+    findings: &'a [Finding],
+    /// `None` in the simulation.
+    run: Option<&'a RunDir>,
+    /// The packets between nodes, or the simulated messages.
+    packets: Option<u64>,
+}
+
+impl Runner<'_> {
+    /// Performs a unit. A run that ends without a verdict is attempted once more.
+    pub(super) fn perform(&self, unit: &Unit) -> Record {
+        let own_cpu =
+            || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
+        let (began, cpu_before, mut tally, mut run) = (Instant::now(), own_cpu(), Tally::default(), None);
+        for seed in unit.seeds.clone().take_while(|_| !is_interrupted()) {
+            let attempts = self.attempt(unit.case, seed).or_else(|error| {
+                tally.first_errors.insert(format!("seed {seed}: {error}"));
+                if is_interrupted() { Err(error) } else { self.attempt(unit.case, seed) }
+            });
+            match attempts {
+                Ok((of_run, kept)) => run = (tally.add(of_run), kept).1,
+                Err(error) => drop(tally.errors.insert(format!("seed {seed}: {error}"))),
+            }
+        }
+        if unit.number.is_none() {
+            // A repeated failure is no random sample, so it does not change the counts from which rates are computed.
+            tally.failures.iter_mut().flat_map(|group| group.cases.values_mut()).for_each(|runs| *runs = 0);
+            tally = Tally { failures: tally.failures, errors: tally.errors, ..Tally::default() };
+        }
+        tally.seconds = began.elapsed().as_secs_f64();
+        tally.cpu_s += own_cpu().saturating_sub(cpu_before).as_secs_f64();
+        Record {
+            case: unit.case,
+            unit: unit.number,
+            seed: unit.seeds.start,
+            run,
+            ended_s: self.elapsed_s(),
+            tally,
+        }
+    }
+
+    /// Performs one run. Returns its directory too, if that is kept.
+    fn attempt(&self, case: usize, seed: u64) -> Result<(Tally, Option<PathBuf>)> {
+        let (prepared, entry, directory) = (&self.cases[case], self.entry(case), &self.journal.directory);
+        let covered = if prepared.case.is_guided {
+            self.state().tallies[case].covered.clone()
+        } else {
+            Coverage::default()
+        };
+        let first = &self.cases[self.cases_of(prepared.case.entry).start];
+        let (tactic, plan) = prepared.plan(entry, first, seed, &covered)?;
+        let is_first = |group: &&Group| {
+            self.state().examples.insert(group.signature.clone())
+                && !examples::exists(directory, &group.signature)
+        };
+        let Some(config) = prepared.config() else {
+            let recording = simulate(&plan)?;
+            let (evidence, packets) = (&recording.evidence, Some(recording.messages));
+            let tally = self.tally(
+                case,
+                &Judged { plan: &plan, evidence, findings: &recording.judge(), run: None, packets },
+            );
+            for group in tally.failures.iter().filter(is_first) {
+                simulation::save(&directory.join(examples::path(&group.signature)), &plan)?;
+            }
+            return Ok((tally, None));
+        };
+        let runner = child::Runner {
+            results: directory.join("runs"),
+            tun: self.options.tun.clone(),
+            keep_going: entry.is_measured(),
+        };
+        let child::RunResult { found, run, cpu_s } = runner.run(&config.admit(plan.clone())?)?;
+        let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
+        let mut tally = self.tally(
+            case,
+            &Judged { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
+        );
+        tally.cpu_s = cpu_s;
+        found.not_checked.iter().for_each(|item| {
+            tally.covered.add(Kind::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
+        });
+        if let Some(tactic) = tactic {
+            tally.covered.add(Kind::Tactics, tactic, 1);
+            tally.covered.add(Kind::Workloads, &plan.workload, 1);
+            plan.scenario
+                .iter()
+                .filter(|name| *name != tactic)
+                .for_each(|name| tally.covered.add(Kind::Scenarios, name, 1));
+        }
+        let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
+        for group in tally.failures.iter().chain(&tally.tolerated).filter(is_first) {
+            examples::copy(&run, &directory.join(examples::path(&group.signature)))?;
+            // Only the complete run has the data of the nodes and the packets.
+            is_kept |= tally.failures.contains(group);
+        }
+        let inside = directory
+            .canonicalize()
+            .ok()
+            .and_then(|root| Some(run.path().strip_prefix(root).ok()?.to_owned()));
+        let kept = inside.filter(|_| is_kept);
+        tally.samples.values_mut().for_each(|sample| sample.run.clone_from(&kept));
+        if is_kept { Ok(()) } else { run.remove() }.map(|()| (tally, kept))
+    }
+
+    fn tally(&self, case: usize, judged: &Judged<'_>) -> Tally {
+        let &Judged { plan, evidence, findings, run, .. } = judged;
+        let (entry, known) = (self.entry(case), &self.cases[case].case);
+        let (expect, summary) = (&known.expect, Summary::of(evidence));
+        let values = if entry.is_measured() || !expect.at_least.is_empty() {
+            measures(judged)
+        } else {
+            BTreeMap::new()
+        };
+        let mut verdict = checkers::verdict(findings);
+        let is_too_low =
+            |(name, least): &(&String, &u64)| values.get(*name).is_none_or(|value| *value < **least as f64);
+        let too_low = expect.at_least.iter().find(is_too_low).filter(|_| verdict == Verdict::Valid).map(
+            |(name, least)| {
+                verdict = Verdict::Unknown;
+                let summary = format!(
+                    "{name} was {}, less than {least}",
+                    values.get(name).map_or("not measured".to_owned(), |value| format!("{value:.0}"))
+                );
+                Finding {
+                    checker: "expect".to_owned(),
+                    verdict,
+                    summary,
+                    anomalies: Vec::new(),
+                    checked: BTreeMap::new(),
+                    not_checked: Vec::new(),
+                    is_skipped: false,
+                }
+            },
+        );
+        let hit = findings
+            .iter()
+            .find(|finding| is_of_kind(finding, &expect.violations))
+            .filter(|_| expect.fits(evidence, run));
+        let mut tally = Tally {
+            runs: 1,
+            invalid: (verdict == Verdict::Invalid).into(),
+            unknown: (verdict == Verdict::Unknown).into(),
+            hits: hit.is_some().into(),
+            leader_changes: summary.leader_changes,
+            covered: Coverage::of(plan, evidence, &summary),
+            left_out: Some(plan.left_out.clone()),
+            samples: entry
+                .is_measured()
+                .then_some((plan.seed, Sample { verdict, run: None, values }))
+                .into_iter()
+                .collect(),
+            ..Tally::default()
+        };
+        if run.is_some() || plan.seed.wrapping_sub(entry.seed.unwrap_or(0)) < OBSERVED_RUNS {
+            let observed = situations::observe(evidence).into_iter().filter(situations::Observed::reached);
+            observed.for_each(|situation| tally.covered.add(Kind::Situations, situation.name, 1));
+        }
+        for item in checkers::finding::not_checked(findings).into_iter().filter(|_| run.is_none()) {
+            tally.covered.add(Kind::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
+        }
+        let label = plan.system_label();
+        let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
+        let group = |finding: &Finding| {
+            let mut signature = Signature::of(
+                &format!("{}{bug}", label.split('@').next().unwrap_or_default()),
+                finding,
+                evidence,
+            );
+            // A known find must not hide another failure that has the same signature.
+            if let Some(find) = run.and_then(|run| known_find(&label, finding, evidence, run)) {
+                signature.shape = format!("like {find}");
+            }
+            let (cases, seeds) = ([(known.name.clone(), 1)].into(), [(known.name.clone(), plan.seed)].into());
+            Group { signature, verdict, cases, seeds, summary: finding.summary.clone() }
+        };
+        // A search for a flaw, the control of a planted bug, and a search with guessed faults have runs that miss their aim.
+        let is_tolerated = |finding: &&Finding| {
+            expect.allows(finding)
+                || verdict == Verdict::Unknown
+                    && (expect.is_flaw()
+                        || known.is_guided
+                        || entry.run.cluster.bug.is_some() && known.spec.cluster.bug.is_none())
+        };
+        let deciding = findings
+            .iter()
+            .chain(&too_low)
+            .filter(|finding| finding.verdict == verdict && verdict != Verdict::Valid);
+        let (tolerated, failures): (Vec<_>, Vec<_>) = deciding.partition(is_tolerated);
+        // The findings are in causal order, so later ones are often consequences of the first. A crash can have its own cause.
+        let failures =
+            failures.iter().enumerate().filter(|(nth, finding)| *nth == 0 || finding.checker == "crashes");
+        failures.for_each(|(_, finding)| add_group(&mut tally.failures, group(finding)));
+        tally.tolerated.extend(hit.or(tolerated.first().copied()).map(group));
+        tally
+    }
+}
+
+fn measures(&Judged { evidence, packets, .. }: &Judged<'_>) -> BTreeMap<String, f64> {
+    let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
+    let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
+    let packets = packets.map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));
+    measure(evidence)
+        .into_iter()
+        .filter_map(|measured| Some((measured.measure, measured.value?)))
+        .chain(packets)
+        .collect()
+}

@@ -1,0 +1,76 @@
+//! The syntax of durations in options and suites: a whole number with one of the units `ms`, `s`, `m` and `h`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+const UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+/// A duration of at most a week, in milliseconds. A number without a unit means seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "Json", into = "String")]
+pub struct Span<const NEEDS_UNIT: bool = false>(pub u64);
+
+/// A duration for which `500` could be mistaken for milliseconds, and so needs its unit.
+pub type Timeout = Span<true>;
+
+impl<const NEEDS_UNIT: bool> FromStr for Span<NEEDS_UNIT> {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const EXPECTED: &str = "write a whole number with a unit, such as 500ms, 30s, 10m or 2h";
+        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+        let unit = if unit.is_empty() && !NEEDS_UNIT { "s" } else { unit };
+        let (_, unit_ms) = UNITS.into_iter().find(|(name, _)| *name == unit).ok_or(EXPECTED)?;
+        let ms = number.parse::<u64>().map_err(|_| EXPECTED)?.saturating_mul(unit_ms);
+        if ms > WEEK_MS { Err("choose at most a week") } else { Ok(Self(ms)) }
+    }
+}
+
+impl<const NEEDS_UNIT: bool> TryFrom<Json> for Span<NEEDS_UNIT> {
+    type Error = &'static str;
+
+    fn try_from(value: Json) -> Result<Self, Self::Error> {
+        value.as_str().map_or_else(|| value.to_string().parse(), str::parse)
+    }
+}
+
+impl<const NEEDS_UNIT: bool> fmt::Display for Span<NEEDS_UNIT> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (unit, unit_ms) =
+            UNITS.into_iter().find(|(_, ms)| self.0.is_multiple_of(*ms)).unwrap_or(("ms", 1));
+        write!(f, "{}{unit}", self.0 / unit_ms)
+    }
+}
+
+impl<const NEEDS_UNIT: bool> From<Span<NEEDS_UNIT>> for String {
+    fn from(span: Span<NEEDS_UNIT>) -> Self {
+        span.to_string()
+    }
+}
+
+impl From<Span> for Duration {
+    fn from(span: Span) -> Self {
+        Self::from_millis(span.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_have_one_syntax() {
+        for (text, ms) in [("1500ms", 1500), ("90s", 90_000), ("2m", 120_000), ("3h", 10_800_000)] {
+            assert_eq!((text.parse(), Span::<true>(ms).to_string()), (Ok(Span::<true>(ms)), text.to_owned()));
+        }
+        assert_eq!("30".parse(), Ok(Span::<false>(30_000)));
+        for wrong in ["", "500", "s", "-1s", "1.5s", "1 s", "169h", "99999999999999999999s", "é"] {
+            assert!(wrong.parse::<Timeout>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,466 @@
+//! Tests series of runs through `test`, `compare`, `suite` and `report`. The assertions read journals, plans and summaries.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value as Json, json};
+
+use crate::common::{Scratch, object, shown, wait_for};
+
+/// The options of a short, valid run on real processes.
+const CALM: &str = "faults=none,nodes=3,time-limit=2s,rate=30";
+const CALM_WORDS: &str = "--faults none --nodes 3 --time-limit 2s --rate 30";
+const NIGHT: &str = "nightly --night 2026-12-05 --runs 6";
+/// Leases are unsafe if clocks are skewed, so these runs fail with most seeds.
+const LEASES: &str =
+    "simulated = true, reads = 'lease', scenario = 'slow-leader-is-cut-off', nodes = 3, rate = 5";
+const KILLS: &str = "simulated = true, faults = 'kill:follower', nodes = 3, time-limit = '5s', rate = 10";
+
+/// A working directory with its own cache, so that no consent is known.
+struct Place(Scratch);
+
+impl Place {
+    fn new(name: &str) -> Self {
+        Self(Scratch::new(&format!("series-{name}")))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.path(name).parent().expect("a parent")).expect("the directory is ours");
+        fs::write(self.path(name), text).expect("the directory is ours");
+    }
+
+    /// Writes a `nightly.toml` with one entry.
+    fn entry(&self, run: &str) {
+        self.write("nightly.toml", &format!("[[entries]]\nname = 'a'\nrun = {{ {run} }}\n"));
+    }
+
+    fn start_as(&self, program: &Path, words: &str) -> Child {
+        let mut command = Command::new(program);
+        command
+            .args(words.split_whitespace())
+            .current_dir(self.0.path())
+            .env("HARNESS_CACHE", self.path("cache"));
+        command
+            .env_remove("GITHUB_STEP_SUMMARY")
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the harness starts")
+    }
+
+    fn start(&self, words: &str) -> Child {
+        self.start_as(env!("CARGO_BIN_EXE_harness").as_ref(), words)
+    }
+
+    /// Runs a command, which must end with this status and print this text.
+    #[track_caller]
+    fn ends(&self, words: &str, status: i32, text: &str) -> Output {
+        ends(self.start(words), status, text)
+    }
+
+    /// The files with this name in all subdirectories, sorted.
+    fn find(&self, name: &str) -> Vec<PathBuf> {
+        let (mut open, mut found) = (vec![self.path("results")], Vec::new());
+        while let Some(path) = open.pop() {
+            open.extend(
+                fs::read_dir(&path)
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+                    .filter(|file| !file.path().is_symlink())
+                    .map(|file| file.path()),
+            );
+            found.extend(path.ends_with(name).then_some(path));
+        }
+        found.sort();
+        found
+    }
+
+    /// The finished units in all journals.
+    fn units(&self) -> Vec<Json> {
+        let texts = self
+            .find("journal.jsonl")
+            .into_iter()
+            .filter_map(|path| fs::read_to_string(path).ok())
+            .collect::<Vec<_>>();
+        let lines = texts
+            .iter()
+            .flat_map(|text| text.lines())
+            .filter_map(|line| serde_json::from_str::<Json>(line).ok());
+        lines.filter_map(|line| line.get("work").cloned()).collect()
+    }
+
+    fn plans(&self) -> Vec<Json> {
+        self.find("plan.json")
+            .iter()
+            .map(|path| serde_json::from_slice(&fs::read(path).expect("a plan")).expect("JSON"))
+            .collect()
+    }
+}
+
+#[track_caller]
+fn ends(child: Child, status: i32, text: &str) -> Output {
+    let output = child.wait_with_output().expect("it is our child");
+    assert!(
+        output.status.code() == Some(status) && shown(&output).contains(text),
+        "{status}, {text}: {}",
+        shown(&output)
+    );
+    output
+}
+
+/// One field of each case in a summary.
+fn column(summary: &Json, field: &str) -> Json {
+    summary["cases"].as_array().expect("a list").iter().map(|case| case[field].clone()).collect()
+}
+
+/// Interrupts one of two shards, continues it, and merges both. Each of the `cases` must have got its four seeds once.
+fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) -> Json {
+    let shard = |number| format!("{command} --runs 4 --jobs 1 --shard {number}/2");
+    let first = place.start(&shard(1));
+    wait_for("a finished run", || !place.units().is_empty());
+    kill(Pid::from_raw(first.id().cast_signed()), Signal::SIGINT).expect("it is our child");
+    ends(first, 255, "shard 1of2 has not ended");
+    let done = place.units();
+    place.ends(&shard(2), 0, "no failure");
+    let journals = place.find("journal.jsonl");
+    let shards = journals
+        .iter()
+        .map(|path| path.parent().expect("a directory").display().to_string())
+        .collect::<Vec<_>>();
+    let merge = format!("report {} --results merged", shards.join(" "));
+    place.ends(&merge, 255, "shard 1of2 has not ended");
+
+    // A killed process can leave an incomplete last line.
+    fs::write(&journals[0], fs::read_to_string(&journals[0]).expect("a journal") + "{\"work\":{\"ca")
+        .expect("it is ours");
+    place.ends(&shard(1), 0, "continuing after");
+    assert!(place.units().starts_with(&done), "finished runs are not repeated");
+    let summary = object(&place.ends(&format!("{merge} --json"), 0, ""));
+    assert_eq!(column(&summary, "runs"), json!(vec![4; cases]));
+    let mut units =
+        place.units().iter().map(|unit| (unit["case"].as_u64(), unit["seed"].as_u64())).collect::<Vec<_>>();
+    units.sort_unstable();
+    assert!(units.windows(2).all(|pair| pair[0] != pair[1]), "{units:?}");
+    let merged = format!(
+        "merged/{}/{}",
+        summary["suite"].as_str().expect("a name"),
+        summary["label"].as_str().expect("a name")
+    );
+    for file in ["index.html", "junit.xml", "summary.md"] {
+        assert!(place.read(&format!("{merged}/{file}")).contains("Leader changes"), "{file}");
+    }
+    summary
+}
+
+#[test]
+fn a_night_is_interrupted_resumed_sharded_and_merged() {
+    let place = Place::new("night");
+    place.write("nightly.toml", &format!("[[entries]]\nname = 'real'\nvary = ['{CALM}']\n[[entries]]\nname = 'simulated'\nrun = {{ {KILLS} }}"));
+    interrupt_resume_shard_and_merge(&place, "nightly --night 2026-12-05", 2);
+    assert!(place.path("merged/nightly/history/2026-12-05.json").exists());
+}
+
+#[test]
+fn a_built_in_suite_is_interrupted_resumed_sharded_and_merged() {
+    interrupt_resume_shard_and_merge(
+        &Place::new("built-in"),
+        &format!("suite conformance raft-kv-crashes --vary {CALM}"),
+        1,
+    );
+}
+
+#[test]
+fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
+    let place = Place::new("comparison");
+    let summary = interrupt_resume_shard_and_merge(
+        &place,
+        &format!("compare --a pre-vote=off --b pre-vote=on {CALM_WORDS}"),
+        2,
+    );
+    let rise = summary["comparisons"]["compare"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|row| row["measure"] == "term_rise");
+    assert_eq!(rise.map(|row| (&row["pairs"], &row["differs"])), Some((&json!(4), &json!(false))));
+    let plan = |side: usize| {
+        let run = summary["cases"][side]["samples"]["3"]["run"].as_str().expect("a path");
+        fs::read_to_string(format!("{run}/plan.json")).expect("every run has a plan")
+    };
+    assert_eq!(
+        plan(0)
+            .replace("\"pre_vote\": false", "\"pre_vote\": true")
+            .replace("\"pre-vote\": \"off\"", "\"pre-vote\": \"on\""),
+        plan(1)
+    );
+    assert!(
+        place
+            .read(&format!("merged/compare/{}/leaders.svg", summary["label"].as_str().expect("a name")))
+            .contains("pre-vote=off")
+    );
+    place.ends("clean --keep 1", 0, "7 runs deleted");
+}
+
+#[test]
+fn a_comparison_ends_when_it_has_its_answer() {
+    let command = "compare --simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
+    Place::new("answer").ends(command, 0, "in 10 of 10 pairs");
+}
+
+#[test]
+fn each_side_of_a_comparison_runs_its_own_scenario() {
+    let place = Place::new("sides");
+    for (name, node) in [("a", "n1"), ("b", "n3")] {
+        let steps =
+            format!("steps = [{{ at_ms = 500, duration_ms = 300, fault = 'kill', target = '{node}' }}]");
+        place.write(
+            &format!("{name}.toml"),
+            &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 3\ntime_limit_s = 2\n{steps}"),
+        );
+    }
+    let compared = place.start("compare --a scenario=./a.toml --b scenario=./b.toml --runs 1 --rate 30");
+    assert!(shown(&compared.wait_with_output().expect("it is our child")).contains("undecided after 1 pair"));
+    let targets = place
+        .plans()
+        .into_iter()
+        .map(|plan| format!("{} {}", plan["spec"]["scenario"], plan["schedule"]["steps"][0]["target"]));
+    let targets = targets.collect::<std::collections::BTreeSet<_>>();
+    assert_eq!(Vec::from_iter(targets), [r#""./a.toml" "n1""#, r#""./b.toml" "n3""#]);
+}
+
+#[test]
+fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
+    let place = Place::new("whole");
+    place.entry(LEASES);
+    let result = |output: Output| (column(&object(&output), "invalid"), object(&output)["failures"].clone());
+    let whole = result(place.ends(&format!("{NIGHT} --json --results whole"), 1, "stale read"));
+    for shard in 1..=3 {
+        place.start(&format!("{NIGHT} --shard {shard}/3")).wait_with_output().expect("it is our child");
+    }
+    let shards = [3, 1, 2].map(|shard| format!("results/nightly/2026-12-05-{shard}of3")).join(" ");
+    assert_eq!(result(place.ends(&format!("report {shards} --json"), 1, "")), whole);
+    let example = place
+        .find("report.html")
+        .into_iter()
+        .find(|path| path.starts_with(place.path("results/nightly/2026-12-05/examples")));
+    place.ends(
+        &format!("replay {}", example.expect("it was copied").parent().expect("a run").display()),
+        1,
+        "identical",
+    );
+    place.ends("nightly --night 2026-12-06 --runs 1", 0, "0 new, 1 known");
+    place.ends(
+        "nightly --night 2026-12-06 --runs 1 --fail-on any",
+        1,
+        "has ended before, so the series starts anew",
+    );
+    // A short night does not erase the history of its date, and a known failure does not hide a missed flaw.
+    place.ends("nightly --night 2026-12-05 --budget 0", 2, "NOT RUN");
+    place.ends("nightly --night 2026-12-05 --budget 0 --shard 2/2", 2, "NOT RUN");
+    assert!(place.read("results/nightly/history/2026-12-05.json").contains("stale read"));
+    place.write("nightly.toml", &(place.read("nightly.toml") + "expect.violations = ['membership']"));
+    place.ends("nightly --night 2026-12-07 --runs 1", 2, "1 known");
+}
+
+#[test]
+fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
+    let place = Place::new("shards");
+    place.entry(KILLS);
+    for shard in 1..=2 {
+        place.ends(&format!("{NIGHT} --shard {shard}/2"), 0, "no failure");
+    }
+    let [first, second] = ["results/nightly/2026-12-05-1of2", "results/nightly/2026-12-05-2of2"];
+    let both = format!("report {first} {second} --results merged");
+    place.ends(&both, 0, "no failure in 6 runs");
+    place.ends(&format!("report {first} --results merged"), 255, "shard 2of2 is missing");
+    assert!(place.read("merged/nightly/2026-12-05/junit.xml").contains("<error"));
+    place.ends(&format!("report {first} {second} {first}"), 254, "named twice");
+
+    let file = format!("{second}/journal.jsonl");
+    let original = place.read(&file);
+    for (from, to, reason) in [
+        (r#""label":"2026-12-05""#, r#""label":"../../../x""#, "is not a shard"),
+        (r#""suite":"nightly""#, r#""suite":"../../x""#, "is not a shard"),
+        (r#""case":0"#, r#""case":7"#, "is not a shard"),
+        (r#""case":0"#, r#""case":"#, "line 2 is damaged"),
+        ("2026-12-05", "2026-12-06", "in the night"),
+        (r#""of":2"#, r#""of":3"#, "number of shards"),
+        ("kill:follower", "pause", "in the entries"),
+        (r#""harness":""#, r#""harness":"0"#, "build of the harness"),
+        (r#""programs":[""#, r#""programs":["0"#, "a program"),
+    ] {
+        place.write(&file, &original.replacen(from, to, 1));
+        place.ends(&both, 254, reason);
+    }
+    place.write(&file, &original[..original.find("{\"end\"").expect("it has ended")]);
+    place.ends(&both, 255, "shard 2of2 has not ended");
+    fs::remove_file(place.path(&file)).expect("the file is ours");
+    place.ends(&both, 255, "contains no journal");
+    place.ends(&format!("report {second}"), 255, "contains no journal");
+}
+
+#[test]
+fn a_night_with_other_entries_starts_anew() {
+    let place = Place::new("anew");
+    place.entry(&LEASES.replace("'lease'", "'read-index'"));
+    place.ends(NIGHT, 0, "no failure");
+    place.entry(LEASES);
+    place.ends(NIGHT, 1, "the entries changed, so the series starts anew");
+    assert!(place.path("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
+}
+
+#[test]
+fn an_entry_without_a_run_is_not_green() {
+    let place = Place::new("no-run");
+    place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
+    let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
+    assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
+    place.entry("faults = 'kill'");
+    place.ends("nightly --runs 1 --tun /nonexistent/tun", 255, "Attempted twice: seed");
+}
+
+#[test]
+fn a_mistake_in_the_file_ends_the_night_at_once() {
+    let place = Place::new("mistake");
+    place.entry("faults = 'kil'");
+    place.ends(NIGHT, 254, "entry a: ");
+    assert!(!place.path("results").exists());
+}
+
+#[test]
+fn agreements_false_alarms_and_misses_are_distinguished() {
+    let place = Place::new("expect");
+    let entries = [
+        ("calm", KILLS, "expect = 'valid'"),
+        ("alarm", LEASES, ""),
+        ("found", LEASES, "expect.violations = ['linearizable: stale']"),
+        ("other-fault", LEASES, "expect = { violations = ['linearizable'], faults = ['kill'] }"),
+        ("missed", KILLS, "expect = 'invalid'"),
+        ("too-available", KILLS, "expect.at-least = { write_gap_ms = 60000 }"),
+    ];
+    let entries = entries
+        .map(|(name, run, expect)| format!("[[entries]]\nname = '{name}'\nrun = {{ {run} }}\n{expect}\n"));
+    place.write("mine.toml", &format!("defaults = {{ seed = 1, runs = 6 }}\n{}", entries.concat()));
+    let summary = object(&place.ends("suite mine.toml --json", 1, ""));
+    assert_eq!(
+        column(&summary, "outcome"),
+        json!(["as-expected", "violated", "as-expected", "missed", "missed", "untested"])
+    );
+    place.ends("suite mine.toml calm found", 0, "1 of 1 expected flaw found");
+    place.ends("suite mine.toml missed", 2, "MISSED");
+}
+
+/// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
+#[test]
+fn only_bully_has_two_leaders_at_once() {
+    let place = Place::new("elections");
+    let command =
+        "suite elections isolated-follower-returns --vary system=raft-kv --vary system=bully --runs 1 --json";
+    let summary = object(&place.ends(command, 0, ""));
+    let value = |case: usize, name: &str| {
+        summary["cases"][case]["samples"]["1"]["values"][name].as_f64().expect(name)
+    };
+    assert!(value(0, "packets_per_s") > 10.0 && value(1, "packets_per_s") > 10.0, "{summary}");
+    assert!(value(0, "two_leaders_ms") == 0.0 && value(1, "two_leaders_ms") > 500.0, "{summary}");
+    assert_eq!(column(&summary, "invalid"), json!([0, 1]));
+    let picture = fs::read_to_string(&place.find("leaders.svg")[0]).expect("it was drawn");
+    assert!(picture.contains(">bully</text>") && picture.contains("class=\"fail\""), "{picture}");
+}
+
+const FOREIGN: &str = "name = 'foreign'\nabout = ''\n[node]\ncommand = ['/bin/sh', '{here}/marker.sh']\nboot_limit_s = 1\n[client.http-kv]\nport = 1\n";
+
+fn write_marker(place: &Place, comment: &str) {
+    place.write("marker.sh", &format!("#!/bin/sh\ntouch {} # {comment}\n", place.path("ran").display()));
+    fs::set_permissions(place.path("marker.sh"), fs::Permissions::from_mode(0o755))
+        .expect("the file is ours");
+    place.write("foreign.toml", FOREIGN);
+}
+
+#[test]
+fn a_suite_starts_no_program_without_consent() {
+    let place = Place::new("consent");
+    write_marker(&place, "");
+    let etcd = |option| format!("system = 'etcd@3.5.1', faults = 'change-version', {option} = './marker.sh'");
+    let runs = [
+        etcd("binary"),
+        etcd("other-binary"),
+        "system = './foreign.toml', faults = 'none', nodes = 1".to_owned(),
+    ];
+    for run in runs {
+        place.entry(&run);
+        place.ends("nightly --print-spec", 254, "--allow-programs");
+        place.ends("nightly", 254, "marker.sh");
+    }
+    place.write("varied.toml", "[[entries]]\nname = 'a'\ncontrols = ['system=./foreign.toml']");
+    place.ends("suite varied.toml", 254, "--allow-programs");
+    assert!(!place.path("ran").exists());
+
+    // The consent is remembered, and covers a new version of the script. The journal does not.
+    place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 255, "ended while booting");
+    assert!(place.path("ran").exists());
+    write_marker(&place, "changed");
+    place.ends("nightly --night 2026-12-05 --runs 1", 255, "a program, description or scenario changed");
+}
+
+#[test]
+fn the_state_of_a_search_starts_no_other_program() {
+    let place = Place::new("shrink");
+    write_marker(&place, "");
+    place.ends(
+        "test --system ./foreign.toml --nodes 1 --faults none --results made",
+        255,
+        "ended while booting",
+    );
+    fs::remove_file(place.path("ran")).expect("the program has run");
+    let plan: Json = serde_json::from_str(&place.read("made/latest/plan.json")).expect("it is JSON");
+    let state = json!({
+        "format": 2, "checkers": ["linearizable"], "first_hits": 1, "first_tries": 1, "first": "-", "best": plan, "before": [],
+        "spent_ms": 0, "candidates": 0, "log": [], "refused": {},
+    });
+    place.write("results/shrink/forget-vote/shrink.json", &state.to_string());
+    place.ends(
+        concat!("shrink ", env!("CARGO_MANIFEST_DIR"), "/../results/saved/forget-vote --budget 0"),
+        254,
+        "--allow-programs",
+    );
+    assert!(!place.path("ran").exists());
+}
+
+#[test]
+fn a_series_survives_a_rebuild_of_the_harness() {
+    let place = Place::new("rebuilt");
+    // A copy by this process could still be open for writing in a child that another test forks.
+    let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_harness")).arg(place.path("harness")).status();
+    assert!(copied.is_ok_and(|status| status.success()));
+    let series = place.start_as(&place.path("harness"), &format!("test --runs 2 --jobs 1 {CALM_WORDS}"));
+    wait_for("the first run", || !place.find("history.jsonl").is_empty());
+    place.write("new", "another build");
+    fs::rename(place.path("new"), place.path("harness")).expect("the files are ours");
+    ends(series, 0, "no failure in 2 runs");
+}
+
+#[test]
+#[ignore = "takes two minutes"]
+fn an_entry_without_faults_gets_the_guided_search_which_finds_a_planted_bug() {
+    let place = Place::new("guided");
+    place.entry("bug = 'stale-read'");
+    let summary = object(&place.ends("nightly --budget 3m --json", 0, ""));
+    assert!(
+        summary["cases"][0]["hits"].as_u64() > Some(0)
+            && summary["cases"][0]["covered"]["tactics"].is_object(),
+        "{summary}"
+    );
+}
