@@ -54,6 +54,8 @@ enum Kind {
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
+    let is_general = !matches!(args.kind, None | Some(Kind::Faults | Kind::Parameters));
+    super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
     if args.kind == Some(Kind::Faults) {
         super::print(&faults(machine(&args.tun)?, system))?;
         return Ok(ExitCode::SUCCESS);

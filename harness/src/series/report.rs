@@ -28,6 +28,8 @@ pub(super) const FILES: [&str; 4] = ["summary.md", "junit.xml", "index.html", "s
 const PICTURE: &str = "leaders.svg";
 /// The terminal shows what each case has tested for up to this many cases, and otherwise their sum.
 const DETAILED_CASES_MAX: usize = 4;
+/// With more cases, only the table names the tolerated violations, and only `summary.json` describes them.
+const TOLERATED_CASES_MAX: usize = 100;
 /// Number of nights in the trend.
 const NIGHTS_MAX: usize = 30;
 
@@ -228,8 +230,11 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
         "Not shown",
         unclear.map(|case| Block::Item(case.name.clone(), case.expectation(summary), None)).collect(),
     );
-    let tolerated =
-        summary.cases.iter().flat_map(|case| &case.tally.tolerated).filter(|_| summary.cases.len() < 100);
+    let tolerated = summary
+        .cases
+        .iter()
+        .flat_map(|case| &case.tally.tolerated)
+        .filter(|_| summary.cases.len() <= TOLERATED_CASES_MAX);
     let runs = |group: &Group| vec![format!("in {}", counted(group.cases.values().sum(), "run"))];
     section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
     section("Cases", table(summary));

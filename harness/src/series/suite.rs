@@ -141,16 +141,14 @@ impl Suite {
             let place = format!("entry {}", own.get("name").and_then(Json::as_str).unwrap_or_default());
             let mut fields = Map::new();
             for mut table in [defaults.clone(), own] {
-                // These words stand for a whole table.
-                match table.get("expect").and_then(Json::as_str) {
-                    Some("valid") => {
-                        fields.insert("expect".to_owned(), json!({})).and(table.remove("expect"))
-                    }
-                    Some("invalid") => fields
-                        .insert("expect".to_owned(), json!({ "violations": ["any"] }))
-                        .and(table.remove("expect")),
-                    _ => None,
-                };
+                // These words replace the whole table.
+                let words = [("valid", json!({})), ("invalid", json!({ "violations": ["any"] }))];
+                if let Some((_, expect)) =
+                    words.into_iter().find(|(word, _)| table.get("expect").is_some_and(|own| own == word))
+                {
+                    fields.remove("expect");
+                    table["expect"] = expect;
+                }
                 merge(&mut fields, table);
             }
             // Serde does not name a field with a wrong type.

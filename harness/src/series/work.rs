@@ -8,7 +8,7 @@ use checkers::history::Phase;
 use checkers::measures::measure;
 use checkers::{Evidence, Finding, Summary, Verdict, situations};
 use nix::time::{ClockId, clock_gettime};
-use systems::error::Result;
+use systems::error::{Error, Result};
 
 use super::examples;
 use super::expect::known_find;
@@ -49,7 +49,10 @@ impl Runner<'_> {
                 if is_interrupted() { Err(error) } else { self.attempt(unit.case, seed) }
             });
             match attempts {
-                Ok((of_run, kept)) => run = (tally.add(of_run), kept).1,
+                Ok((of_run, kept)) => {
+                    tally.add(of_run);
+                    run = kept;
+                }
                 Err(error) => drop(tally.errors.insert(format!("seed {seed}: {error}"))),
             }
         }
@@ -84,6 +87,8 @@ impl Runner<'_> {
             self.state().examples.insert(group.signature.clone())
                 && !examples::exists(directory, &group.signature)
         };
+        // An error after the verdict must not discard it: the second attempt could be valid.
+        let warn = |error: Error| child::print_progress(&format!("warning  {}", error.message));
         let Some(config) = prepared.config() else {
             let recording = simulate(&plan)?;
             let (evidence, packets) = (&recording.evidence, Some(recording.messages));
@@ -92,7 +97,9 @@ impl Runner<'_> {
                 &Judged { plan: &plan, evidence, findings: &recording.judge(), run: None, packets },
             );
             for group in tally.failures.iter().filter(is_first) {
-                simulation::save(&directory.join(examples::path(&group.signature)), &plan)?;
+                simulation::save(&directory.join(examples::path(&group.signature)), &plan)
+                    .map(drop)
+                    .unwrap_or_else(warn);
             }
             return Ok((tally, None));
         };
@@ -121,7 +128,7 @@ impl Runner<'_> {
         }
         let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
         for group in tally.failures.iter().chain(&tally.tolerated).filter(is_first) {
-            examples::copy(&run, &directory.join(examples::path(&group.signature)))?;
+            examples::copy(&run, &directory.join(examples::path(&group.signature))).unwrap_or_else(warn);
             // Only the complete run has the data of the nodes and the packets.
             is_kept |= tally.failures.contains(group);
         }
@@ -131,7 +138,10 @@ impl Runner<'_> {
             .and_then(|root| Some(run.path().strip_prefix(root).ok()?.to_owned()));
         let kept = inside.filter(|_| is_kept);
         tally.samples.values_mut().for_each(|sample| sample.run.clone_from(&kept));
-        if is_kept { Ok(()) } else { run.remove() }.map(|()| (tally, kept))
+        if !is_kept {
+            run.remove().unwrap_or_else(warn);
+        }
+        Ok((tally, kept))
     }
 
     fn tally(&self, case: usize, judged: &Judged<'_>) -> Tally {
