@@ -1,5 +1,5 @@
 # Tests a system every night in eight pods, and merges their shards when all have ended. Needs Kubernetes 1.33 or later.
-# Containerfile describes the image, which has the system and nightly.toml in /work. All pods share the volume for the results.
+# Containerfile describes the image, which has the system and nightly.toml in /srv/nightly. All pods share the volume for the results.
 #
 # Only the pods of the shards are privileged. They need:
 # - CAP_SYS_ADMIN, and no seccomp or AppArmor profile that forbids unshare(2) and mount(2): each run has its own pid, mount and
@@ -68,7 +68,7 @@ spec:
                 limits: { cpu: "4", memory: 8Gi }
               volumeMounts:
                 - name: results
-                  mountPath: /work/results
+                  mountPath: /srv/nightly/results
           volumes:
             - name: results
               persistentVolumeClaim:
@@ -106,7 +106,7 @@ spec:
                   value: "8"
               volumeMounts:
                 - name: results
-                  mountPath: /work/results
+                  mountPath: /srv/nightly/results
           volumes:
             - name: results
               persistentVolumeClaim:
