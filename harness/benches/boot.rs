@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
 use checkers::model::Object;
-use harness::cluster::Cluster;
-use harness::consent::Admitted;
+use harness::plan::consent::Admitted;
 use harness::plan::{Plan, plan};
-use harness::run_dir::{Purpose, RunDir};
+use harness::results::run_dir::{Purpose, RunDir};
+use harness::run::cluster::Cluster;
 use harness::spec::RunConfig;
 use nemesis::net::{self, Request, Sandbox};
 use systems::{ClientOptions, NodeSpec};

@@ -12,11 +12,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
+use harness::os::stop::Stop;
 use harness::plan::{Plan, plan};
 use harness::report::Progress;
-use harness::run_dir::{Purpose, RunDir};
+use harness::results::run_dir::{Purpose, RunDir};
 use harness::spec::RunConfig;
-use harness::stop::Stop;
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
 use nemesis::schedule::{Schedule, Step};
@@ -105,8 +105,8 @@ fn puts(
     let network = harness::run::network(&plan, &run, sandbox, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
-        let cluster = harness::boot::boot(
-            &harness::consent::Admitted::plan(plan.clone(), false)?,
+        let cluster = harness::run::boot::boot(
+            &harness::plan::consent::Admitted::plan(plan.clone(), false)?,
             &run,
             network,
             &Progress::new(),

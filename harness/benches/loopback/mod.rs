@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use checkers::history::NodeId;
 use harness::plan::Plan;
-use harness::run_dir::RunDir;
+use harness::results::run_dir::RunDir;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::NodeSpec;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use harness::plan::plan;
-use harness::run_dir::{Purpose, RunDir};
+use harness::report::statistics::{Estimate, median};
+use harness::results::run_dir::{Purpose, RunDir};
 use harness::spec::RunConfig;
-use harness::statistics::{Estimate, median};
 use systems::Settings;
 use systems::program::Program;
 use tokio::time::sleep;

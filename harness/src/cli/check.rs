@@ -12,14 +12,19 @@ use checkers::{Budget, Finding, Verdict, plain};
 use systems::error::{Error, Result};
 use systems::file;
 
-use crate::judge::{Judgement, Recorded, judge_history, judge_run_within, read_evidence, unfinished};
-use crate::limits::{self, Limits};
+use crate::cli::limits::{self, Limits};
+use crate::os::stop::Stop;
 use crate::plan::Plan;
-use crate::recorded::{STDIN, Source};
+use crate::report::files::judge_run_within;
 use crate::report::{self, JudgedRun};
-use crate::run_dir::RunDir;
+use crate::results::evidence::read_evidence;
+use crate::results::history_file::Recorded;
+use crate::results::history_file::judge_history;
+use crate::results::history_file::unfinished;
+use crate::results::judgement::Judgement;
+use crate::results::recorded::{STDIN, Source};
+use crate::results::run_dir::RunDir;
 use crate::spec::Span;
-use crate::stop::Stop;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -147,7 +152,7 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
         args.json.then(|| "--json".to_owned()),
     ];
     let options = args.question_options().chain(options.into_iter().flatten());
-    let status = crate::child::this_program().arg("check").args(options).arg("--").arg(path).status();
+    let status = crate::run::child::this_program().arg("check").args(options).arg("--").arg(path).status();
     let unjudged = format!("{} was not judged", path.display());
     match status.map_err(|error| Error::harness(format!("{unjudged}: {error}")))?.code() {
         Some(0) => Ok(Verdict::Valid),

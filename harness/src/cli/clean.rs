@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use systems::error::Result;
 
-use crate::index;
 use crate::report::counted;
+use crate::report::index;
 
 #[derive(clap::Args)]
 pub(super) struct Args {

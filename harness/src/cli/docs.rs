@@ -7,7 +7,7 @@ use clap::Parser;
 use systems::error::{Error, Result};
 
 use super::{Cli, Command};
-use crate::consent::Admitted;
+use crate::plan::consent::Admitted;
 use crate::series::suite::{Suite, cases};
 use crate::spec::RunSpec;
 
@@ -81,7 +81,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
         .iter()
         .filter(|_| !is_described)
         .try_for_each(|param| param.check(system, spec.cluster.nodes()))?;
-    spec.scenario.as_deref().map(crate::scenario::find).transpose()?;
+    spec.scenario.as_deref().map(crate::spec::scenario::find).transpose()?;
     spec.workload.as_deref().map(crate::workload::find).transpose()?;
     spec.faults.as_deref().map(nemesis::faults::selection::parse).transpose().map(drop).map_err(Error::usage)
 }

@@ -22,7 +22,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     if !args.fetch.is_empty() {
         return args.fetch.iter().try_for_each(|system| fetch(system)).map(|()| ExitCode::SUCCESS);
     }
-    let machine = crate::faults::machine(&args.tun)?;
+    let machine = crate::spec::faults::machine(&args.tun)?;
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
         lines.push((check.ok, check.name.to_owned(), check.detail.clone(), check.help.clone()));

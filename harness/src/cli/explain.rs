@@ -9,8 +9,9 @@ use nemesis::faults::{FAULTS, Fault};
 use raft_kv::bugs::BUGS;
 use systems::error::Result;
 
-use crate::judge::{judge_run, read_evidence};
-use crate::run_dir::RunDir;
+use crate::report::files::judge_run;
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
 
 #[derive(clap::Args)]
 pub(super) struct Args {

@@ -15,9 +15,9 @@ use systems::System;
 use systems::error::Result;
 use systems::parameters::Parameter;
 
-use crate::faults::{machine, unsupported_reason};
-use crate::scenario::{self, SCENARIOS};
 use crate::series::suite::{PACKETS, Suite};
+use crate::spec::faults::{machine, unsupported_reason};
+use crate::spec::scenario::{self, SCENARIOS};
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]

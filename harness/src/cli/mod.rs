@@ -13,11 +13,11 @@ use nemesis::net::SandboxError;
 use systems::error::{Error, Result};
 use systems::shell::quoted;
 
-use crate::judge::Judgement;
-use crate::left_out::LeftOut;
 use crate::plan::Plan;
 use crate::report::NextSteps;
-use crate::run_dir::RunDir;
+use crate::results::judgement::Judgement;
+use crate::results::run_dir::RunDir;
+use crate::spec::left_out::LeftOut;
 use crate::spec::refuse_unused;
 
 mod check;
@@ -28,6 +28,7 @@ mod docs;
 mod doctor;
 mod explain;
 mod generate;
+mod limits;
 mod list;
 mod place;
 mod replay;
@@ -282,7 +283,7 @@ fn short_help(argument: clap::Arg) -> clap::Arg {
 /// A new seed, for runs without `--seed`. The run prints and records it.
 fn fresh_seed() -> u64 {
     // The seed has at most six digits, so that it is easy to type. It may be predictable.
-    crate::clock::monotonic_ns() / 1000 % 1_000_000
+    crate::os::clock::monotonic_ns() / 1000 % 1_000_000
 }
 
 #[cfg(test)]

@@ -6,12 +6,13 @@ use std::process::ExitCode;
 use systems::error::{Error, Result};
 
 use super::place::Place;
-use crate::child::Runner;
-use crate::consent::Admitted;
-use crate::judge::judge_run;
+use crate::plan::Environment;
 use crate::plan::Plan;
-use crate::replay::{Repetition, replay};
-use crate::run_dir::RunDir;
+use crate::plan::consent::Admitted;
+use crate::report::files::judge_run;
+use crate::reproduce::replay::{Repetition, replay};
+use crate::results::run_dir::RunDir;
+use crate::run::child::Runner;
 use crate::simulation;
 
 #[derive(clap::Args)]
@@ -56,7 +57,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     };
     let repetition = Repetition {
         times: args.runs.unwrap_or(1),
-        jobs: args.jobs.unwrap_or(crate::queue::cores() as u32),
+        jobs: args.jobs.unwrap_or(crate::os::pool::cores() as u32),
         as_planned: args.as_planned,
     };
     let mut plan = recorded.read_plan()?;
@@ -67,7 +68,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         "for a run on real processes",
         &[("--real", args.real && plan.simulation.is_none())],
     )?;
-    plan = plan.in_environment(args.simulated.then(simulation::Environment::default));
+    plan = plan.in_environment(args.simulated.then(Environment::default));
     if args.simulated {
         simulation::check_system(&plan.system)?;
     }

@@ -5,10 +5,11 @@ use std::process::ExitCode;
 
 use systems::error::{Error, Result};
 
-use crate::judge::judge_and_report;
-use crate::run_dir::RunDir;
+use crate::report::files::judge_and_report;
+use crate::report::index;
+use crate::reproduce::saved;
+use crate::results::run_dir::RunDir;
 use crate::series::{self, JOURNAL, Judging};
-use crate::{index, saved};
 
 #[derive(clap::Args)]
 pub(super) struct Args {

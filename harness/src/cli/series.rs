@@ -6,8 +6,8 @@ use std::time::SystemTime;
 use systems::error::Result;
 
 use super::place::Place;
-use crate::consent::Admitted;
-use crate::run_dir::date;
+use crate::plan::consent::Admitted;
+use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
 use crate::series::{self, Finished, Judging, Options, Shard};
 use crate::spec::Span;

@@ -16,7 +16,7 @@ use systems::error::{Error, Result};
 use tokio::net::TcpListener;
 use tower_http::services::ServeFile;
 
-use crate::index;
+use crate::report::index;
 
 pub(super) fn run(results: &Path, port: u16) -> Result<ExitCode> {
     let root = results.canonicalize().map_err(|error| {

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use systems::error::{Error, Result};
 
 use super::place::Place;
-use crate::child::{Runner, print_progress};
-use crate::consent::Admitted;
-use crate::judge::judge_run;
 use crate::plan::Plan;
-use crate::run_dir::RunDir;
-use crate::shrink::{Effort, shrink};
+use crate::plan::consent::Admitted;
+use crate::report::files::judge_run;
+use crate::reproduce::shrink::{Effort, shrink};
+use crate::results::run_dir::RunDir;
+use crate::run::child::{Runner, print_progress};
 use crate::simulation;
 use crate::spec::Span;
 
@@ -51,7 +51,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let runner = Runner { results: directory.join("runs"), tun: args.place.tun.clone(), keep_going: false };
     let effort = Effort {
         tries: args.runs.unwrap_or(6),
-        jobs: args.jobs.unwrap_or(crate::queue::cores() as u32),
+        jobs: args.jobs.unwrap_or(crate::os::pool::cores() as u32),
         confirmations: 2 * args.runs.unwrap_or(6),
         budget: Duration::from(args.budget),
     };
@@ -80,7 +80,7 @@ fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));
     };
     let deadline = Instant::now() + Duration::from(args.budget);
-    let smallest = simulation::shrink(plan, &diagnosis.checker, deadline);
+    let smallest = crate::reproduce::simulated::shrink(plan, &diagnosis.checker, deadline);
     let end = if Instant::now() < deadline {
         "no smaller plan fails"
     } else {

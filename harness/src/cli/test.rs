@@ -12,16 +12,17 @@ use systems::error::{Error, Result};
 use systems::{Reads, Settings};
 use tracing_subscriber::EnvFilter;
 
-use crate::consent::Admitted;
-use crate::judge::{Judgement, judge_run};
+use crate::os::stop::Stop;
+use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
+use crate::report::files::judge_run;
 use crate::report::{self, JudgedRun, Progress};
+use crate::results::judgement::Judgement;
+use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, Options};
-use crate::run_dir::{Purpose, RunDir};
 use crate::series::suite::{Entry, Search, Suite};
 use crate::simulation;
 use crate::spec::RunSpec;
-use crate::stop::Stop;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_args = super::short_help)]
@@ -78,7 +79,7 @@ impl Args {
             "in the simulation",
             &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
         )?;
-        crate::self_check::test_checkers()?;
+        crate::run::self_check::test_checkers()?;
         let (results, progress) = (&self.series.place.results, Progress::new());
         progress.phase("plan", &describe(plan));
         let run = simulation::save_in(&results.join("simulated"), plan)?;

@@ -14,16 +14,16 @@ use systems::error::{Error, Result};
 use tokio::net::TcpListener;
 
 use super::place::Place;
-use crate::boot::boot;
-use crate::consent::Admitted;
-use crate::forward::{Limits, forward};
+use crate::os::forward::{Limits, forward};
+use crate::os::stop::Stop;
+use crate::plan::consent::Admitted;
 use crate::plan::plan;
 use crate::report::Progress;
+use crate::results::run_dir::{Purpose, RunDir};
 use crate::run;
-use crate::run_dir::{Purpose, RunDir};
+use crate::run::boot::boot;
 use crate::spec::ClusterSpec;
 use crate::spec::{RunConfig, RunSpec};
-use crate::stop::Stop;
 use crate::workload;
 
 /// Interval between checks for a new leader and for crashed nodes.

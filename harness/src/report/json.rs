@@ -4,8 +4,8 @@ use checkers::situations::Observed;
 use checkers::{Finding, Verdict};
 use serde_json::{Value as Json, json};
 
-use crate::judge::Judgement;
 use crate::plan::Plan;
+use crate::results::judgement::Judgement;
 
 /// The version of the format of the JSON object.
 const FORMAT: u32 = 1;

@@ -1,8 +1,12 @@
 //! The output of a run: its progress, and its outcome as text and as JSON.
 
+pub mod files;
+pub(crate) mod index;
 mod json;
 mod many;
+pub(crate) mod page;
 mod progress;
+pub mod statistics;
 mod terminal;
 
 pub use json::{JudgedRun, object};

@@ -6,8 +6,8 @@ use checkers::plain::one_line;
 use checkers::{Finding, NotChecked, Verdict};
 
 use super::counted;
-use crate::judge::Judgement;
-use crate::left_out::LeftOut;
+use crate::results::judgement::Judgement;
+use crate::spec::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;

@@ -9,11 +9,11 @@ use systems::program::sha256;
 use super::suite::{Case, Entry, cases, within};
 use super::tally::Coverage;
 use super::{Options, digest, guided};
-use crate::consent::Admitted;
-use crate::left_out::Kind;
+use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan, plan_with};
 use crate::simulation;
 use crate::spec::RunConfig;
+use crate::spec::left_out::Kind;
 
 pub(super) struct Prepared {
     pub case: Case,
@@ -45,7 +45,7 @@ impl Prepared {
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
         if cases.iter().any(|case| !case.spec.simulated) {
             // A defect of the probe must end the series, and not only the cases that need it.
-            crate::faults::machine(&options.tun)?;
+            crate::spec::faults::machine(&options.tun)?;
         }
         let mut all = Vec::new();
         for (case, spec) in cases.into_iter().zip(specs) {
@@ -101,7 +101,8 @@ impl Prepared {
     /// A digest of the programs, the description and the scenario. It contains no paths, so that it is the same for shards
     /// on different machines. `None` if the case cannot run.
     pub(super) fn digest(&self) -> Option<String> {
-        let scenario = self.case.spec.scenario.as_deref().and_then(|name| crate::scenario::find(name).ok());
+        let scenario =
+            self.case.spec.scenario.as_deref().and_then(|name| crate::spec::scenario::find(name).ok());
         let description =
             self.config().and_then(|config| config.described.as_ref()).map(|file| &file.description);
         let files = self.files.iter().map(|(_, sha256, _)| sha256).collect::<Vec<_>>();

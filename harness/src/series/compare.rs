@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::suite::Entry;
 use super::tally::Tally;
-use crate::statistics::{self, Estimate, median};
+use crate::report::statistics::{self, Estimate, median};
 
 /// The measures that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
 pub(crate) const DECISIVE: [(&str, &str); 5] = [

@@ -4,7 +4,7 @@ use checkers::Verdict;
 use checkers::plain::one_line;
 use maud::{DOCTYPE, PreEscaped, html};
 
-use crate::page::{STYLE, content_security_policy};
+use crate::report::page::{STYLE, content_security_policy};
 
 const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
     .table { overflow-x: auto; } td { font-variant-numeric: tabular-nums; overflow-wrap: normal; } img { max-width: 100%; }";

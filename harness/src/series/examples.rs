@@ -12,14 +12,18 @@ use super::history::Night;
 use super::journal::Line;
 use super::runner::Runner;
 use super::tally::Group;
-use crate::child::{self, is_interrupted, print_progress};
-use crate::judge::{Judgement, judge_run, read_evidence};
-use crate::replay::{Repetition, replay};
-use crate::run_dir::RunDir;
-use crate::saved::{self, Found};
-use crate::shrink::{Effort, shrink};
-use crate::signature::Signature;
-use crate::{logs, queue, simulation};
+use crate::os::logs;
+use crate::os::pool;
+use crate::report::files::judge_run;
+use crate::reproduce::replay::{Repetition, replay};
+use crate::reproduce::saved;
+use crate::reproduce::shrink::{Effort, shrink};
+use crate::results::evidence::read_evidence;
+use crate::results::findings::{Found, found};
+use crate::results::judgement::Judgement;
+use crate::results::run_dir::RunDir;
+use crate::results::signature::Signature;
+use crate::run::child::{self, is_interrupted, print_progress};
 
 /// The part of the budget that is reserved for examples, if there are violations.
 pub(super) const SHARE: f64 = 0.2;
@@ -112,10 +116,10 @@ fn repeat(
         plan.write(&failed.path().join(SMALLEST)).map(|()| format!("{SMALLEST}: {}", plan.summary()))
     };
     if plan.simulation.is_some() {
-        return Ok(vec![keep(&simulation::shrink(&plan, &signature.checker, deadline))?]);
+        return Ok(vec![keep(&crate::reproduce::simulated::shrink(&plan, &signature.checker, deadline))?]);
     }
     let (jobs, run_time) =
-        (queue::cores() as u32, Duration::from_millis(plan.time_limit_ms) + Duration::from_secs(5));
+        (pool::cores() as u32, Duration::from_millis(plan.time_limit_ms) + Duration::from_secs(5));
     let Some(config) = series.cases[case].config().filter(|_| time >= run_time * REPETITIONS.div_ceil(jobs))
     else {
         return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
@@ -153,7 +157,7 @@ pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
         let findings =
             checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
         let current = Found { verdict: checkers::verdict(&findings), findings, not_checked: Vec::new() };
-        let [then, now] = [saved::found(&place)?, current].map(|found| found.failed_checkers().join(", "));
+        let [then, now] = [found(&place)?, current].map(|found| found.failed_checkers().join(", "));
         changed.extend(
             (then != now)
                 .then(|| format!("{}: found by {then} when it was saved, now by {now}", place.display())),

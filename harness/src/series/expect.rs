@@ -12,8 +12,8 @@ use systems::error::Result;
 use systems::names;
 
 use super::suite::{Entry, Suite};
-use crate::run_dir::RunDir;
-use crate::signature::is_of_kind;
+use crate::results::run_dir::RunDir;
+use crate::results::signature::is_of_kind;
 use crate::spec::refuse_unused;
 
 /// The entries of the suite `finds`.
@@ -153,9 +153,9 @@ mod tests {
             let run =
                 RunDir::open(format!("{}/../results/saved/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
                     .expect(name);
-            let (evidence, _) = crate::judge::read_evidence(&run).expect(name);
+            let (evidence, _) = crate::results::evidence::read_evidence(&run).expect(name);
             let system = run.read_plan().expect(name).system_label();
-            let findings = crate::saved::found(run.path()).expect(name).findings;
+            let findings = crate::results::findings::found(run.path()).expect(name).findings;
             findings.iter().find_map(|finding| known_find(&system, finding, &evidence, &run))
         };
         assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));

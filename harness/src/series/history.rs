@@ -9,7 +9,7 @@ use systems::error::{Error, Result};
 use systems::file;
 
 use super::tally::Group;
-use crate::signature::Signature;
+use crate::results::signature::Signature;
 
 /// A file of the history.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

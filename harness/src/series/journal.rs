@@ -13,9 +13,9 @@ use systems::names::is_plain_name;
 
 use super::suite::{Entry, cases, within};
 use super::tally::Tally;
-use crate::child::print_progress;
-use crate::run_dir::fresh_directory;
-use crate::signature::Signature;
+use crate::results::run_dir::fresh_directory;
+use crate::results::signature::Signature;
+use crate::run::child::print_progress;
 
 pub(crate) const FILE: &str = "journal.jsonl";
 

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use systems::error::{Error, Result};
 use systems::program::{sha256, sha256_of};
 
-use crate::child::{cancel_on_signals, print_progress};
+use crate::run::child::{cancel_on_signals, print_progress};
 use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
@@ -88,7 +88,7 @@ pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
             programs: cases.iter().map(Prepared::digest).collect(),
             entries: entries.clone(),
         };
-        crate::self_check::test_checkers()?;
+        crate::run::self_check::test_checkers()?;
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = Journal::open(&directory, header, budget)?;
         if restarts == 0 {

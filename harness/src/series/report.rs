@@ -19,10 +19,10 @@ use super::journal::Shard;
 use super::summary::{CaseResult, Judging, Outcome, Summary};
 use super::tally::{Group, Kind, Sample, Tally};
 use super::{examples, work};
-use crate::judge::read_evidence;
 use crate::report::counted;
-use crate::run_dir::RunDir;
-use crate::statistics::{Estimate, median, rate};
+use crate::report::statistics::{Estimate, median, rate};
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
 
 pub(super) const FILES: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 const PICTURE: &str = "leaders.svg";
@@ -337,7 +337,7 @@ fn tested(summary: &Summary, is_brief: bool) -> Vec<Block> {
         summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.first_errors.is_empty());
     let mut blocks = vec![Block::Heading("What was tested".to_owned())];
     if is_brief {
-        let (mut sum, mut left_out) = (Tally::default(), crate::left_out::LeftOut::default());
+        let (mut sum, mut left_out) = (Tally::default(), crate::spec::left_out::LeftOut::default());
         cases.clone().flat_map(|case| &case.tally.left_out).for_each(|own| left_out.extend(own));
         cases.for_each(|case| sum.add(case.tally.clone()));
         let lines = details(
@@ -384,7 +384,7 @@ fn details(tally: &Tally, is_simulated: bool) -> Vec<String> {
         ("Runs that have not checked", counts(Kind::NotChecked)),
     ];
     let left_out =
-        tally.left_out.iter().flat_map(crate::left_out::LeftOut::lines).map(|line| ("Left out", line));
+        tally.left_out.iter().flat_map(crate::spec::left_out::LeftOut::lines).map(|line| ("Left out", line));
     let lines = lines
         .into_iter()
         .chain(left_out)

@@ -19,10 +19,10 @@ use super::journal::{End, Journal, Line, Record};
 use super::suite::Entry;
 use super::tally::Tally;
 use super::{Options, compare, examples};
-use crate::child::is_interrupted;
-use crate::queue::{cores, work_on};
+use crate::os::pool::{cores, work_on};
 use crate::report::Many;
-use crate::signature::Signature;
+use crate::results::signature::Signature;
+use crate::run::child::is_interrupted;
 
 /// The part of the processor time that runs may use. They have peaks.
 const CPU_SHARE: f64 = 0.75;

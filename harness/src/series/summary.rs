@@ -13,7 +13,7 @@ use super::history::{self, Night, Row, State};
 use super::journal::{self, Header, Line, Shard};
 use super::suite::{Case, cases};
 use super::tally::{Tally, add_group};
-use crate::signature::Signature;
+use crate::results::signature::Signature;
 
 /// Which failures determine the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -7,9 +7,9 @@ use checkers::history::{Event, FaultPhase, Outcome, Time};
 use checkers::{Evidence, Summary, Verdict};
 use serde::{Deserialize, Serialize};
 
-use crate::left_out::LeftOut;
 use crate::plan::Plan;
-use crate::signature::Signature;
+use crate::results::signature::Signature;
+use crate::spec::left_out::LeftOut;
 
 /// Maximum number of seeds that are listed for each signature.
 const SEEDS_MAX: usize = 3;

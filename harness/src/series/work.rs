@@ -16,11 +16,11 @@ use super::journal::Record;
 use super::runner::{Runner, Unit};
 use super::suite::PACKETS;
 use super::tally::{Coverage, Group, Kind, Sample, Tally, add_group};
-use crate::child::{self, is_interrupted};
-use crate::judge::read_evidence;
 use crate::plan::Plan;
-use crate::run_dir::RunDir;
-use crate::signature::{Signature, is_of_kind};
+use crate::results::evidence::read_evidence;
+use crate::results::run_dir::RunDir;
+use crate::results::signature::{Signature, is_of_kind};
+use crate::run::child::{self, is_interrupted};
 use crate::simulation::{self, simulate};
 
 /// Situations are counted only in this many simulated runs of a case, because that takes longer than the run.

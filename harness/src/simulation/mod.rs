@@ -26,35 +26,13 @@ mod world;
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
-use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::{RaftKv, System};
 
-use crate::plan::Plan;
-pub use crate::queue::sweep;
+pub use crate::os::pool::sweep;
+use crate::plan::{Environment, Plan};
 pub use planner::Planner;
-pub use saved::{is_same, save, save_in, shrink};
-
-/// The speed of the simulated machines and links while no fault affects them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Environment {
-    /// The maximum time of a message between two nodes. The minimum is a quarter of this time.
-    pub latency_us: u32,
-    /// The maximum time of a sync. The minimum is a quarter of this time.
-    pub sync_us: u32,
-    /// The time of one step of a node.
-    pub step_us: u32,
-    /// Whether faults lose, duplicate and reorder messages. Otherwise, they only delay them, as with TCP.
-    pub datagrams: bool,
-}
-
-impl Default for Environment {
-    /// An environment like that of a real run.
-    fn default() -> Self {
-        Self { latency_us: 400, sync_us: 1500, step_us: 50, datagrams: false }
-    }
-}
+pub use saved::{is_same, save, save_in};
 
 /// The result of a simulated run.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use systems::error::Result;
 
 use super::openings::Opening;
 use super::{Environment, check_plan, check_system, dense};
-use crate::consent::Admitted;
+use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::spec::{RunConfig, RunSpec, Variety};
 

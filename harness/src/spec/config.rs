@@ -6,8 +6,8 @@ use systems::program::Program;
 use systems::{DescriptionFile, Settings, TIMEOUT_MAX_MS};
 
 use super::{RunSpec, Span};
-use crate::left_out::LeftOut;
-use crate::scenario::Scenario;
+use crate::spec::left_out::LeftOut;
+use crate::spec::scenario::Scenario;
 use checkers::Consistency;
 use nemesis::faults::selection::Choice;
 use nemesis::net::Tcp;

@@ -2,7 +2,7 @@
 //!
 //! The command line, a side of `compare` and an entry of a suite are all parsed into a [`RunSpec`]. Its fields have the
 //! names of the options of `harness test`. Fields that the user does not set get their value from the scenario, the
-//! workload, the system or a general default. [`Admitted::resolve`] sets these fields, checks the specification, and returns
+//! workload, the system or a general default. `Admitted::resolve` sets these fields, checks the specification, and returns
 //! the [`RunConfig`] from which a plan is drawn. The plan also contains the complete specification.
 
 use std::path::Path;
@@ -14,12 +14,10 @@ use serde_json::{Map, Value as Json};
 use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::program::Program;
-use systems::{Reads, Settings, System, fetch, names, shell};
+use systems::{Reads, Settings, System, names, shell};
 
-use crate::consent::Admitted;
-use crate::faults;
-use crate::left_out::Kind;
-use crate::scenario::{self, Scenario};
+use crate::spec::left_out::Kind;
+use crate::spec::scenario::Scenario;
 use crate::workload::{self, Load};
 
 pub(crate) use config::RATE_MAX;
@@ -28,6 +26,9 @@ pub use span::{Span, Timeout};
 pub use tcp::TcpSpec;
 
 mod config;
+pub(crate) mod faults;
+pub mod left_out;
+pub mod scenario;
 mod span;
 mod tcp;
 
@@ -456,12 +457,8 @@ impl RunSpec {
         Self::from_fields(fields).expect("all fields come from valid specifications")
     }
 
-    /// The work of [`Admitted::resolve`].
-    pub(crate) fn resolve(admitted: &Admitted<Self>, tun: Option<&Path>) -> Result<RunConfig> {
-        admitted.complete(admitted.program()?, admitted.other_program()?, tun)
-    }
-
-    fn complete(
+    /// Sets all missing fields and checks the result.
+    pub(crate) fn complete(
         &self,
         program: Option<Program>,
         other_program: Option<Program>,
@@ -616,36 +613,6 @@ impl RunSpec {
             })
         });
         options.collect::<Vec<_>>().join(" ")
-    }
-}
-
-impl Admitted<RunSpec> {
-    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
-    /// process enters the sandbox, which has no access to the internet.
-    pub(crate) fn program(&self) -> Result<Option<Program>> {
-        let (system, version) = self.cluster.system()?;
-        match &self.cluster.binary {
-            Some(path) => fetch::from_file(system, version, Path::new(path)).map(Some),
-            None => fetch::program(system, version),
-        }
-    }
-
-    /// The program of the other version, if the specification has one.
-    fn other_program(&self) -> Result<Option<Program>> {
-        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
-        let renamed =
-            |error: Error| Error { message: error.message.replace("--binary", "--other-binary"), ..error };
-        match (&self.other_binary, version) {
-            (Some(path), _) => fetch::from_file(system, version, Path::new(path)).map(Some).map_err(renamed),
-            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
-                "--other-version: {} has no versions to download",
-                system.name()
-            ))
-            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
-            (None, Some(_)) => fetch::program(system, version)
-                .map_err(|error| error.help("to change to your own program, use --other-binary PATH")),
-            (None, None) => Ok(None),
-        }
     }
 }
 

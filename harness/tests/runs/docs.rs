@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use checkers::judge::MODELS;
 use checkers::transactions::Level;
 use checkers::{CHECKERS, SITUATIONS};
-use harness::scenario::{self, SCENARIOS, Scenario};
+use harness::spec::scenario::{self, SCENARIOS, Scenario};
 use harness::workload::WORKLOADS;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;

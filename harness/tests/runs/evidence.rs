@@ -41,7 +41,7 @@ fn kinds(scratch: &Scratch) -> [Kind; 3] {
         std::fs::write(&file, format!("{DESCRIPTION}{patterns}")).expect("our own file");
         let spec =
             RunSpec::from_words(&format!("--system {} --faults none", file.display())).expect("options");
-        let config = harness::consent::Admitted::spec(spec, true)
+        let config = harness::plan::consent::Admitted::spec(spec, true)
             .and_then(|spec| spec.resolve(None))
             .expect("a valid description");
         Kind(name, Some(plan(&config, 1).expect("a plan")))

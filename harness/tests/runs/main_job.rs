@@ -11,8 +11,8 @@ use std::process::{Child, Stdio};
 use checkers::history::{Completion, Event, FaultPhase, NodeId, OpKind, Outcome, Time};
 use checkers::trace::{Role, Term, TraceEvent};
 use checkers::{Evidence, Verdict};
-use harness::judge::read_evidence;
-use harness::run_dir::RunDir;
+use harness::results::evidence::read_evidence;
+use harness::results::run_dir::RunDir;
 use serde_json::{Value as Json, json};
 
 use crate::common::{Scratch, harness, object, shown};
@@ -330,7 +330,7 @@ fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation(
                 && matches!(event, TraceEvent::Boot { term: booted, vote: None, .. } if *booted == term)
         };
         assert!(record.events().iter().any(has_forgotten), "{leader} restarted without its vote");
-        let found = harness::saved::found(run).expect("it was judged");
+        let found = harness::results::findings::found(run).expect("it was judged");
         assert!(
             found.verdict == Verdict::Invalid
                 && found.failed_checkers().contains(&"durable-votes".to_owned())

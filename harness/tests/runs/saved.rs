@@ -4,10 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::explain::explain;
-use harness::judge::{judge_run, read_evidence};
-use harness::replay::{anchor, resolve};
-use harness::run_dir::RunDir;
-use harness::saved::{self, Found};
+use harness::report::files::judge_run;
+use harness::reproduce::replay::{anchor, resolve};
+use harness::reproduce::saved;
+use harness::results::evidence::read_evidence;
+use harness::results::findings::{Found, found};
+use harness::results::run_dir::RunDir;
 use nemesis::schedule::Step;
 use nemesis::target::Target;
 use nemesis::trigger::{Condition, Since, Trigger};
@@ -39,7 +41,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
         let name = place.file_name().expect("a directory has a name");
         let copied = scratch.join(name);
         copy(place, &copied);
-        let original = saved::found(place).expect("findings are saved with the failure");
+        let original = found(place).expect("findings are saved with the failure");
         let judgement =
             judge_run(&RunDir::open(&copied).expect("it has a history")).expect("it can be judged");
         let current =
@@ -54,7 +56,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
 #[test]
 fn a_saved_stale_read_is_explained() {
     let place = results().join(saved::DIRECTORY).join("stale-read-of-a-cut-off-leader");
-    let found = saved::found(&place).expect("findings are saved with the failure");
+    let found = found(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");
     let text = explain(&evidence, &found.findings);

@@ -3,9 +3,9 @@
 use std::fs;
 
 use checkers::Verdict;
-use harness::scenario::{self, SCENARIOS};
 use harness::simulation::{Planner, simulate, sweep};
 use harness::spec::RunSpec;
+use harness::spec::scenario::{self, SCENARIOS};
 
 use crate::common::{Scratch, harness, object, shown};
 

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use checkers::situations::{self, Observed};
 use checkers::{Finding, Verdict};
-use harness::judge::{judge_run, read_evidence};
 use harness::plan::Plan;
-use harness::simulation::{Planner, is_same, save_in, shrink, simulate, sweep};
+use harness::report::files::judge_run;
+use harness::reproduce::simulated::shrink;
+use harness::results::evidence::read_evidence;
+use harness::simulation::{Planner, is_same, save_in, simulate, sweep};
 use harness::spec::RunSpec;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
@@ -101,10 +103,10 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
 fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
     let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --param snapshot_chunk_bytes=8";
     assert_eq!(
-        findings(&plan(options, 1).in_environment(Some(harness::simulation::Environment {
-            latency_us: 3000,
-            ..Default::default()
-        }))),
+        findings(
+            &plan(options, 1)
+                .in_environment(Some(harness::plan::Environment { latency_us: 3000, ..Default::default() }))
+        ),
         []
     );
 }
@@ -199,7 +201,7 @@ fn an_option_without_effect_is_refused_or_named() {
 #[test]
 fn a_message_storm_ends_the_run_with_a_finding() {
     let plan = plan("--bug retry-without-backing-up --faults kill:follower", 1);
-    let instant = harness::simulation::Environment { latency_us: 0, step_us: 0, ..Default::default() };
+    let instant = harness::plan::Environment { latency_us: 0, step_us: 0, ..Default::default() };
     assert!(findings(&plan.in_environment(Some(instant)))[0].summary.contains("message storm between n"));
 }
 

@@ -17,9 +17,9 @@ use systems::error::Result;
 
 use self::tactics::ROTATION;
 use super::tally::Coverage;
-use crate::consent::Admitted;
-use crate::left_out::Kind;
+use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
+use crate::spec::left_out::Kind;
 use crate::spec::{RunConfig, RunSpec};
 
 /// The workloads of the search. Those with leases are left out, because correct systems can fail some of them.
@@ -123,7 +123,8 @@ mod tests {
 
     use super::super::tally::{Kind, pair};
     use super::*;
-    use crate::simulation::{Environment, simulate};
+    use crate::plan::Environment;
+    use crate::simulation::simulate;
     use crate::spec::Variety;
 
     fn planner(given: &str) -> Planner {

@@ -10,9 +10,9 @@ use rand_pcg::Pcg64Mcg;
 
 use super::Planner;
 use super::leader::{self, CUTS};
-use crate::scenario::{self, SCENARIOS, Scenario};
 use crate::series::expect::FINDS;
 use crate::series::tally::{Coverage, Kind, pair};
+use crate::spec::scenario::{self, SCENARIOS, Scenario};
 use crate::spec::{RunConfig, Variety};
 
 /// The name of a tactic, and the function that draws its run. It returns `None` if it does not apply to the system.

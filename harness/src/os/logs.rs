@@ -1,0 +1,315 @@
+//! Limits the size of the nodes' logs (standard output and standard error) during a run, and reads their last lines.
+//!
+//! Each node writes directly to its log file, without a process in between. The harness deletes the middle of a long
+//! log in place, which leaves a hole in the file. When the nodes have ended, the harness replaces the hole by a line
+//! that reports the number of deleted bytes:
+//!
+//! ```text
+//! |- HEAD_BYTES -|······ deleted ······|- TAIL_BYTES -|  ← the node appends here
+//! ```
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use crate::os::clock::monotonic_ns;
+
+/// Number of bytes that are kept at the beginning of a log.
+pub(crate) const HEAD_BYTES: u64 = 4 << 20;
+/// Minimum number of bytes that are kept at the end of a log.
+pub(crate) const TAIL_BYTES: u64 = 12 << 20;
+/// Minimum number of bytes that are deleted in one step.
+const DELETE_BYTES_MIN: u64 = 1 << 20;
+
+/// Number of bytes that are read from the end of a log to find its last lines.
+const LAST_LINES_BYTES: u64 = 16 << 10;
+
+/// Maximum size of the copy of a log in the example of a failure, in bytes.
+const COPY_BYTES: u64 = 256 << 10;
+
+/// A log whose size is limited by deleting its middle.
+pub(crate) struct BoundedLog {
+    path: PathBuf,
+    /// The open log file. `None` until the node has created the log.
+    file: Option<File>,
+    /// The length of the file at the last call of [`trim`](Self::trim).
+    length: u64,
+    /// The end of the deleted part of the log, as an offset in bytes.
+    deleted_to: u64,
+    /// The lengths of the log over time, which [`timed_lines`] uses.
+    growth: Vec<Growth>,
+}
+
+/// The time at which the harness read the length of a log (`CLOCK_MONOTONIC`, in nanoseconds), and this length in
+/// bytes.
+type Growth = (u64, u64);
+
+/// The maximum number of recorded lengths. If a log has more recorded lengths, every second length is dropped.
+const GROWTH_MAX: usize = 20_000;
+
+impl BoundedLog {
+    /// The log at this path. The file need not exist yet.
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, file: None, length: 0, deleted_to: HEAD_BYTES, growth: Vec::new() }
+    }
+
+    /// Deletes the middle of the log. Data that was written after the previous call is kept. So a reader that reads to
+    /// the end of the log between two calls misses no data.
+    pub(crate) fn trim(&mut self) {
+        if let Err(error) = self.try_trim() {
+            let path = self.path.display();
+            tracing::warn!(%path, %error, "this log can be shortened only after the run, because its file system does not support holes in files");
+            self.deleted_to = u64::MAX - DELETE_BYTES_MIN;
+        }
+    }
+
+    fn try_trim(&mut self) -> io::Result<()> {
+        if self.file.is_none() {
+            self.file = File::options().write(true).open(&self.path).ok();
+        }
+        let Some(file) = &self.file else { return Ok(()) };
+        let delete_to = self.length.saturating_sub(TAIL_BYTES);
+        if delete_to >= self.deleted_to + DELETE_BYTES_MIN {
+            let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            let offset = |bytes: u64| bytes.cast_signed();
+            fallocate(file, flags, offset(self.deleted_to), offset(delete_to - self.deleted_to))?;
+            self.deleted_to = delete_to;
+        }
+        let length = file.metadata()?.len();
+        if length > self.length {
+            self.growth.push((monotonic_ns(), length));
+        }
+        if self.growth.len() > GROWTH_MAX {
+            let mut is_kept = false;
+            self.growth.retain(|_| {
+                is_kept = !is_kept;
+                is_kept
+            });
+        }
+        self.length = length;
+        Ok(())
+    }
+
+    /// Replaces the deleted middle of the log by a line that reports the number of deleted bytes. Call this function
+    /// only after the node has ended.
+    pub(crate) fn finish(self) {
+        if let Err(error) = self.try_finish() {
+            // If a log cannot be shortened, it stays as it is, with zeros in place of the deleted bytes.
+            tracing::warn!(path = %self.path.display(), %error, "failed to shorten a long log");
+        }
+    }
+
+    fn try_finish(&self) -> io::Result<()> {
+        let Ok(mut log) = File::open(&self.path) else { return Ok(()) };
+        let length = log.metadata()?.len();
+        if length <= HEAD_BYTES + TAIL_BYTES + DELETE_BYTES_MIN {
+            return self.write_growth(|length| length);
+        }
+        let mut head = Vec::new();
+        (&log).take(HEAD_BYTES).read_to_end(&mut head)?;
+        head.truncate(head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1));
+        let mut tail = Vec::new();
+        log.seek(SeekFrom::Start(length - TAIL_BYTES))?;
+        log.read_to_end(&mut tail)?;
+        let tail = &tail[tail.iter().position(|&byte| byte == b'\n').map_or(0, |end| end + 1)..];
+
+        let dropped = length - (head.len() + tail.len()) as u64;
+        let temporary = self.path.with_added_extension("new");
+        let mut new_log = File::create(&temporary)?;
+        new_log.write_all(&head)?;
+        let note = format!("--- the harness deleted {dropped} bytes of this log here ---\n");
+        new_log.write_all(note.as_bytes())?;
+        new_log.write_all(tail)?;
+        fs::rename(&temporary, &self.path)?;
+        let head = head.len() as u64;
+        self.write_growth(|length| match length {
+            _ if length <= head => length,
+            _ => (length + note.len() as u64).saturating_sub(dropped).max(head),
+        })
+    }
+
+    /// Writes the recorded lengths of the log to a file next to the log. `convert` converts a length of the original
+    /// log to the length in the shortened log.
+    fn write_growth(&self, convert: impl Fn(u64) -> u64) -> io::Result<()> {
+        let lines = self.growth.iter().map(|&(at, length)| format!("{at} {}\n", convert(length)));
+        fs::write(times_path(&self.path), lines.collect::<String>())
+    }
+}
+
+fn times_path(log: &Path) -> PathBuf {
+    log.with_added_extension("times")
+}
+
+/// The recorded lengths of a log. Empty if there are none.
+fn read_growth(log: &Path) -> Vec<Growth> {
+    let times = fs::read_to_string(times_path(log)).unwrap_or_default();
+    let growth = times.lines().filter_map(|line| {
+        let (at, length) = line.split_once(' ')?;
+        Some((at.parse().ok()?, length.parse().ok()?))
+    });
+    growth.collect()
+}
+
+/// Copies the part of a log around a moment (`CLOCK_MONOTONIC`, in nanoseconds), with the times of its lines. A short log is
+/// copied completely. Without recorded times, the end of the log is copied.
+///
+/// # Errors
+///
+/// Fails if the log cannot be read, or the copy cannot be written.
+pub(crate) fn copy_around(log: &Path, to: &Path, at_ns: u64) -> io::Result<()> {
+    let (growth, mut source) = (read_growth(log), File::open(log)?);
+    let length = source.metadata()?.len();
+    let at = growth.iter().find(|(noticed, _)| *noticed >= at_ns).map_or(length, |(_, length)| *length);
+    // The cause of a failure is written before it, so most of the copy comes from there.
+    let end = at.saturating_add(COPY_BYTES / 4).max(COPY_BYTES).min(length);
+    let start = end.saturating_sub(COPY_BYTES);
+    let mut bytes = Vec::new();
+    source.seek(SeekFrom::Start(start))?;
+    source.take(end - start).read_to_end(&mut bytes)?;
+    systems::file::replace(to, &bytes)?;
+    let kept = growth.iter().filter(|(_, length)| *length > start);
+    let times = kept.map(|&(at, length)| format!("{at} {}\n", length.min(end) - start)).collect::<String>();
+    if times.is_empty() { Ok(()) } else { systems::file::replace(&times_path(to), times.as_bytes()) }
+}
+
+/// Returns the lines that were written to a log in a period (`CLOCK_MONOTONIC`, in nanoseconds). Each line has the time
+/// at which the harness noticed the line. Returns no lines if these times were not recorded.
+pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, String)> {
+    let growth = read_growth(log);
+    let first = growth.partition_point(|(at, _)| *at < from);
+    let end = growth.partition_point(|(at, _)| *at <= until);
+    let Some(&(_, length)) = growth[..end].last().filter(|_| first < end) else { return Vec::new() };
+    let mut start = if first == 0 { 0 } else { growth[first - 1].1 };
+    let mut text = Vec::new();
+    let read = File::open(log).and_then(|mut log| {
+        log.seek(SeekFrom::Start(start))?;
+        log.take(length.saturating_sub(start)).read_to_end(&mut text)
+    });
+    if read.is_err() {
+        return Vec::new();
+    }
+    let mut lines = Vec::new();
+    for line in String::from_utf8_lossy(&text).lines() {
+        start += line.len() as u64 + 1;
+        let noticed = growth.partition_point(|(_, length)| *length < start).min(end - 1);
+        lines.push((growth[noticed].0, line.to_owned()));
+    }
+    lines
+}
+
+/// Returns the last lines of a log, at most `count`. Ignores text after the first `length` bytes.
+///
+/// # Errors
+///
+/// Fails if the log cannot be read.
+pub(crate) fn last_lines(path: &Path, length: u64, count: usize) -> io::Result<Vec<String>> {
+    let mut log = File::open(path)?;
+    let length = length.min(log.metadata()?.len());
+    let from = length.saturating_sub(LAST_LINES_BYTES);
+    log.seek(SeekFrom::Start(from))?;
+    let mut bytes = Vec::new();
+    log.take(length - from).read_to_end(&mut bytes)?;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut lines = text.lines().collect::<Vec<_>>();
+    if from > 0 && lines.len() > 1 {
+        // The first line is incomplete.
+        lines.remove(0);
+    }
+    Ok(lines[lines.len().saturating_sub(count)..].iter().map(|&line| line.to_owned()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    /// A log in a temporary file, to which the test appends lines of 64 bytes.
+    struct TestLog {
+        path: PathBuf,
+        file: File,
+        lines: u64,
+    }
+
+    impl TestLog {
+        fn new(name: &str) -> Self {
+            let path = std::env::temp_dir().join(format!("{name}-{}.log", std::process::id()));
+            let file = File::options().append(true).create(true).open(&path).expect("a temporary file");
+            Self { path, file, lines: 0 }
+        }
+
+        fn append(&mut self, bytes: u64) {
+            let lines = (self.lines..self.lines + bytes / 64).map(|line| format!("{line:063}\n"));
+            self.file.write_all(lines.collect::<String>().as_bytes()).expect("a temporary file");
+            self.lines += bytes / 64;
+        }
+    }
+
+    impl Drop for TestLog {
+        fn drop(&mut self) {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+
+    #[test]
+    fn only_the_middle_of_a_long_log_is_deleted() {
+        let mut test_log = TestLog::new("long");
+        let mut log = BoundedLog::new(test_log.path.clone());
+        for _ in 0..12 {
+            test_log.append(4 << 20);
+            log.trim();
+        }
+        let on_disk = fs::metadata(&test_log.path).expect("it is there").blocks() * 512;
+        assert!(on_disk < HEAD_BYTES + TAIL_BYTES + (6 << 20), "{on_disk} bytes");
+        log.finish();
+
+        let text = fs::read_to_string(&test_log.path).expect("it is text, without a gap");
+        let lines = text.lines().collect::<Vec<_>>();
+        assert_eq!(lines[0], format!("{:063}", 0));
+        assert_eq!(*lines.last().expect("it has lines"), format!("{:063}", test_log.lines - 1));
+        let report = lines.iter().find(|line| line.starts_with("---")).expect("a line reports the gap");
+        let kept = (text.len() - report.len() - 1) as u64;
+        assert!(report.contains(&format!(" {} bytes ", test_log.lines * 64 - kept)), "{report}");
+        assert!(lines.iter().all(|line| line.len() == 63 || line == report), "no line is cut");
+    }
+
+    #[test]
+    fn a_short_log_is_not_changed() {
+        let mut test_log = TestLog::new("short");
+        test_log.append(1 << 20);
+        let mut log = BoundedLog::new(test_log.path.clone());
+        log.trim();
+        log.trim();
+        log.finish();
+        assert_eq!(fs::metadata(&test_log.path).expect("it is there").len(), 1 << 20);
+    }
+
+    #[test]
+    fn last_lines_ignores_text_after_the_given_length() {
+        let mut test_log = TestLog::new("last");
+        test_log.append(1 << 20);
+        let length = 1 << 20;
+        test_log.append(64);
+        let lines = last_lines(&test_log.path, length, 2).expect("it is there");
+        let last = length / 64 - 1;
+        assert_eq!(lines, [format!("{:063}", last - 1), format!("{last:063}")]);
+        assert_eq!(last_lines(&test_log.path, 64, 12).expect("it is there"), [format!("{:063}", 0)]);
+    }
+
+    #[test]
+    fn the_copy_of_a_long_log_contains_the_lines_around_the_moment_with_their_times() {
+        let (mut log, copy) = (TestLog::new("around"), TestLog::new("around-copy"));
+        log.append(8 * COPY_BYTES);
+        // Line n is noticed at the time n.
+        let times = (0..log.lines).map(|line| format!("{line} {}\n", (line + 1) * 64)).collect::<String>();
+        fs::write(times_path(&log.path), times).expect("a temporary file");
+        copy_around(&log.path, &copy.path, 10_000).expect("temporary files");
+        assert_eq!(fs::metadata(&copy.path).expect("it was written").len(), COPY_BYTES);
+        assert_eq!(timed_lines(&copy.path, (9_000, 10_500)), timed_lines(&log.path, (9_000, 10_500)));
+        for path in [&log.path, &copy.path] {
+            fs::remove_file(times_path(path)).expect("it is ours");
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Decides which programs may start.
+//!
+//! Plans, suites and the state of a search name programs, and users exchange these files. So whatever starts a program takes
+//! an [`Admitted`] value, which only this module creates. Three kinds of programs are admitted without a new consent:
+//!
+//! - Programs that the user has specified on a command line before, even if they were rebuilt since then.
+//! - Programs that the harness has downloaded itself for a built-in system or a bundled description.
+//! - Programs that the user has allowed before.
+//!
+//! All other programs require `--allow-programs`. The file `allowed-programs`, next to the downloaded systems, contains
+//! the SHA-256 of each allowed command.
+
+use std::fs::{self, OpenOptions};
+use std::io::{Read, Write};
+use std::ops::Deref;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+use systems::error::{Error, Result};
+use systems::program::{Program, sha256_of};
+use systems::{DescriptionFile, System, fetch};
+
+use crate::plan::Plan;
+use crate::spec::{RunConfig, RunSpec};
+
+/// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the programs
+/// again.
+const RECORD_BYTES_MAX: u64 = 1 << 20;
+
+/// A specification, configuration or plan whose programs may start. It cannot be changed.
+#[derive(Clone, Debug)]
+pub struct Admitted<T>(T);
+
+impl<T> Deref for Admitted<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl Admitted<RunSpec> {
+    /// Admits a specification. `is_allowed` if it comes from the command line, or with `--allow-programs`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system does not exist, or if the programs need consent. The error then shows them.
+    pub fn spec(spec: RunSpec, is_allowed: bool) -> Result<Self> {
+        let (system, _) = spec.cluster.system()?;
+        let described = system.facts().described.filter(|file| !file.is_bundled());
+        let binaries = [&spec.cluster.binary, &spec.other_binary].map(|path| {
+            path.as_ref().map(|path| std::path::absolute(path).unwrap_or_default().display().to_string())
+        });
+        if described.is_some() || binaries.iter().any(Option::is_some) {
+            let own =
+                binaries.iter().flatten().map(|path| format!("nodes run {}", systems::shell::quoted(path)));
+            let commands =
+                described.into_iter().flat_map(|file| file.commands(&file.first_word())).chain(own);
+            let command = json!({ "system": system.name(), "described": described, "binaries": binaries });
+            require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands)?;
+        }
+        Ok(Self(spec))
+    }
+
+    /// Sets all missing fields of the specification and checks the result. Downloads the programs, or starts them to learn
+    /// their versions. `tun` is the TUN device with which the machine is probed; `None` for the simulation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
+    pub fn resolve(&self, tun: Option<&Path>) -> Result<Admitted<RunConfig>> {
+        let config = self.complete(self.program()?, self.other_program()?, tun)?;
+        config.program.iter().for_each(|_| remember(&fingerprint(&config)));
+        Ok(Admitted(config))
+    }
+}
+
+impl Admitted<RunConfig> {
+    /// Admits a plan that was drawn from this configuration, or edited.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plan has other programs.
+    pub fn admit(&self, plan: Plan) -> Result<Admitted<Plan>> {
+        if fingerprint(&plan.config()) != fingerprint(self) {
+            let help = format!("{}\n--allow-programs does not cover them", plan.commands().join("\n"));
+            return Err(
+                Error::usage("this plan starts other programs than the run to which it belongs").help(help)
+            );
+        }
+        Ok(Admitted(plan))
+    }
+}
+
+impl Admitted<Plan> {
+    /// Admits a plan from a file. If the harness can download its program, the admitted plan uses the download.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the programs need consent. The error shows them.
+    pub fn plan(mut plan: Plan, is_allowed: bool) -> Result<Self> {
+        let is_ours = plan.described.as_ref().is_none_or(DescriptionFile::is_bundled);
+        if plan.program.is_none() || is_ours && use_download(&mut plan)? {
+            return Ok(Self(plan));
+        }
+        require(&fingerprint(&plan.config()), is_allowed, plan.commands().into_iter())?;
+        // The packages of a foreign description are downloaded only after the consent. This changes the path of the program.
+        use_download(&mut plan)?;
+        remember(&fingerprint(&plan.config()));
+        Ok(Self(plan))
+    }
+
+    /// The configuration that admits edits of this plan.
+    pub fn consent(&self) -> Admitted<RunConfig> {
+        Admitted(self.config())
+    }
+}
+
+/// Fails unless the user allows these commands now or has allowed them before.
+fn require(fingerprint: &str, is_allowed: bool, commands: impl Iterator<Item = String>) -> Result<()> {
+    if !is_allowed && !is_allowed_before(fingerprint) {
+        let commands = commands.collect::<Vec<_>>().join("\n");
+        return Err(Error::usage("this starts programs that you have not run before")
+            .help(format!("{commands}\nif you trust them, repeat the command with --allow-programs")));
+    }
+    remember(fingerprint);
+    Ok(())
+}
+
+/// Replaces the programs of a plan by this machine's downloads. Returns `false` if one of them was not downloaded.
+fn use_download(plan: &mut Plan) -> Result<bool> {
+    let system = systems::of(&plan.system, plan.described.as_ref())?;
+    let mut programs = plan.program.iter_mut().chain(&mut plan.other_program);
+    programs.try_fold(true, |all, program| Ok(replace_by_download(system, program)? && all))
+}
+
+fn replace_by_download(system: &dyn System, program: &mut Program) -> Result<bool> {
+    let Some(fetched) = fetch::equivalent(system, program)? else { return Ok(false) };
+    if let (Some(wanted), Some(found)) = (&program.package, &fetched.package)
+        && wanted != found
+    {
+        let warning = format!("warning: the plan was made with {wanted}, but this run uses {found}");
+        let _ = writeln!(std::io::stderr(), "{}", checkers::plain::one_line(&warning));
+    }
+    *program = fetched;
+    Ok(true)
+}
+
+/// Stores a consent. If that fails, the next command requires it again.
+fn remember(fingerprint: &str) {
+    let Some(path) = record_path().filter(|_| !is_allowed_before(fingerprint)) else { return };
+    let is_full = fs::metadata(&path).is_ok_and(|found| found.len() > RECORD_BYTES_MAX);
+    let mut options = OpenOptions::new();
+    options.create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    let options = if is_full { options.write(true).truncate(true) } else { options.append(true) };
+    let directory = path.parent().expect("the file is in the cache directory");
+    let _ = fs::create_dir_all(directory)
+        .and_then(|()| options.open(&path))
+        .and_then(|mut file| file.write_all(format!("{fingerprint}\n").as_bytes()));
+}
+
+fn is_allowed_before(fingerprint: &str) -> bool {
+    let file = record_path().and_then(|path| fs::File::open(path).ok());
+    let mut text = String::new();
+    file.is_some_and(|file| {
+        file.take(2 * RECORD_BYTES_MAX).read_to_string(&mut text).is_ok()
+            && text.lines().any(|line| line == fingerprint)
+    })
+}
+
+fn record_path() -> Option<PathBuf> {
+    Some(fetch::cache().ok()?.join("allowed-programs"))
+}
+
+/// The SHA-256 of everything that determines the executed command. The content of the program is not included, so that
+/// a new build needs no new consent.
+fn fingerprint(config: &RunConfig) -> String {
+    let programs =
+        [&config.program, &config.other_program].map(|program| program.as_ref().map(|known| &known.path));
+    let command = json!({ "system": config.system, "programs": programs, "described": config.described });
+    sha256_of(command.to_string().as_bytes())
+}
+
+impl Admitted<RunSpec> {
+    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
+    /// process enters the sandbox, which has no access to the internet.
+    pub(crate) fn program(&self) -> Result<Option<Program>> {
+        let (system, version) = self.cluster.system()?;
+        match &self.cluster.binary {
+            Some(path) => fetch::from_file(system, version, Path::new(path)).map(Some),
+            None => fetch::program(system, version),
+        }
+    }
+
+    /// The program of the other version, if the specification has one.
+    fn other_program(&self) -> Result<Option<Program>> {
+        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
+        let renamed =
+            |error: Error| Error { message: error.message.replace("--binary", "--other-binary"), ..error };
+        match (&self.other_binary, version) {
+            (Some(path), _) => fetch::from_file(system, version, Path::new(path)).map(Some).map_err(renamed),
+            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
+                "--other-version: {} has no versions to download",
+                system.name()
+            ))
+            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
+            (None, Some(_)) => fetch::program(system, version)
+                .map_err(|error| error.help("to change to your own program, use --other-binary PATH")),
+            (None, None) => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Judges a run directory, and writes the result into it.
+//!
+//! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
+//! same findings for an old run, byte for byte.
+
+use super::page::Report;
+use crate::results::evidence::read_evidence;
+use crate::results::judgement::{Judgement, judge};
+use crate::results::run_dir::RunDir;
+use checkers::situations::{self};
+use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
+use std::fs::{self};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::thread;
+use systems::error::{Error, Result};
+use systems::file;
+
+/// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
+/// and `report.html` if the run is not valid or already has a report. If a file cannot be written, this function still
+/// returns the verdict.
+///
+/// # Errors
+///
+/// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field, and no file is
+/// overwritten.
+pub fn judge_run(run: &RunDir) -> Result<Judgement> {
+    judge_and_report(run, false)
+}
+
+/// Judges a run directory with the given budget. If the budget has a signal that ends the check early, this function writes
+/// no files, because the result could be worse than the one of an earlier check.
+///
+/// # Errors
+///
+/// Fails for the same reasons as [`judge_run`].
+pub fn judge_run_within(run: &RunDir, budget: Budget) -> Result<Judgement> {
+    if budget.stop.is_none() {
+        return judge_run(run);
+    }
+    let (evidence, warnings) = read_evidence(run)?;
+    Ok(judge(CHECKERS, &evidence, budget, warnings))
+}
+
+/// Judges a run directory like [`judge_run`]. If `always` is `true`, this function also writes `report.html` for a
+/// valid run.
+///
+/// # Errors
+///
+/// Fails for the same reasons as [`judge_run`].
+pub fn judge_and_report(run: &RunDir, always: bool) -> Result<Judgement> {
+    report(run, read_evidence(run)?, always)
+}
+
+/// Judges the evidence of a run and writes the files.
+pub(crate) fn report(
+    run: &RunDir,
+    (evidence, warnings): (Evidence, Vec<Warning>),
+    always: bool,
+) -> Result<Judgement> {
+    let plan = run.read_plan()?;
+    let judgement = thread::scope(|scope| {
+        let observing = scope.spawn(|| situations::observe(&evidence));
+        let judgement = judge(CHECKERS, &evidence, Budget::default(), warnings);
+        let situations = observing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Judgement { situations, ..judgement }
+    });
+    let findings = checkers::finding::to_json(&judgement.findings, &evidence);
+    // If the run already has a report, replace it, because the old report could contradict the current judgement.
+    let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
+        let Judgement { findings, situations, diagnosis, picture, .. } = &judgement;
+        let (diagnosis, picture) = (diagnosis.as_ref(), picture.as_deref());
+        Report { run, plan: &plan, evidence: &evidence, findings, situations, diagnosis, picture }.to_html()
+    });
+    let written = [
+        replace(&run.findings(), Some(&findings)),
+        replace(&run.picture(), judgement.picture.as_deref()),
+        replace(&run.report(), report.as_deref()),
+    ];
+    let has_report = report.is_some() && written[2].is_ok();
+    let unwritten = written.into_iter().filter_map(Result::err).collect();
+    Ok(Judgement { has_report, unwritten, ..judgement })
+}
+
+/// Writes `text` to the file. Without a text, deletes the file, because a file from an earlier judgement could
+/// contradict the current judgement.
+fn replace(path: &Path, text: Option<&str>) -> Result<()> {
+    match text {
+        Some(text) => file::replace(path, text.as_bytes()),
+        None => match fs::remove_file(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => Ok(()),
+        },
+    }
+    .map_err(|error| Error::io("write", path, &error))
+}

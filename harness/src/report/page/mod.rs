@@ -1,0 +1,314 @@
+//! The HTML report of a run: one file that opens from disk, without a network.
+//!
+//! The summary, the counterexample and the tables are static HTML. The timeline needs the script. All text from the run is escaped by
+//! maud, or is data that the script shows as text; a content security policy blocks every other script.
+
+use std::cmp::Reverse;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use checkers::history::NodeId;
+use checkers::plain::{lines, one_line};
+use checkers::situations::Observed;
+use checkers::timeline::{Fault, ShownFinding, period};
+use checkers::{Diagnosis, Evidence, Finding, Timeline, Verdict};
+use maud::{Markup, html};
+use serde_json::{Value as Json, json};
+use sha2::{Digest, Sha256};
+use systems::shell::quoted;
+
+use crate::os::logs;
+use crate::plan::Plan;
+use crate::results::run_dir::RunDir;
+use nemesis::schedule::Step;
+use nemesis::target::Target;
+
+const PAGE: &str = include_str!("page.html");
+pub(crate) const STYLE: &str = include_str!("page.css");
+const SCRIPT: &str = include_str!("page.js");
+
+/// The maximum size of a report, in bytes.
+const BYTES_MAX: usize = 1_000_000;
+/// The number of listed operations. The first one for which the report is small enough is used.
+const OPERATIONS_MAX: [usize; 4] = [10_000, 5_000, 2_000, 500];
+/// The maximum number of log lines per node, around the anomaly.
+const LOG_LINES_MAX: usize = 200;
+/// The evidence of a fault that was planned for later, when a violation had already ended the run.
+const NOT_DUE: &str = "the run ended before this step was due";
+/// The maximum length of a log line, in characters.
+const LOG_LINE_MAX: usize = 300;
+
+/// A judged run.
+pub(crate) struct Report<'a> {
+    pub(crate) run: &'a RunDir,
+    pub(crate) plan: &'a Plan,
+    pub(crate) evidence: &'a Evidence,
+    pub(crate) findings: &'a [Finding],
+    pub(crate) situations: &'a [Observed],
+    pub(crate) diagnosis: Option<&'a Diagnosis>,
+    pub(crate) picture: Option<&'a str>,
+}
+
+impl Report<'_> {
+    /// The report as HTML.
+    pub(crate) fn to_html(&self) -> String {
+        let mut page = String::new();
+        for limit in OPERATIONS_MAX {
+            page = self.with_operations(limit);
+            if page.len() <= BYTES_MAX {
+                break;
+            }
+        }
+        page
+    }
+
+    fn with_operations(&self, limit: usize) -> String {
+        let timeline = Timeline::new(self.evidence, self.findings, self.situations, self.diagnosis, limit);
+        let logs = timeline.nodes.iter().filter_map(|name| {
+            let node = name.parse::<NodeId>().ok()?;
+            Some((name.clone(), Json::from(self.log_lines(node, timeline.focus))))
+        });
+        let logs = Json::Object(logs.collect());
+        let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
+        data["logs"] = logs;
+        let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
+        let picture = self.picture.unwrap_or_default();
+        let of_picture = picture.split_once("<style>").and_then(|(_, rest)| rest.split_once("</style>"));
+        let styles =
+            [Some(STYLE), of_picture.map(|(style, _)| style)].into_iter().flatten().collect::<Vec<_>>();
+        fill(&[
+            ("title", &html!((one_line(&title))).into_string()),
+            ("csp", &content_security_policy(SCRIPT, &styles)),
+            ("css", STYLE),
+            ("summary", &self.summary(&timeline).into_string()),
+            ("counterexample", picture),
+            ("data", &script_json(&data)),
+            ("js", SCRIPT),
+        ])
+    }
+
+    /// What happened, in one line.
+    fn title(&self) -> String {
+        if let Some(diagnosis) = self.diagnosis {
+            return diagnosis.title.clone();
+        }
+        match self.findings.iter().find(|finding| finding.verdict == Verdict::Unknown) {
+            Some(finding) => format!("{}: {}", finding.checker, finding.summary),
+            None => format!("{} operations without a violation", self.evidence.history.operations().len()),
+        }
+    }
+
+    fn summary(&self, timeline: &Timeline) -> Markup {
+        let verdict = checkers::verdict(self.findings);
+        let plan = self.plan;
+        let about =
+            [plan.system_label(), plan.workload.clone(), format!("seed {}", plan.seed), self.run.date()];
+        let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
+        let causes = self.diagnosis.map(Diagnosis::sentences);
+        let not_checked = checkers::finding::not_checked(self.findings);
+        html! {
+            header id="summary" class=(verdict.to_string()) {
+                p.run { (one_line(&about)) " · harness " (plan.harness) }
+                h1 { span.verdict { (verdict) } " " (one_line(&self.title())) }
+                @for cause in causes.into_iter().flatten() {
+                    p.cause { (one_line(cause)) }
+                }
+                @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @if verdict == Verdict::Valid && !not_checked.is_empty() {
+                    p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
+                }
+                dl.commands {
+                    @for (label, command) in self.commands(verdict) {
+                        dt { (label) } dd { code { (one_line(&command)) } }
+                    }
+                }
+            }
+            section #findings {
+                h2 { "Findings" }
+                table {
+                    thead { tr { th scope="col" { "Verdict" } th scope="col" { "Checker" } th scope="col" { "Finding" } th scope="col" { "Time" } } }
+                    tbody {
+                        @for (number, finding) in by_severity(&timeline.findings) { (finding_row(number, finding)) }
+                        @for item in &not_checked {
+                            tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
+                        }
+                    }
+                }
+            }
+            @if !timeline.faults.is_empty() {
+                section #faults {
+                    h2 { "Faults" }
+                    table {
+                        thead { tr { th scope="col" { "Fault" } th scope="col" { "Nodes" } th scope="col" { "Time" } th scope="col" { "Outcome" } th scope="col" { "Evidence" } } }
+                        tbody { @for (number, fault) in timeline.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault)) { (fault_row(number, fault)) } }
+                    }
+                    @let unlisted = timeline.faults.iter().filter(|fault| fault.text.is_empty()).count();
+                    @if unlisted > 0 { p.note { (unlisted) " more faults are in the timeline; history.jsonl contains their evidence." } }
+                }
+            }
+            section #plan {
+                h2 { "Plan" }
+                div.tables { @for (caption, rows) in self.tables() { (table(caption, &rows)) } }
+            }
+        }
+    }
+
+    fn commands(&self, verdict: Verdict) -> Vec<(&'static str, String)> {
+        let run = quoted(self.run.path().display().to_string());
+        let mut commands = vec![("Check this run again", format!("harness check {run}"))];
+        if verdict == Verdict::Invalid {
+            commands = vec![
+                ("Explain this run", format!("harness explain {run}")),
+                ("Run it again", format!("harness replay {run}")),
+                ("Find a smaller example", format!("harness shrink {run}")),
+            ];
+        }
+        commands
+    }
+
+    fn tables(&self) -> [(&'static str, Vec<(String, String)>); 3] {
+        let plan = self.plan;
+        // A target that refers to another step means nothing without this step.
+        let fault = |step: &Step| match step.target {
+            Target::Step(_) | Target::Beside(_) | Target::Role(_) | Target::Links(_) => step.fault.clone(),
+            _ => format!("{}:{}", step.fault, step.target),
+        };
+        let mut faults = plan.schedule.steps.iter().map(fault).collect::<Vec<_>>();
+        faults.sort_unstable();
+        faults.dedup();
+        let row = |name: &str, value: String| (name.to_owned(), value);
+        let mut run = vec![
+            row("Nodes", plan.nodes.to_string()),
+            row("Clients", plan.concurrency.to_string()),
+            row("Rate", format!("{} operations/s", plan.rate)),
+            row("Time limit", format!("{} s", plan.time_limit_ms as f64 / 1000.0)),
+            row("Faults", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") }),
+        ];
+        run.extend(plan.scenario.as_ref().map(|scenario| row("Scenario", scenario.clone())));
+        let settings = serde_json::to_value(&plan.settings).expect("settings have string keys only");
+        // A description file passes only some of the settings to the nodes.
+        let is_used = |name: &str| plan.described.as_ref().is_none_or(|file| file.passes(name));
+        let settings = settings.as_object().into_iter().flatten();
+        let settings = settings.filter(|(name, value)| !value.is_null() && is_used(name));
+        let settings = settings.map(|(name, value)| {
+            let value = match value {
+                Json::Bool(is_on) => if *is_on { "on" } else { "off" }.to_owned(),
+                Json::String(text) => text.clone(),
+                other => other.to_string(),
+            };
+            (name.replace('_', " "), value)
+        });
+        let version = plan.program.as_ref().map_or_else(
+            || "part of harness".to_owned(),
+            |program| format!("{} (SHA-256 {})", program.version, program.sha256),
+        );
+        let versions = vec![row("harness", plan.harness.clone()), (plan.system.clone(), version)];
+        [("Run", run), ("Settings", settings.collect()), ("Versions", versions)]
+    }
+
+    /// The log lines that a node wrote around the anomaly, with the time at which they were noticed.
+    fn log_lines(&self, node: NodeId, (from, until): (f64, f64)) -> Vec<Json> {
+        let origin_ns = self.evidence.history.header().origin_ns;
+        let ns = |ms: f64| origin_ns + (ms.max(0.0) * 1_000_000.0) as u64;
+        let period = (ns(from - 1000.0), ns(until + 500.0));
+        let logs = ["stderr.log", "stdout.log"].map(|name| self.run.node(node).join(name));
+        let mut written = logs.iter().flat_map(|path| logs::timed_lines(path, period)).collect::<Vec<_>>();
+        written.sort_by_key(|(at, _)| *at);
+        let excess = written.len().saturating_sub(LOG_LINES_MAX);
+        let shown = written.split_off(excess).into_iter().map(|(at, line)| {
+            let at = (at.saturating_sub(origin_ns) / 1000) as f64 / 1000.0;
+            json!([at, one_line(&line).chars().take(LOG_LINE_MAX).collect::<String>()])
+        });
+        shown.collect()
+    }
+}
+
+/// The findings with their numbers: violations first, then unknown results.
+fn by_severity(findings: &[ShownFinding]) -> Vec<(usize, &ShownFinding)> {
+    let mut findings = findings.iter().enumerate().collect::<Vec<_>>();
+    findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
+    findings
+}
+
+fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
+    html! {
+        tr class=(finding.verdict.to_string()) {
+            td { span.verdict { (finding.verdict) } }
+            th scope="row" { (finding.checker) }
+            td.text { p { (one_line(&finding.title)) } @if !finding.text.is_empty() { pre { (lines(&finding.text)) } } }
+            td.time { @if let (Some(from), Some(until)) = (finding.from, finding.until) { a href=(format!("#finding={number}")) { (period(from, until)) } } }
+        }
+    }
+}
+
+/// Whether the table contains the fault: faults that were planned for a time after the end of the run are omitted, and
+/// faults without evidence, of which a long run has many.
+fn is_listed(fault: &Fault) -> bool {
+    !fault.text.is_empty() && !fault.text.contains(NOT_DUE)
+}
+
+fn fault_row(number: usize, fault: &Fault) -> Markup {
+    let evidence = lines(&fault.text);
+    html! {
+        tr {
+            th scope="row" { (one_line(&fault.name)) }
+            td { (fault.nodes.join(", ")) }
+            td.time { a href=(format!("#fault={number}")) { (period(fault.from, fault.until)) } }
+            td { (fault.outcome) }
+            td.text {
+                @match evidence.split_once('\n') {
+                    Some((first, rest)) => details { summary { (first) ", and " (rest.lines().count()) " more" } pre { (rest) } },
+                    None => (evidence),
+                }
+            }
+        }
+    }
+}
+
+fn table(caption: &str, rows: &[(String, String)]) -> Markup {
+    html! {
+        table {
+            caption { (caption) }
+            tbody { @for (name, value) in rows { tr { th scope="row" { (one_line(name)) } td { (one_line(value)) } } } }
+        }
+    }
+}
+
+/// Replaces each `{{name}}` of the page once, so that a text with `{{js}}` stays a text.
+fn fill(parts: &[(&str, &str)]) -> String {
+    let mut page =
+        String::with_capacity(parts.iter().map(|(_, text)| text.len()).sum::<usize>() + PAGE.len());
+    let mut pieces = PAGE.split("{{");
+    page.push_str(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let (name, rest) = piece.split_once("}}").expect("every placeholder of the page is closed");
+        let (_, text) = parts.iter().find(|(known, _)| *known == name).expect("every placeholder has a text");
+        page.push_str(text);
+        page.push_str(rest);
+    }
+    page
+}
+
+/// JSON that cannot end the script element that contains it.
+fn script_json(data: &Json) -> String {
+    let mut text = String::new();
+    for character in data.to_string().chars() {
+        match character {
+            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
+                text.push_str(&format!("\\u{:04x}", u32::from(character)));
+            }
+            _ => text.push(character),
+        }
+    }
+    text
+}
+
+/// Allows only this script and these styles.
+pub(crate) fn content_security_policy(script: &str, styles: &[&str]) -> String {
+    let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
+    let styles = styles.iter().map(|style| hash(style)).collect::<Vec<_>>().join(" ");
+    format!(
+        "default-src 'none'; script-src {}; style-src {styles}; base-uri 'none'; form-action 'none'",
+        hash(script)
+    )
+}

@@ -1,0 +1,6 @@
+//! What can be done with a failed run: repeat it, find a smaller plan that still fails, or save it as a regression test.
+
+pub mod replay;
+pub mod saved;
+pub(crate) mod shrink;
+pub mod simulated;

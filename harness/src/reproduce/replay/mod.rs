@@ -1,0 +1,169 @@
+//! Repeats a recorded run with the same configuration, operations and faults, and reports how often its failure recurs.
+//! Each fault is injected after the same events as in the recorded run.
+//!
+//! Each repetition is a new run, in which the processes interleave differently. So the result is a rate with its
+//! confidence interval. The rate at which the same kind of anomaly recurs is reported separately.
+
+mod anchor;
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use checkers::Verdict;
+use systems::error::{Error, Result};
+
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::Many;
+use crate::report::statistics::rate;
+use crate::results::evidence::read_evidence;
+use crate::results::findings::found;
+use crate::results::run_dir::RunDir;
+use crate::run::child::{Runner, print_progress};
+use crate::simulation::save_in;
+
+pub use anchor::{anchor, resolve};
+
+/// The result of repeating a recorded run.
+#[derive(Debug)]
+pub struct Replayed {
+    /// The anomalies of the recorded run, each as `CHECKER: TITLE`.
+    original_kinds: Vec<String>,
+    /// The verdict of the recorded run.
+    original_verdict: Verdict,
+    /// The repetitions, in the order of their numbers.
+    runs: Vec<Repeat>,
+    /// The plan of the repetitions.
+    pub plan: Plan,
+    /// The error of a repetition that ended without a verdict. After this error, no further repetition was started.
+    pub trouble: Option<Error>,
+}
+
+#[derive(Debug)]
+struct Repeat {
+    verdict: Verdict,
+    /// Whether a checker that found a violation in the recorded run has found a violation again. If the recorded run
+    /// has no violation: whether both runs have the same verdict.
+    is_same: bool,
+    /// Whether this repetition and the recorded run have an anomaly of the same kind.
+    is_same_kind: bool,
+    run: RunDir,
+}
+
+/// Options for repeating a recorded run.
+#[derive(Clone, Copy, Debug)]
+pub struct Repetition {
+    /// The number of repetitions.
+    pub times: u32,
+    /// The maximum number of repetitions that run in parallel.
+    pub jobs: u32,
+    /// Whether the recorded plan is used without changes. Otherwise, each fault waits for the events after which it was
+    /// injected in the recorded run.
+    pub as_planned: bool,
+}
+
+/// Repeats the recorded run, whose plan is `admitted`.
+///
+/// # Errors
+///
+/// Fails if the recorded run cannot be read, or if no repetition ends with a verdict.
+pub fn replay(
+    recorded: &RunDir,
+    admitted: &Admitted<Plan>,
+    runner: &Runner,
+    repetition: Repetition,
+) -> Result<Replayed> {
+    let Repetition { times, jobs, as_planned } = repetition;
+    let original = found(recorded.path())?;
+    let plan = if as_planned { Plan::clone(admitted) } else { anchor(admitted, &read_evidence(recorded)?.0) };
+    print_progress(&plan.summary());
+    plan.commands().iter().for_each(|command| print_progress(command));
+    let original_kinds: Vec<_> =
+        original.anomalies().iter().map(|(checker, title)| format!("{checker}: {title}")).collect();
+    let checkers = original.failed_checkers();
+    let mut runs = BTreeMap::new();
+    let progress = Many::new("replay", times);
+    let mut record = |nth: u32, run: RunDir| {
+        let found_again = found(run.path())?;
+        let is_same = if checkers.is_empty() {
+            found_again.verdict == original.verdict
+        } else {
+            found_again.shows(&checkers)
+        };
+        let is_same_kind =
+            if original_kinds.is_empty() { is_same } else { found_again.shows(&original_kinds) };
+        let first = found_again
+            .findings
+            .iter()
+            .find(|finding| finding.verdict == found_again.verdict && found_again.verdict != Verdict::Valid);
+        let summary =
+            first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
+        progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
+        // The repetitions end in any order. The map sorts them by number.
+        runs.insert(nth, Repeat { verdict: found_again.verdict, is_same, is_same_kind, run });
+        let hits = runs.values().filter(|repeat| repeat.is_same).count();
+        progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
+        Ok(())
+    };
+    let repeated = if plan.simulation.is_some() {
+        (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
+    } else {
+        runner.repeat(&admitted.consent().admit(plan.clone())?, times, jobs, |nth, ran| {
+            record(nth, ran.run).map(ControlFlow::Continue)
+        })
+    };
+    progress.clear();
+    let trouble = repeated.err();
+    if runs.is_empty() {
+        return Err(trouble.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
+    }
+    let runs = runs.into_values().collect();
+    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, trouble })
+}
+
+impl Replayed {
+    /// The worst verdict of the repetitions.
+    pub fn verdict(&self) -> Verdict {
+        self.runs.iter().map(|repeat| repeat.verdict).max().unwrap_or(Verdict::Unknown)
+    }
+
+    /// The number of repetitions with the same outcome as the recorded run.
+    pub fn hits(&self) -> usize {
+        self.runs.iter().filter(|repeat| repeat.is_same).count()
+    }
+
+    /// The result as text.
+    pub fn to_text(&self) -> String {
+        let times = self.runs.len();
+        let original = match &self.original_kinds[..] {
+            [] => format!("the run was {}", self.original_verdict),
+            [kind, ..] => kind.clone(),
+        };
+        let same_kind = self.runs.iter().filter(|repeat| repeat.is_same_kind).count();
+        let rate_text = |hits: usize| {
+            let share = rate(hits, times).expect("there was at least one run");
+            format!("{hits} of {times}, a rate of {:.2} ({:.2} to {:.2})", share.value, share.low, share.high)
+        };
+        let mut text =
+            format!("  {:<9}{original}\n  {:<9}{}\n", "original", "recurred", rate_text(self.hits()));
+        if !self.original_kinds.is_empty() {
+            text.push_str(&format!("  {:<9}{}\n", "same kind", format_args!(" {}", rate_text(same_kind))));
+        }
+        text
+    }
+
+    /// The result as JSON.
+    pub fn to_json(&self) -> serde_json::Value {
+        let share = rate(self.hits(), self.runs.len());
+        let runs = self.runs.iter().map(|repeat| {
+            serde_json::json!({ "verdict": repeat.verdict, "reproduced": repeat.is_same, "same_kind": repeat.is_same_kind, "run": repeat.run.path() })
+        });
+        serde_json::json!({
+            "format": 1,
+            "verdict": self.verdict(),
+            "reproduced": self.hits(),
+            "rate": share,
+            "runs": runs.collect::<Vec<_>>(),
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! Saved failures: the files of a failed run that are needed to judge it again, in a small permanent directory.
+//!
+//! Saved failures are regression tests: every later build of harness must find the same failure. The directory of a
+//! saved failure contains the plan, the history, the traces and the findings. For each saved failure, `harness check`
+//! must report the saved findings again. Logs, packets and data directories are not saved.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use checkers::Verdict;
+use systems::error::{Error, Result};
+
+use crate::report::files::judge_run;
+use crate::results::run_dir::RunDir;
+
+/// The name of the directory for saved failures, inside the results directory.
+pub const DIRECTORY: &str = "saved";
+
+/// Saves a run under a name. Returns the path of the new directory.
+///
+/// # Errors
+///
+/// Fails if the verdict of the run is not `invalid`, or if the name is invalid or already used.
+pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
+    let plain = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@".contains(c));
+    if !plain || name.starts_with('.') {
+        return Err(Error::usage(format!("`{name}` is not a valid name"))
+            .help("use letters, digits and hyphens, as in stale-read-after-partition"));
+    }
+    // Judge the run with this build, so that the saved findings match the current checkers.
+    let judgement = judge_run(run)?;
+    if judgement.verdict != Verdict::Invalid {
+        return Err(Error::usage(format!(
+            "the run is {}; only invalid runs can be saved",
+            judgement.verdict
+        )));
+    }
+    let parent = results.join(DIRECTORY);
+    fs::create_dir_all(&parent).map_err(|error| Error::io("create", &parent, &error))?;
+    let place = parent.join(name);
+    fs::create_dir(&place).map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => Error::usage(format!("{} already exists", place.display()))
+            .help("choose another name, or remove it first"),
+        _ => Error::io("create", &place, &error),
+    })?;
+    copy(run, &place)?;
+    Ok(place)
+}
+
+/// Copies the files that are needed to judge a run into an existing directory, and judges the copy.
+///
+/// # Errors
+///
+/// Fails if a file cannot be copied, or if the run cannot be judged.
+pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
+    // Copy only the files that were judged: a run from an untrusted source could contain links to any file of the user.
+    let copy = |from: PathBuf| -> Result<()> {
+        let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
+        let parent = to.parent().expect("the path is below the saved directory");
+        fs::create_dir_all(parent).map_err(|error| Error::io("create", parent, &error))?;
+        fs::copy(&from, &to).map(|_bytes| ()).map_err(|error| Error::io("copy", &from, &error))
+    };
+    for file in [run.plan(), run.history()] {
+        copy(file)?;
+    }
+    let traces = run.node_ids(&run.read_plan()?).into_iter().map(|node| run.trace(node));
+    traces.filter(|file| file.exists()).try_for_each(copy)?;
+    // Judge the copy to create its findings. Do not copy the findings of the original run: they may be outdated if the
+    // directory of the run is read-only.
+    let saved = judge_run(&RunDir::open(place)?)?;
+    saved.unwritten.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// The paths of all saved failures, sorted by name.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be read.
+pub fn all(results: &Path) -> Result<Vec<PathBuf>> {
+    let parent = results.join(DIRECTORY);
+    if !parent.exists() {
+        return Ok(Vec::new());
+    }
+    let entries = fs::read_dir(&parent).map_err(|error| Error::io("read", &parent, &error))?;
+    let mut places = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(|error| Error::io("read", &parent, &error))?.path();
+        if path.join("plan.json").is_file() {
+            places.push(path);
+        }
+    }
+    places.sort();
+    Ok(places)
+}

@@ -1,0 +1,178 @@
+//! Formats a plan as text, as a scenario file, and as options of `harness test`.
+
+use checkers::finding::count;
+use nemesis::faults;
+use nemesis::faults::Needs;
+use nemesis::schedule::Step;
+use nemesis::target::Target;
+use nemesis::trigger::Condition;
+use systems::Reads;
+
+use crate::plan::Plan;
+use crate::spec::scenario::Scenario;
+
+/// Formats the plan as text, with one line per fault.
+pub(crate) fn describe_plan(plan: &Plan) -> String {
+    let mut text = format!(
+        "  {:<13}{}, {}, {} operations/s, {:.1} s{}\n",
+        "smallest",
+        count(plan.nodes.into(), "node"),
+        count(plan.concurrency as usize, "client"),
+        plan.rate,
+        plan.time_limit_ms as f64 / 1000.0,
+        if plan.schedule.steps.is_empty() { ", no faults" } else { "" }
+    );
+    for (name, target) in &plan.schedule.roles {
+        text.push_str(&format!("  {:<13}@{name} is {}\n", "", describe_target(target)));
+    }
+    for (nth, step) in plan.schedule.steps.iter().enumerate() {
+        text.push_str(&format!("  {:<13}{}. {}\n", "", nth + 1, describe_step(step)));
+    }
+    text
+}
+
+fn describe_step(step: &Step) -> String {
+    let waits = match &step.trigger {
+        None => String::new(),
+        Some(trigger) if trigger.when == Condition::LeaderKnown => ", after a leader is elected".to_owned(),
+        Some(trigger) => format!(", after {} (waits up to {} ms)", trigger.when, trigger.within_ms),
+    };
+    let until = match &step.until {
+        None => String::new(),
+        Some(until) => format!(", then until {} (up to {} ms)", until.when, until.within_ms),
+    };
+    let params = if step.params.is_empty() { String::new() } else { format!(" ({})", step.params) };
+    let about = faults::find(&step.fault).map(|fault| format!(": {}", fault.about())).unwrap_or_default();
+    format!(
+        "at {:.1} s{waits}, {}{params} of {} for {:.1} s{until}{about}",
+        step.at_ms as f64 / 1000.0,
+        step.fault,
+        describe_target(&step.target),
+        step.duration_ms as f64 / 1000.0,
+    )
+}
+
+fn describe_target(target: &Target) -> String {
+    match target {
+        Target::One => "any node".to_owned(),
+        Target::Leader => "the leader".to_owned(),
+        Target::Follower | Target::SomeFollowers(1) => "a follower".to_owned(),
+        Target::Followers => "all followers".to_owned(),
+        Target::LeaderAnd(1) => "the leader and another node".to_owned(),
+        Target::LeaderAnd(number) => format!("the leader and {number} other nodes"),
+        Target::SomeFollowers(number) => format!("{number} followers"),
+        Target::Minority => "a minority".to_owned(),
+        Target::Majority => "a majority".to_owned(),
+        Target::All => "all nodes".to_owned(),
+        Target::Nodes(_) | Target::Role(_) => target.to_string(),
+        Target::Links(_) => format!("the links {target}"),
+        Target::Step(number) => format!("the nodes of step {number}"),
+        Target::Beside(number) => format!("a follower that is not a node of step {number}"),
+    }
+}
+
+/// Converts the plan to a scenario. `rate` is a text with the number of failed runs and the checkers that found the
+/// failures.
+pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
+    let steps = plan.schedule.steps.iter();
+    let faults =
+        steps.map(|step| format!("{} of {}", step.fault, describe_target(&step.target))).collect::<Vec<_>>();
+    let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", then ") };
+    let bug = plan.settings.bug.as_ref().map(|bug| format!(", with the bug {bug}")).unwrap_or_default();
+    Scenario {
+        name: String::new(),
+        about: format!("{faults}: the smallest schedule found by `harness shrink`; it fails {rate}{bug}"),
+        must: "Each fault is injected at least once.".to_owned(),
+        may: "While a fault is active, operations wait, or their outcome is unknown.".to_owned(),
+        must_not: "A checker finds a violation.".to_owned(),
+        fails: None,
+        nodes: plan.nodes,
+        time_limit_s: plan.time_limit_ms.div_ceil(1000).max(1),
+        rate: Some(plan.rate),
+        concurrency: Some(plan.concurrency),
+        snapshot_entries: Some(plan.settings.snapshot_entries),
+        heartbeat_ms: None,
+        election_ms: None,
+        operation_timeout_ms: Some(plan.operation_timeout_ms),
+        tcp: plan.tcp.clone(),
+        roles: plan.schedule.roles.clone(),
+        situations: Vec::new(),
+        bounds: Vec::new(),
+        steps: plan.schedule.steps.clone(),
+    }
+}
+
+/// The options that `harness test --scenario FILE` needs in addition, so that the run has the settings of the plan.
+pub(crate) fn options(plan: &Plan) -> String {
+    let (settings, defaults) = (&plan.settings, plan.default_settings());
+    let declared = systems::of(&plan.system, plan.described.as_ref()).map(|system| system.facts().parameters);
+    let parameters = declared.map(|declared| settings.parameters.changed(declared)).unwrap_or_default();
+    let switch = |on: bool| if on { "on" } else { "off" };
+    let reads = match settings.reads {
+        Reads::ReadIndex => "read-index",
+        Reads::Lease => "lease",
+        Reads::Serializable => "serializable",
+    };
+    let options = [
+        (plan.system != "raft-kv").then(|| match &plan.described {
+            Some(file) => match plan.program.as_ref().filter(|program| program.package.is_some()) {
+                Some(program) => format!("--system {}@{}", file.selector(), program.version),
+                None => format!("--system {}", file.selector()),
+            },
+            None => format!("--system {}", plan.system_label()),
+        }),
+        plan.other_program.as_ref().filter(|_| plan.schedule.needs(Needs::Versions)).map(|other| match other
+            .package
+        {
+            Some(_) => format!("--other-version {}", other.version),
+            None => format!("--other-binary {}", systems::shell::quoted(&other.path)),
+        }),
+        (!parameters.is_empty()).then(|| format!("--param {parameters}")),
+        settings.unsafe_no_fsync.then(|| "--unsafe-no-fsync".to_owned()),
+        settings.bug.as_ref().map(|bug| format!("--bug {bug}")),
+        (plan.workload != "register").then(|| format!("--workload {}", plan.workload)),
+        (settings.pre_vote != defaults.pre_vote)
+            .then(|| format!("--pre-vote {}", switch(settings.has_pre_vote()))),
+        (settings.check_quorum != defaults.check_quorum)
+            .then(|| format!("--check-quorum {}", switch(settings.has_check_quorum()))),
+        (settings.heartbeat_ms != defaults.heartbeat_ms)
+            .then(|| format!("--heartbeat {}ms", settings.heartbeat_ms)),
+        (settings.election_ms != defaults.election_ms)
+            .then(|| format!("--election-timeout {}ms", settings.election_ms)),
+        (settings.reads != defaults.reads).then(|| format!("--reads {reads}")),
+        Some(format!("--seed {}", plan.seed)),
+    ];
+    options.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use nemesis::faults::selection;
+    use systems::Settings;
+
+    use super::*;
+    use crate::plan::plan;
+    use crate::spec::RunConfig;
+    use crate::spec::scenario;
+
+    #[test]
+    fn a_plan_can_be_formatted_as_text_and_as_a_scenario_with_the_same_schedule() {
+        let settings =
+            Settings { bug: Some("stale-read".to_owned()), snapshot_entries: 50, ..Settings::default() };
+        let mut config = RunConfig::idle("raft-kv", 3, settings);
+        config.faults = selection::parse("kill:leader,pause:minority").expect("these exist");
+        (config.time_limit_ms, config.rate, config.concurrency) = (20_000, 120, 6);
+        let drawn = plan(&config, 1).expect("there is time");
+        let text = describe_plan(&drawn);
+        assert!(text.contains("1. at ") && text.contains("of the leader for"), "{text}");
+        assert!(text.contains("kill the target nodes with SIGKILL"), "{text}");
+        assert_eq!(options(&drawn), "--bug stale-read --seed 1");
+        let file = std::env::temp_dir().join(format!("harness-describe_plan-{}.toml", std::process::id()));
+        std::fs::write(&file, scenario(&drawn, "in 9 of 10 runs").to_toml()).expect("a temporary file");
+        let read = scenario::find(&file.display().to_string()).expect("it can be read");
+        std::fs::remove_file(&file).expect("our own file");
+        assert_eq!(read.snapshot_entries, Some(50));
+        config.scenario = Some(read);
+        assert_eq!(plan(&config, 1).expect("there is time").schedule, drawn.schedule);
+    }
+}

@@ -1,0 +1,567 @@
+//! Finds the smallest plan that still fails. The search is delta debugging over faults, nodes, time, clients and
+//! settings, for failures that do not occur in every run.
+//!
+//! The search starts with the faults that were active when the failure occurred. If the plan with these faults does not
+//! fail again, the search tries plans with more of the recorded faults. Each candidate plan is run up to `tries` times,
+//! with several runs at the same time, until it is clear whether the candidate is accepted. A candidate is accepted if
+//! its failure rate is at least three quarters of the failure rate of the first plan. Each candidate is compared with
+//! the first plan and not with the previous plan. Otherwise, the failure rate could decrease a little with each
+//! accepted candidate. Each result is written to `shrink.json` immediately, so that an interrupted search can be
+//! continued.
+//!
+//! At the end, the smallest plan is run again, and its failure rate is computed only from these final runs. The earlier
+//! runs of this plan are biased, because the search selected the plan by these runs. If the smallest plan fails too
+//! rarely in the final runs, the last edit is reverted, and the search continues from the previous plan.
+
+mod describe;
+mod edit;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use checkers::finding::count;
+use checkers::history::{Event, FaultPhase, Outcome, Phase};
+use checkers::{Counterexample, Verdict};
+use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
+
+pub(crate) use self::describe::describe_plan;
+use self::edit::{Edit, PASSES};
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::Many;
+use crate::report::statistics::rate;
+use crate::reproduce::replay::{anchor, resolve};
+use crate::results::evidence::read_evidence;
+use crate::results::findings::found;
+use crate::results::run_dir::RunDir;
+use crate::run::child::Runner;
+
+/// The version of the format of `shrink.json`.
+const FORMAT: u32 = 2;
+/// The minimum failure rate of an accepted candidate, as a share of the failure rate of the first plan.
+const KEPT: f64 = 0.75;
+/// The search for smaller plans starts with the first plan that has at least this failure rate. The plans are tried
+/// from the shortest to the longest, because each run of a longer plan takes more time.
+const OFTEN: f64 = 0.5;
+/// The minimum number of runs that measure the failure rate of the first plan, with which all candidates are compared.
+const FIRST_TRIES: u32 = 4;
+/// The time that a run needs in addition to its time limit: the nodes start and recover, and the checkers judge the
+/// history.
+const RUN_OVERHEAD: Duration = Duration::from_secs(4);
+
+/// The limits of a search.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Effort {
+    /// Maximum number of runs per candidate.
+    pub tries: u32,
+    /// Maximum number of runs at the same time.
+    pub jobs: u32,
+    /// Number of runs of the smallest plan at the end, to measure its failure rate.
+    pub confirmations: u32,
+    /// Time limit of the search.
+    pub budget: Duration,
+}
+
+/// The state of a search. Saved after every candidate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Search {
+    format: u32,
+    /// The checkers that found the failure in the recorded run. A run reproduces the failure if one of these checkers
+    /// finds a violation.
+    checkers: Vec<String>,
+    /// Number of failed runs of the first plan, out of `first_tries` runs.
+    first_hits: u32,
+    first_tries: u32,
+    /// Summary of the first plan.
+    first: String,
+    /// The smallest plan so far that still fails.
+    best: Plan,
+    /// The earlier values of `best`, oldest first.
+    before: Vec<Plan>,
+    /// Duration of the search, including earlier `harness shrink` commands for the same failed run.
+    spent_ms: u64,
+    /// Number of candidate plans that were tried.
+    candidates: usize,
+    /// The candidates with their results, in the order in which they were tried.
+    log: Vec<Candidate>,
+    /// The plans that failed too rarely. Each plan is stored as JSON, with the number of its runs.
+    refused: BTreeMap<String, u32>,
+}
+
+/// A candidate plan and its result.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Candidate {
+    /// Description of the edit.
+    about: String,
+    /// Number of candidates that had been accepted before this candidate. This number identifies the plan that was
+    /// edited.
+    after: usize,
+    hits: u32,
+    tries: u32,
+    /// Whether the candidate was accepted.
+    taken: bool,
+}
+
+/// The result of a search: the smallest plan that still fails.
+#[derive(Debug)]
+pub(crate) struct Shrunk {
+    /// The smallest plan that still fails.
+    pub plan: Plan,
+    /// Path of the plan file.
+    pub saved: PathBuf,
+    /// Path of the scenario file with the same schedule.
+    pub scenario: PathBuf,
+    /// The options of `harness test` with which to run the scenario.
+    pub options: String,
+    /// The directory of a final run that failed.
+    pub run: Option<RunDir>,
+    /// Number of final runs that failed.
+    pub hits: u32,
+    /// Number of final runs.
+    pub tries: u32,
+    /// The checkers that found the failure in the recorded run.
+    pub checkers: Vec<String>,
+    /// `true` if every edit that would make the plan even smaller was refused. `false` if the search reached its time
+    /// limit.
+    pub is_minimal: bool,
+    /// Number of candidate plans that were tried.
+    pub candidates: usize,
+    /// Descriptions of the accepted edits, in order.
+    pub not_needed: Vec<String>,
+    /// Descriptions of the refused edits of the smallest plan, each with the number of failed runs.
+    pub needed: Vec<String>,
+    /// Summary of the first plan.
+    pub first: String,
+    /// Duration of the search, including earlier `harness shrink` commands for the same failed run.
+    pub spent: Duration,
+}
+
+/// Shrinks the plan of a failed run. `directory` contains the state of the search, so an unfinished search is
+/// continued.
+///
+/// # Errors
+///
+/// Fails if the verdict of the run is not `invalid`, if its plan does not fail again, or if a run ends without a
+/// verdict.
+pub(crate) fn shrink(
+    failed: &RunDir,
+    original: &Admitted<Plan>,
+    directory: &Path,
+    runner: &Runner,
+    effort: Effort,
+) -> Result<Shrunk> {
+    let file = directory.join("shrink.json");
+    let budget_s = u32::try_from(effort.budget.as_secs()).unwrap_or(u32::MAX);
+    let began = Instant::now();
+    let last_measured = Cell::new(began);
+    let progress = Many::new("shrink", budget_s);
+    let context = SearchContext { original, runner, effort, began, last_measured, progress };
+    let mut search = match Search::read(&file, original)? {
+        Some(search) => {
+            context.progress.line(&format!("continuing after {}", count(search.candidates, "candidate")));
+            search
+        }
+        None => Search::begin(failed, &context)?,
+    };
+    fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
+    search.write(&file)?;
+    let (outcome, is_minimal) = loop {
+        let is_minimal = search.run(&file, &context)?;
+        let confirmations = effort.confirmations;
+        let runs = count(confirmations as usize, "run");
+        context.progress.line(&format!("measuring the failure rate of the smallest plan in {runs}"));
+        let outcome = context.repeat(&search.best, &search.checkers, confirmations, |_, _| true)?;
+        let is_frequent = outcome.hits >= search.needed_hits(confirmations);
+        // A plan that never fails is no result, even if the time is over.
+        if is_frequent || (outcome.hits > 0 && context.is_over(&search.best)) || !search.revert(&outcome) {
+            break (outcome, is_minimal);
+        }
+        search.write(&file)?;
+        let (hits, left) = (outcome.hits, search.best.summary());
+        context.progress.line(&format!("  failed in {hits} of {confirmations}, too rarely; back to {left}"));
+    };
+    context.progress.clear();
+    let saved = directory.join("plan.json");
+    search.best.write(&saved)?;
+    let options = describe::options(&search.best);
+    let rate = format!("in {} of {} runs ({})", outcome.hits, outcome.tries, search.checkers.join(", "));
+    let scenario = directory.join("scenario.toml");
+    let text = format!(
+        "# harness test --scenario scenario.toml {options}\n{}",
+        describe::scenario(&search.best, &rate).to_toml()
+    );
+    systems::file::replace(&scenario, text.as_bytes())
+        .map_err(|error| Error::io("write", &scenario, &error))?;
+    Ok(Shrunk {
+        saved,
+        scenario,
+        options,
+        run: outcome.failed,
+        hits: outcome.hits,
+        tries: outcome.tries,
+        is_minimal,
+        candidates: search.candidates,
+        not_needed: search.accepted().map(|candidate| candidate.about.clone()).collect(),
+        needed: search.needed(),
+        first: search.first,
+        spent: Duration::from_millis(search.spent_ms) + context.last_measured.get().elapsed(),
+        plan: search.best,
+        checkers: search.checkers,
+    })
+}
+
+impl Search {
+    fn read(file: &Path, original: &Admitted<Plan>) -> Result<Option<Self>> {
+        let text = match fs::read_to_string(file) {
+            Ok(text) => text,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(Error::io("read", file, &error)),
+        };
+        let search: Self = serde_json::from_str(&text).map_err(|error| {
+            Error::usage(format!("{}: {error}", file.display())).help("delete the file to start a new search")
+        })?;
+        if search.format != FORMAT {
+            return Err(Error::usage(format!("{}: unknown format {}", file.display(), search.format))
+                .help("delete the file to start a new search"));
+        }
+        for plan in search.before.iter().chain([&search.best]) {
+            plan.check(file)?;
+            let named =
+                |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
+            if original.consent().admit(plan.clone()).map_err(named)?.streams != original.streams {
+                return Err(Error::usage(format!("{}: this search belongs to another run", file.display()))
+                    .help("delete the file to start a new search"));
+            }
+        }
+        Ok(Some(search))
+    }
+
+    fn write(&self, file: &Path) -> Result<()> {
+        let text = serde_json::to_string_pretty(self).expect("a search has only string keys") + "\n";
+        systems::file::replace(file, text.as_bytes()).map_err(|error| Error::io("write", file, &error))
+    }
+
+    /// Starts a search: selects the first plan and measures its failure rate.
+    fn begin(failed: &RunDir, context: &SearchContext<'_>) -> Result<Self> {
+        let checkers = found(failed.path())?.failed_checkers();
+        if checkers.is_empty() {
+            return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
+                .help("`harness check` shows its verdict"));
+        }
+        let tries = context.effort.tries.max(FIRST_TRIES);
+        let needed = (OFTEN * f64::from(tries)).ceil() as u32;
+        let can_succeed = |hits: u32, left: u32| hits + left >= needed;
+        let mut best: Option<(Plan, u32, u32)> = None;
+        context.progress.line(&format!("reproducing the failure ({})", checkers.join(", ")));
+        for (about, plan) in first_plans(failed, Plan::clone(context.original))? {
+            let Repeated { hits, tries, .. } = context.repeat(&plan, &checkers, tries, can_succeed)?;
+            context.progress.line(&format!("  {about}, {}: failed in {hits} of {tries}", plan.summary()));
+            // Prefer the plan with the most failures per second: a short plan that fails sometimes is better than a
+            // long plan that always fails.
+            let failures_per_s = |(plan, hits, tries): &(Plan, u32, u32)| {
+                f64::from(*hits) / f64::from(*tries) / run_duration(plan).as_secs_f64()
+            };
+            let tried = (plan, hits, tries);
+            if best.as_ref().is_none_or(|best| failures_per_s(&tried) >= failures_per_s(best)) {
+                best = Some(tried);
+            }
+            if hits >= needed {
+                break;
+            }
+        }
+        let (best, hits, tried) = best.expect("there are several first plans");
+        // The selected plan may have had fewer than `tries` runs. Execute the remaining runs to measure the failure
+        // rate of this plan.
+        let more = context.repeat(&best, &checkers, tries - tried, |_, _| true)?;
+        let hits = hits + more.hits;
+        if hits == 0 {
+            return Err(Error::usage(format!("the plan did not fail again in {tries} runs"))
+                .help("measure the failure rate with `harness replay --runs 20`, and increase --runs"));
+        }
+        Ok(Self {
+            format: FORMAT,
+            checkers,
+            first_hits: hits,
+            first_tries: tries,
+            first: best.summary(),
+            best,
+            before: Vec::new(),
+            spent_ms: context.spent_ms(),
+            candidates: 0,
+            log: Vec::new(),
+            refused: BTreeMap::new(),
+        })
+    }
+
+    /// Tries edits until no edit is accepted. Returns `false` if the search reached its time limit first.
+    fn run(&mut self, file: &Path, context: &SearchContext<'_>) -> Result<bool> {
+        if self.log.is_empty()
+            && let Some(edit) = edit::no_faults(&self.best)
+        {
+            self.first_that_fails(vec![edit], file, context)?;
+        }
+        loop {
+            let mut is_smaller = false;
+            for pass in PASSES {
+                context.report(pass.name, &self.best);
+                // After an accepted edit, try edits of the same kind on the smaller plan.
+                while let Some(accepted) = self.first_that_fails((pass.edits)(&self.best), file, context)? {
+                    context.progress.line(&format!("  accepted: {accepted}; now {}", self.best.summary()));
+                    context.report(pass.name, &self.best);
+                    is_smaller = true;
+                }
+                if context.is_over(&self.best) {
+                    context.progress.line(&format!("reached the time limit while shrinking {}", pass.name));
+                    return Ok(false);
+                }
+            }
+            if !is_smaller {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Accepts the first of these edits whose plan still fails, and returns the description of the accepted edit.
+    fn first_that_fails(
+        &mut self,
+        edits: Vec<Edit>,
+        file: &Path,
+        context: &SearchContext<'_>,
+    ) -> Result<Option<String>> {
+        for edit in edits {
+            let text = serde_json::to_string(&edit.plan).expect("a plan has only string keys");
+            // The system might not support the smaller plan, for example a cluster with a single node.
+            let can_run = has_valid_schedule(&edit.plan) && edit.plan.check_system().is_ok();
+            if self.refused.contains_key(&text) || !can_run {
+                continue;
+            }
+            if context.is_over(&self.best) {
+                return Ok(None);
+            }
+            let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
+            let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
+            let outcome = context.repeat(&edit.plan, &self.checkers, tries, is_undecided)?;
+            let is_accepted = outcome.hits >= needed;
+            let candidate = Candidate {
+                about: edit.about.clone(),
+                after: self.accepted().count(),
+                hits: outcome.hits,
+                tries: outcome.tries,
+                taken: is_accepted,
+            };
+            context.progress.line(&format!("  {}", candidate.summary()));
+            self.log.push(candidate);
+            self.candidates += 1;
+            self.spent_ms += context.spent_ms();
+            if is_accepted {
+                self.before.push(std::mem::replace(&mut self.best, edit.plan));
+                self.write(file)?;
+                return Ok(Some(edit.about));
+            }
+            self.refused.insert(text, outcome.tries);
+            self.write(file)?;
+        }
+        Ok(None)
+    }
+
+    fn accepted(&self) -> impl Iterator<Item = &Candidate> {
+        self.log.iter().filter(|candidate| candidate.taken)
+    }
+
+    /// Reverts the last accepted edit, because the smallest plan fails too rarely. Returns `false` if no edit was
+    /// accepted.
+    fn revert(&mut self, outcome: &Repeated) -> bool {
+        let Some(before) = self.before.pop() else { return false };
+        let reverted = std::mem::replace(&mut self.best, before);
+        let text = serde_json::to_string(&reverted).expect("a plan has only string keys");
+        self.refused.insert(text, outcome.tries);
+        // Delete the results for edits of the reverted plan, because they do not apply to the previous plan.
+        let accepted = self.accepted().count();
+        self.log.retain(|candidate| candidate.after < accepted);
+        if let Some(last) = self.log.iter_mut().rfind(|candidate| candidate.taken) {
+            (last.taken, last.hits, last.tries) = (false, outcome.hits, outcome.tries);
+        }
+        true
+    }
+
+    /// The number of runs that must fail, out of `tries` runs, so that a candidate is accepted.
+    fn needed_hits(&self, tries: u32) -> u32 {
+        let kept = KEPT * f64::from(self.first_hits) / f64::from(self.first_tries);
+        ((kept * f64::from(tries)).ceil() as u32).clamp(1, tries)
+    }
+
+    /// The refused edits of the smallest plan, each with the number of failed runs.
+    fn needed(&self) -> Vec<String> {
+        let accepted = self.accepted().count();
+        let refused = self.log.iter().filter(|candidate| !candidate.taken && candidate.after == accepted);
+        refused
+            .map(|candidate| format!("{}: {} of {}", candidate.about, candidate.hits, candidate.tries))
+            .collect()
+    }
+}
+
+/// The plans with which a search may start, each with a description. The shortest plan comes first.
+fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
+    let (evidence, _) = read_evidence(failed)?;
+    let findings = found(failed.path())?.findings;
+    let invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+    // Use the earliest violation, because later violations may be its consequences.
+    let failed_at = invalid.flat_map(|finding| &finding.anomalies).filter_map(|anomaly| {
+        let core = Counterexample::of(&evidence, anomaly);
+        let traced = core.trace.iter().map(|event| event.time_ns);
+        core.operations.iter().filter_map(|operation| operation.completed_ns).chain(traced).max()
+    });
+    let failed_at = failed_at.min();
+    let (resolved, anchored) = (resolve(&plan, &evidence), anchor(&plan, &evidence));
+    let mut plans = Vec::new();
+    if let Some(at) = failed_at {
+        let drive = evidence.history.phase_start(Phase::Drive).unwrap_or(0);
+        let begun = evidence.history.incidents().iter().filter(|(_, event)| match event {
+            Event::Fault { began, phase: FaultPhase::Inject, receipt, .. } => {
+                receipt.outcome != Outcome::Skipped && *began <= at
+            }
+            _ => false,
+        });
+        // Histories of earlier versions record the time at which a fault was confirmed, and not the time at which it
+        // began. So one more fault may have begun before the failure than a history of an earlier version shows.
+        let (begun, at_ms) = (begun.count() + 1, at.saturating_sub(drive) / 1_000_000);
+        let until_failure = edit::up_to(&resolved, begun, at_ms);
+        plans.extend(edit::active_at(&until_failure, at_ms).map(|plan| ("active faults", plan)));
+        plans.push(("faults until the failure", until_failure));
+        plans.push(("the same, triggered by events", edit::up_to(&anchored, begun, at_ms)));
+    }
+    plans.push(("the original plan", plan));
+    plans.push(("all recorded faults, triggered by events", anchored));
+    plans.retain(|(_, plan)| has_valid_schedule(plan));
+    Ok(plans)
+}
+
+/// An edit that moves or removes steps can leave a condition that refers to a step which has not begun.
+fn has_valid_schedule(plan: &Plan) -> bool {
+    plan.schedule.check(usize::from(plan.nodes)).is_ok()
+}
+
+impl Candidate {
+    fn summary(&self) -> String {
+        let result = if self.taken { "still fails" } else { "fails too rarely" };
+        format!("{}: {result}, {} of {}", self.about, self.hits, self.tries)
+    }
+}
+
+/// The result of several runs of one plan.
+struct Repeated {
+    hits: u32,
+    tries: u32,
+    failed: Option<RunDir>,
+}
+
+struct SearchContext<'a> {
+    /// The plan of the failed run.
+    original: &'a Admitted<Plan>,
+    runner: &'a Runner,
+    effort: Effort,
+    began: Instant,
+    /// The time of the last call of `spent_ms`.
+    last_measured: Cell<Instant>,
+    progress: Many,
+}
+
+impl SearchContext<'_> {
+    /// The time since the last call of this method, in milliseconds.
+    fn spent_ms(&self) -> u64 {
+        let now = Instant::now();
+        let spent = now - self.last_measured.replace(now);
+        u64::try_from(spent.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether the search must end, because the final runs of the smallest plan need the remaining time.
+    fn is_over(&self, best: &Plan) -> bool {
+        let rounds = self.effort.confirmations.div_ceil(self.effort.jobs);
+        self.began.elapsed() + rounds * run_duration(best) >= self.effort.budget
+    }
+
+    fn report(&self, pass: &str, best: &Plan) {
+        let (faults, nodes) = (best.schedule.steps.len(), usize::from(best.nodes));
+        let text = format!("{}, {}; shrinking {pass}", count(faults, "fault"), count(nodes, "node"));
+        self.progress.at(self.began.elapsed().as_secs(), &text);
+    }
+
+    /// Runs a plan up to `tries` times, while `goes_on` returns `true`. The arguments of `goes_on` are the number of
+    /// failed runs so far and the number of remaining runs. Keeps only the directory of the last failed run, so that a
+    /// search does not fill the disk.
+    fn repeat(
+        &self,
+        plan: &Plan,
+        checkers: &[String],
+        tries: u32,
+        goes_on: impl Fn(u32, u32) -> bool + Sync,
+    ) -> Result<Repeated> {
+        let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
+        self.runner.repeat(
+            &self.original.consent().admit(plan.clone())?,
+            tries,
+            self.effort.jobs,
+            |_, ran| {
+                outcome.tries += 1;
+                if ran.found.shows(checkers) {
+                    outcome.hits += 1;
+                    outcome.failed.replace(ran.run).map(RunDir::remove).transpose()?;
+                } else {
+                    ran.run.remove()?;
+                }
+                Ok(match goes_on(outcome.hits, tries - outcome.tries) {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                })
+            },
+        )?;
+        Ok(outcome)
+    }
+}
+
+/// The duration of a run of this plan, if no violation ends it early.
+fn run_duration(plan: &Plan) -> Duration {
+    Duration::from_millis(plan.time_limit_ms) + RUN_OVERHEAD
+}
+
+impl Shrunk {
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = format!("  {:<13}{}\n", "first plan", self.first);
+        for (heading, edits) in [("still fails", &self.not_needed), ("too rarely", &self.needed)] {
+            for (nth, edit) in edits.iter().enumerate() {
+                text.push_str(&format!("  {:<13}{edit}\n", if nth == 0 { heading } else { "" }));
+            }
+        }
+        text.push_str(&describe_plan(&self.plan));
+        let share = rate(self.hits as usize, self.tries as usize);
+        let interval = share.map_or_else(String::new, |share| {
+            format!(", failure rate {:.2} ({:.2} to {:.2})", share.value, share.low, share.high)
+        });
+        text.push_str(&format!(
+            "  {:<13}{} of {} runs, found by {}{interval}\n",
+            "fails",
+            self.hits,
+            self.tries,
+            self.checkers.join(", ")
+        ));
+        let end = if self.is_minimal {
+            "no smaller plan fails"
+        } else {
+            "reached the time limit; run the same command again to continue"
+        };
+        text.push_str(&format!(
+            "  {:<13}{} in {:.1} minutes; {end}\n",
+            "search",
+            count(self.candidates, "candidate"),
+            self.spent.as_secs_f64() / 60.0
+        ));
+        text
+    }
+}

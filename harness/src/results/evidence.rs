@@ -1,0 +1,155 @@
+//! Reads the evidence of a run from its directory: the plan, the history and the traces.
+
+use crate::plan::Plan;
+use crate::results::recorded::{self};
+use crate::results::run_dir::RunDir;
+use checkers::history::{Event, HistoryReader, NodeId};
+use checkers::{Evidence, History, Malformed, Trace, Warning};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+use systems::error::{Error, Result};
+
+/// Reads the evidence of a run for the checkers. The warnings report defects in the files that do not prevent a
+/// judgement.
+///
+/// # Errors
+///
+/// Fails if the plan, the history or a trace is damaged. The error reports the file, line and field.
+pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
+    let (plan, history, warnings) = read_plan_and_history(run)?;
+    with_traces(run, plan, history, warnings)
+}
+
+pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
+    let plan = run.read_plan()?;
+    let (history, warnings) = read_history(&run.history(), "history.jsonl")?;
+    check_belongs(run, &plan, &history)?;
+    Ok((plan, history, warnings))
+}
+
+pub(crate) fn with_traces(
+    run: &RunDir,
+    plan: Plan,
+    history: History,
+    mut warnings: Vec<Warning>,
+) -> Result<(Evidence, Vec<Warning>)> {
+    let mut traces = Vec::new();
+    for node in run.node_ids(&plan) {
+        if let Some((trace, trace_warnings)) = read_trace(run, node)? {
+            traces.push(trace);
+            warnings.extend(trace_warnings);
+        }
+    }
+    Ok((Evidence { history, traces, expectations: plan.expectations }, warnings))
+}
+
+/// Checks that plan and history belong to the same run. The plan contains the expectations for the history, so the plan
+/// of another run could hide a violation or cause a false alarm.
+fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
+    let header = history.header();
+    let of_plan = (plan.system_label(), &plan.workload, plan.seed);
+    let of_history = (header.system.clone(), &header.workload, header.seed);
+    let operation_nodes = history.operations().iter().filter_map(|operation| operation.node);
+    let affected_nodes = history.incidents().iter().flat_map(|(_, event)| match event {
+        Event::Fault { nodes, .. } => &nodes[..],
+        Event::Death { node, .. } | Event::NodeError { node, .. } => std::slice::from_ref(node),
+        Event::Invoke { .. } | Event::Complete { .. } | Event::Overload { .. } | Event::Phase { .. } => &[],
+    });
+    let last = operation_nodes.chain(affected_nodes.copied()).max().filter(|node| node.0 > plan.nodes);
+    let describe =
+        |(system, workload, seed): (String, &String, u64)| format!("{system}, {workload}, seed {seed}");
+    let difference = match last {
+        _ if of_plan != of_history => {
+            format!("the plan is for {}, the history for {}", describe(of_plan), describe(of_history))
+        }
+        Some(node) => format!("the plan has {} nodes, but the history contains {node}", plan.nodes),
+        None => return Ok(()),
+    };
+    let run = run.path().display();
+    Err(Error::usage(format!("{run}: plan.json and history.jsonl belong to different runs: {difference}"))
+        .help("restore the plan that belongs to the history, or judge only the history by passing its file"))
+}
+
+/// Reads a history in the format of the harness. The history is read in chunks, because its text may be larger than the
+/// memory.
+pub(crate) fn read_history(path: &Path, name: &str) -> Result<(History, Vec<Warning>)> {
+    let mut chunks = Chunks::open(path)?;
+    let mut reader = HistoryReader::new(name);
+    while let Some(chunk) = chunks.next()? {
+        reader.read(&chunk).map_err(|malformed| damaged(path, &malformed))?;
+    }
+    reader.finish().map_err(|malformed| damaged(path, &malformed))
+}
+
+/// Reads a text file in chunks of complete lines.
+struct Chunks<'a> {
+    path: &'a Path,
+    file: BufReader<File>,
+    lines: usize,
+}
+
+impl<'a> Chunks<'a> {
+    /// The size of a chunk in bytes. The chunk is extended to the end of its last line.
+    const BYTES: u64 = 8 << 20;
+
+    fn open(path: &'a Path) -> Result<Self> {
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        Ok(Chunks { path, file: BufReader::new(file), lines: 0 })
+    }
+
+    /// The next chunk, or `None` at the end of the file.
+    fn next(&mut self) -> Result<Option<String>> {
+        let mut bytes = Vec::new();
+        let read = (&mut self.file).take(Self::BYTES).read_to_end(&mut bytes);
+        read.and_then(|_| self.file.read_until(b'\n', &mut bytes))
+            .map_err(|error| unreadable(self.path, &error))?;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let chunk = text(bytes, self.path, self.lines)?;
+        self.lines += chunk.bytes().filter(|byte| *byte == b'\n').count();
+        Ok(Some(chunk))
+    }
+}
+
+/// Reads the trace of a node. Returns `None` if the node was never started and therefore has no trace file.
+fn read_trace(run: &RunDir, node: NodeId) -> Result<Option<(Trace, Vec<Warning>)>> {
+    let path = run.trace(node);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let text = read(&path)?;
+    let name = format!("nodes/{node}/trace.jsonl");
+    Trace::parse(&text, &name, node).map(Some).map_err(|malformed| damaged(&path, &malformed))
+}
+
+fn read(path: &Path) -> Result<String> {
+    // A run directory may come from an untrusted source. Reading a pipe in an untrusted run directory could block
+    // forever.
+    let read = if path.is_file() { fs::read(path) } else { Err(io::Error::other("not a regular file")) };
+    text(read.map_err(|error| unreadable(path, &error))?, path, 0)
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Error {
+    Error::usage(format!("cannot read {}: {error}", path.display()))
+}
+
+/// Converts the bytes to text. `lines_before` is the number of lines in the file before these bytes.
+fn text(bytes: Vec<u8>, path: &Path, lines_before: usize) -> Result<String> {
+    String::from_utf8(bytes).map_err(|error| {
+        let line = error.as_bytes()[..error.utf8_error().valid_up_to()]
+            .iter()
+            .filter(|&&byte| byte == b'\n')
+            .count();
+        Error::usage(format!("{} line {}: not UTF-8 text", path.display(), lines_before + line + 1))
+    })
+}
+
+pub(crate) fn damaged(path: &Path, malformed: &Malformed) -> Error {
+    let error = Error::usage(malformed.to_string());
+    if path == Path::new(recorded::STDIN) {
+        return error;
+    }
+    error.help(format!("{} was not changed", path.display()))
+}

@@ -1,0 +1,58 @@
+//! The findings of a run that was judged earlier, as they are in its `findings.json`.
+
+use std::path::Path;
+
+use checkers::{Finding, NotChecked, Verdict};
+use serde::Deserialize;
+use systems::error::{Error, Result};
+use systems::file;
+
+use super::signature::is_of_kind;
+
+/// The findings that were saved with a failure.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Found {
+    /// The verdict of the saved run.
+    pub verdict: Verdict,
+    /// One finding per checker.
+    pub findings: Vec<Finding>,
+    /// The promises that the verdict does not cover.
+    #[serde(default)]
+    pub not_checked: Vec<NotChecked>,
+}
+
+/// Reads the saved findings of a failure.
+///
+/// # Errors
+///
+/// Fails if `findings.json` does not exist or has an invalid format.
+pub fn found(place: &Path) -> Result<Found> {
+    let path = place.join("findings.json");
+    serde_json::from_str(&file::read(&path)?)
+        .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
+}
+
+impl Found {
+    /// Whether the run has a violation of one of these kinds; see [`is_of_kind`].
+    pub(crate) fn shows(&self, kinds: &[String]) -> bool {
+        self.findings.iter().any(|finding| is_of_kind(finding, kinds))
+    }
+
+    /// The checkers that found a violation.
+    pub fn failed_checkers(&self) -> Vec<String> {
+        let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        invalid.map(|finding| finding.checker.clone()).collect()
+    }
+
+    /// The part of the findings that must not change between builds: the checkers that found a violation, and the
+    /// titles of their anomalies. The explanations may change, and new checkers may be added.
+    pub fn anomalies(&self) -> Vec<(&str, &str)> {
+        let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let titles = invalid.flat_map(|finding| {
+            finding.anomalies.iter().map(|anomaly| (finding.checker.as_str(), anomaly.title.as_str()))
+        });
+        let mut titles = titles.collect::<Vec<_>>();
+        titles.sort_unstable();
+        titles
+    }
+}

@@ -1,0 +1,105 @@
+//! The result of the checkers for a run or a history, with what the reports show beside it.
+
+use std::collections::BTreeMap;
+
+use checkers::history::Phase;
+use checkers::situations::Observed;
+use checkers::{Budget, Checker, Diagnosis, Evidence, Finding, Summary, Verdict, Warning, picture};
+use nemesis::mutant;
+use systems::error::Error;
+
+/// The result of the checkers for a run.
+pub struct Judgement {
+    /// The worst verdict of all findings.
+    pub verdict: Verdict,
+    /// One finding per checker.
+    pub findings: Vec<Finding>,
+    /// Counts of operations, leader changes and faults.
+    pub summary: Summary,
+    /// The cause of the violation, if the run is invalid.
+    pub diagnosis: Option<Diagnosis>,
+    /// How often the run reached each known situation. Empty for a history without a run directory.
+    pub situations: Vec<Observed>,
+    /// Defects in the files of the run that did not prevent the checkers from judging the run.
+    pub warnings: Vec<Warning>,
+    /// The counterexample as an SVG timeline, if a finding has a counterexample.
+    pub picture: Option<String>,
+    /// Whether `report.html` was written.
+    pub has_report: bool,
+    /// Errors while writing to the run directory.
+    pub unwritten: Vec<Error>,
+    /// What a history without a plan was judged by.
+    pub judged_as: Option<String>,
+    /// The consistency levels that recorded transactions satisfy and refute, in one line.
+    pub levels: Option<String>,
+    /// The results of Jepsen's own checkers, if they were stored beside the history.
+    pub reported: Option<String>,
+}
+
+pub(crate) fn judge(
+    checkers: &[&dyn Checker],
+    evidence: &Evidence,
+    budget: Budget,
+    warnings: Vec<Warning>,
+) -> Judgement {
+    judgement(evidence, findings(checkers, evidence, budget), warnings)
+}
+
+/// Runs the checkers that apply to the evidence.
+pub(crate) fn findings(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+    let mut findings = checkers::check(checkers, evidence, budget);
+    for finding in findings.iter_mut().filter(|finding| mutant::is(&finding.checker)) {
+        finding.verdict = Verdict::Valid;
+    }
+    findings
+}
+
+pub(super) fn judgement(
+    evidence: &Evidence,
+    mut findings: Vec<Finding>,
+    warnings: Vec<Warning>,
+) -> Judgement {
+    findings.extend(truncated_history(evidence, &findings, &warnings));
+    let (verdict, picture) = (checkers::verdict(&findings), picture::draw_first(evidence, &findings));
+    let diagnosis = Diagnosis::of(evidence, &findings);
+    let summary = Summary::of(evidence);
+    Judgement {
+        verdict,
+        findings,
+        summary,
+        diagnosis,
+        situations: Vec::new(),
+        warnings,
+        picture,
+        has_report: false,
+        unwritten: Vec::new(),
+        judged_as: None,
+        levels: None,
+        reported: None,
+    }
+}
+
+/// Returns an `unknown` finding if the end of the history is missing. The missing part could contain a violation, so
+/// the history must not be reported as valid.
+fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warning]) -> Option<Finding> {
+    let history = &evidence.history;
+    let is_recorded_run = history.phase_start(Phase::Drive).is_some();
+    let has_no_end = is_recorded_run && history.phase_start(Phase::End).is_none();
+    // A partly written line at the end of a trace is normal, because nodes are killed.
+    let lost =
+        warnings.iter().find(|warning| warning.is_cut_short() && !warning.file.ends_with("trace.jsonl"));
+    let is_reported =
+        findings.iter().any(|finding| finding.checker == "coverage" && finding.verdict != Verdict::Valid);
+    if is_reported || (lost.is_none() && !has_no_end) {
+        return None;
+    }
+    Some(Finding {
+        checker: "coverage".to_owned(),
+        verdict: Verdict::Unknown,
+        summary: "the end of the history is missing, so it was not judged".to_owned(),
+        anomalies: Vec::new(),
+        checked: BTreeMap::new(),
+        not_checked: Vec::new(),
+        is_skipped: false,
+    })
+}

@@ -1,0 +1,9 @@
+//! The files of a run, and their verdict. Nothing here starts a node or formats a report.
+
+pub mod evidence;
+pub mod findings;
+pub mod history_file;
+pub mod judgement;
+pub(crate) mod recorded;
+pub mod run_dir;
+pub(crate) mod signature;

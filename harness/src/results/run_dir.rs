@@ -1,0 +1,323 @@
+//! The directory of one run.
+//!
+//! ```text
+//! results/latest -> raft-kv-register/20261124T101500-1
+//! results/raft-kv-register/20261124T101500-1/
+//!     plan.json        the plan, saved before any process starts
+//!     history.jsonl    operations and faults, written during the run
+//!     findings.json    findings of the checkers
+//!     report.html      the report for people (if the run is not valid, or on request)
+//!     traffic.json     number of packets that the nodes sent to each other until the last heal
+//!     harness.log      log of the harness
+//!     network.pcap     packet capture (kept on failure or on request)
+//!     nodes/n1/        stdout.log  stderr.log  trace.jsonl  data/ (kept on failure, as sparse files)
+//!                      disk.log (requests to the disk, if disk faults were injected; kept on failure)
+//! ```
+
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use checkers::history::NodeId;
+use serde::{Deserialize, Serialize};
+use systems::error::{Error, Result};
+use systems::file;
+
+use crate::plan::Plan;
+
+/// The purpose of a run directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// A run that the checkers judge.
+    Test,
+    /// A cluster for manual use, started by `harness up`.
+    Up,
+}
+
+/// The content of `traffic.json`.
+#[derive(Serialize, Deserialize)]
+struct Traffic {
+    format: u32,
+    packets: u64,
+}
+
+/// The version of the format of `traffic.json`.
+const TRAFFIC_FORMAT: u32 = 1;
+
+/// The directory of one run.
+#[derive(Clone, Debug)]
+pub struct RunDir {
+    path: PathBuf,
+}
+
+impl RunDir {
+    /// Creates a new directory for a run of this plan and saves the plan in it.
+    pub fn create(results: &Path, plan: &Plan, purpose: Purpose) -> Result<Self> {
+        let kind = match purpose {
+            Purpose::Test => plan.workload.as_str(),
+            Purpose::Up => "up",
+        };
+        let name = match &plan.settings.bug {
+            Some(bug) => format!("{}-{kind}-{bug}", plan.system_label()),
+            None => format!("{}-{kind}", plan.system_label()),
+        };
+        let run = Self { path: dated_directory(&results.join(&name), plan.seed)? };
+        for node in run.node_ids(plan) {
+            let data = run.data(node);
+            fs::create_dir_all(&data).map_err(|error| Error::io("create", &data, &error))?;
+        }
+        plan.write(&run.plan())?;
+        Ok(run)
+    }
+
+    /// Creates or replaces the symbolic link `latest` in `results`, so that it refers to this run. `results` must be
+    /// the directory that was passed to [`create`](Self::create).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the link cannot be created, or if `latest` is not a link. The caller may ignore this error, because the
+    /// run does not need the link.
+    pub fn make_latest(&self, results: &Path) -> Result<()> {
+        let latest = results.join("latest");
+        let real = results.canonicalize().unwrap_or_default();
+        let run = self.path.strip_prefix(results).or(self.path.strip_prefix(real));
+        let run = run.expect("the run directory is in `results`");
+        // Replace the link atomically, so that it always exists for readers. The temporary name contains the name of
+        // the run. A pid would not be unique, because each run has its own pid namespace.
+        let temporary = results.join(format!(".latest-{}", run.to_string_lossy().replace('/', "-")));
+        let linked = symlink(run, &temporary).and_then(|()| fs::rename(&temporary, &latest));
+        if linked.is_err() {
+            // Ignore the error of the removal, because the temporary link may not exist.
+            let _ = fs::remove_file(&temporary);
+        }
+        linked.map_err(|error| Error::io("link", &latest, &error))
+    }
+
+    /// Opens the directory of an earlier run.
+    pub fn open(path: &Path) -> Result<Self> {
+        // Resolve links: messages must show the run itself, because `results/latest` may refer to another run later.
+        let path = path.canonicalize().map_err(|error| {
+            Error::usage(format!("cannot open the run {}: {error}", path.display()))
+                .help("name a run directory, such as results/latest")
+        })?;
+        let run = Self { path };
+        if !run.history().is_file() {
+            return Err(Error::usage(format!("{} has no history.jsonl", run.path.display()))
+                .help("name a run directory, such as results/latest"));
+        }
+        Ok(run)
+    }
+
+    /// Deletes the directory and its content.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directory cannot be deleted.
+    pub fn remove(self) -> Result<()> {
+        fs::remove_dir_all(&self.path).map_err(|error| Error::io("remove", &self.path, &error))
+    }
+
+    /// Frees the space that the nodes have allocated but not used. Call this function only after the nodes have ended.
+    pub fn free_space(&self, plan: &Plan) {
+        for node in self.node_ids(plan) {
+            crate::os::sparse::punch_holes(&self.node(node));
+        }
+    }
+
+    /// Saves the number of packets that the nodes sent to each other.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be written.
+    pub fn write_traffic(&self, packets: u64) -> Result<()> {
+        let text = serde_json::to_string(&Traffic { format: TRAFFIC_FORMAT, packets }).expect("two numbers");
+        file::replace(&self.traffic(), (text + "\n").as_bytes())
+            .map_err(|error| Error::io("write", &self.traffic(), &error))
+    }
+
+    /// The number of packets that the nodes sent to each other. `None` for runs of earlier versions of harness, which
+    /// did not count packets.
+    pub fn read_traffic(&self) -> Option<u64> {
+        let text = fs::read_to_string(self.traffic()).ok()?;
+        let traffic: Traffic = serde_json::from_str(&text).ok()?;
+        (traffic.format == TRAFFIC_FORMAT).then_some(traffic.packets)
+    }
+
+    /// Reads the plan of the run.
+    pub fn read_plan(&self) -> Result<Plan> {
+        Plan::read(&self.plan())
+    }
+
+    /// The IDs of the nodes in a plan.
+    pub fn node_ids(&self, plan: &Plan) -> Vec<NodeId> {
+        (1..=plan.nodes).map(NodeId).collect()
+    }
+
+    /// The path of the run directory.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The path of `plan.json`.
+    pub fn plan(&self) -> PathBuf {
+        self.path.join("plan.json")
+    }
+
+    /// The path of `history.jsonl`.
+    pub fn history(&self) -> PathBuf {
+        self.path.join("history.jsonl")
+    }
+
+    /// The path of `findings.json`.
+    pub fn findings(&self) -> PathBuf {
+        self.path.join("findings.json")
+    }
+
+    /// The path of `counterexample.svg`.
+    pub fn picture(&self) -> PathBuf {
+        self.path.join("counterexample.svg")
+    }
+
+    /// The path of `report.html`.
+    pub fn report(&self) -> PathBuf {
+        self.path.join("report.html")
+    }
+
+    /// The date and time of the run in UTC; see [`date_of`].
+    pub fn date(&self) -> String {
+        date_of(&self.path)
+    }
+
+    /// The path of `traffic.json`.
+    pub fn traffic(&self) -> PathBuf {
+        self.path.join("traffic.json")
+    }
+
+    /// The path of `harness.log`.
+    pub fn log(&self) -> PathBuf {
+        self.path.join("harness.log")
+    }
+
+    /// The path of `network.pcap`.
+    pub fn pcap(&self) -> PathBuf {
+        self.path.join("network.pcap")
+    }
+
+    /// The directory of a node.
+    pub fn node(&self, node: NodeId) -> PathBuf {
+        self.path.join("nodes").join(node.to_string())
+    }
+
+    /// The path of a node's `trace.jsonl`.
+    pub fn trace(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("trace.jsonl")
+    }
+
+    /// The mount point of a node's disk during a run with disk faults.
+    pub fn mount_point(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("disk")
+    }
+
+    /// The path of a node's `disk.log`.
+    pub fn disk_journal(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("disk.log")
+    }
+
+    /// The data directory of a node.
+    pub fn data(&self, node: NodeId) -> PathBuf {
+        self.node(node).join("data")
+    }
+}
+
+/// The date and time of a run in UTC, for example `2026-11-24 10:15`, from the name of its directory. Empty if the
+/// directory was renamed.
+pub(crate) fn date_of(run: &Path) -> String {
+    let name = run.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let digits = name.split('-').next().unwrap_or_default();
+    match (digits.get(..8), digits.get(8..9), digits.get(9..13)) {
+        (Some(date), Some("T"), Some(time))
+            if date.bytes().chain(time.bytes()).all(|byte| byte.is_ascii_digit()) =>
+        {
+            format!("{}-{}-{} {}:{} UTC", &date[..4], &date[4..6], &date[6..], &time[..2], &time[2..])
+        }
+        _ => String::new(),
+    }
+}
+
+/// Creates a new directory for a run in `parent`, whose name has the current time and the seed.
+pub(crate) fn dated_directory(parent: &Path, seed: u64) -> Result<PathBuf> {
+    fresh_directory(parent, &format!("{}-{seed}", timestamp(SystemTime::now())))
+}
+
+/// Creates a new directory in `parent`. If the name exists, a number is appended to it.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be created.
+pub fn fresh_directory(parent: &Path, name: &str) -> Result<PathBuf> {
+    fs::create_dir_all(parent).map_err(|error| Error::io("create", parent, &error))?;
+    for attempt in 1.. {
+        let path = parent.join(if attempt == 1 { name.to_owned() } else { format!("{name}-{attempt}") });
+        match fs::create_dir(&path) {
+            Ok(()) => return Ok(path),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(Error::io("create", &path, &error)),
+        }
+    }
+    unreachable!("the disk is full before the numbers overflow")
+}
+
+/// The date in UTC, for example `2026-11-24`.
+pub fn date(time: SystemTime) -> String {
+    let (year, month, day) = civil_from_days(seconds(time) / 86_400);
+    format!("{year:04}-{month:02}-{day:02}")
+}
+
+/// The time in UTC, for example `20261124T101500`.
+fn timestamp(time: SystemTime) -> String {
+    let seconds = seconds(time);
+    let (days, second) = (seconds / 86_400, seconds % 86_400);
+    let (year, month, day) = civil_from_days(days);
+    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}")
+}
+
+fn seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).expect("the wall clock is past 1970").as_secs()
+}
+
+/// Converts a number of days since 1970-01-01 to a Gregorian date: year, month, day.
+///
+/// The calculation begins each year in March. So the leap day is the last day of a year, and the lengths of the months
+/// follow a regular pattern.
+fn civil_from_days(days: u64) -> (u64, u64, u64) {
+    const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
+    let days = days + DAYS_TO_MARCH_OF_YEAR_0;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
+    let year = era * 400 + year_of_era + u64::from(month <= 2);
+    (year, month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn timestamps_are_utc_dates() {
+        let at = |seconds| timestamp(UNIX_EPOCH + Duration::from_secs(seconds));
+        assert_eq!(at(0), "19700101T000000");
+        assert_eq!(at(951_782_400), "20000229T000000");
+        assert_eq!(at(1_709_251_199), "20240229T235959");
+        assert_eq!(at(1_795_515_300), "20261124T101500");
+        assert_eq!(date(UNIX_EPOCH + Duration::from_secs(951_782_400)), "2000-02-29");
+    }
+}

@@ -1,0 +1,252 @@
+//! Starts a cluster and waits until every node serves requests. If a node does not serve requests in time, [`boot`]
+//! returns an error with the reason.
+//!
+//! A node counts as serving when it has completed an operation of the workload on a key that the run does not use.
+//! Operations during the boot are not recorded in the history and do not affect the verdict.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use checkers::history::{Completion, NodeId};
+use checkers::log_lines::{is_error, printable};
+use nemesis::net::Network;
+use systems::error::{Error, Result};
+use systems::{Client, NodeSpec};
+use tokio::time::{Instant, sleep};
+
+use crate::os::logs;
+use crate::os::stop::Stop;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::Progress;
+use crate::results::run_dir::RunDir;
+use crate::run::cluster::{Cluster, Death};
+use crate::workload::{self, Workload};
+
+/// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
+const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
+/// Time between two attempts to complete an operation through a starting node.
+const RETRY_PERIOD: Duration = Duration::from_millis(25);
+
+/// Starts the nodes and waits until every node serves requests.
+///
+/// # Errors
+///
+/// Fails if a node ends or does not serve requests in time. The error contains the last error of the client and
+/// excerpts of the nodes' logs.
+pub async fn boot(
+    plan: &Admitted<Plan>,
+    run: &RunDir,
+    network: Network,
+    progress: &Progress,
+    stop: &Stop,
+) -> Result<Cluster> {
+    let cluster = Cluster::new(plan, run, network)?;
+    let workload = workload::find(&plan.workload)?;
+    let began = Instant::now();
+    let in_order = cluster.system().facts().starts_in_order;
+    if !in_order {
+        cluster.start_all()?;
+    }
+    for node in cluster.node_ids() {
+        if in_order {
+            cluster.start_first(node)?;
+        }
+        wait_until_serving(plan, &cluster, workload, node, began, stop).await?;
+    }
+    let first = cluster.node_ids()[0];
+    let mut client = cluster.system().client(cluster.spec(first), plan.client_options());
+    client.prepare().await.map_err(|reason| {
+        Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
+            .help(log_excerpts(&cluster, first))
+    })?;
+    // The observer reads the leader from the traces, so it finds the leader with a short delay.
+    let waiting_since = Instant::now();
+    while cluster.observer().leader().is_none() && waiting_since.elapsed() < OBSERVER_LIMIT {
+        sleep(RETRY_PERIOD).await;
+    }
+    let leader = match cluster.observer().leader() {
+        Some((node, term)) => format!("{node} leads term {term}"),
+        None => "no leader is known".to_owned(),
+    };
+    progress.phase(
+        "boot",
+        &format!("{0}/{0} nodes serve after {1:.1} s, {leader}", plan.nodes, began.elapsed().as_secs_f64()),
+    );
+    Ok(cluster)
+}
+
+async fn wait_until_serving(
+    plan: &Plan,
+    cluster: &Cluster,
+    workload: &dyn Workload,
+    node: NodeId,
+    began: Instant,
+    stop: &Stop,
+) -> Result<()> {
+    let limit = cluster.system().facts().boot_limit;
+    let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
+    let mut last_death: Option<Death> = None;
+    for attempt in 1.. {
+        let Err(client_error) = probe(&mut *client, workload, &format!("boot-{node}-{attempt}")).await else {
+            break;
+        };
+        last_death = cluster.deaths_while_booting().pop().or(last_death);
+        if let Some(death) = last_death.as_ref().filter(|_| !cluster.system().facts().restarts) {
+            let message = format!("{} ended while booting: {}", death.node, death.status);
+            return Err(Error::harness(message).help(log_excerpts(cluster, death.node)));
+        }
+        if stop.requested() {
+            return Err(Error::harness("stopped while booting"));
+        }
+        if began.elapsed() > limit {
+            let message = format!(
+                "{node} did not serve within {} s; its client's last error: {client_error}",
+                limit.as_secs()
+            );
+            let ended =
+                last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
+            return Err(
+                Error::harness(message).help(ended.unwrap_or_default() + &log_excerpts(cluster, node))
+            );
+        }
+        sleep(RETRY_PERIOD).await;
+    }
+    Ok(())
+}
+
+/// Executes operations of the workload on this key, to check whether the client's node serves requests. An error
+/// contains the failed operation and the reason.
+async fn probe(
+    client: &mut dyn Client,
+    workload: &dyn Workload,
+    key: &str,
+) -> std::result::Result<(), String> {
+    for op in workload::probe(workload, key) {
+        if let Completion::Fail { reason } | Completion::Info { reason } = client.invoke(&op).await {
+            return Err(format!("{op} on {key}: {}", printable(&reason, REASON_CHARS)));
+        }
+    }
+    Ok(())
+}
+
+/// Number of lines at the end of a log that are searched for errors.
+const LINES_SEARCHED: usize = 200;
+/// Maximum number of lines with errors that are shown from a log, in addition to its last lines.
+const ERROR_LINES_SHOWN: usize = 4;
+const LAST_LINES_SHOWN: usize = 6;
+/// Maximum number of nodes whose log lines an error shows. If more nodes logged errors, only the paths of their logs
+/// are shown.
+const NODES_SHOWN: usize = 5;
+const LINE_CHARS: usize = 300;
+const REASON_CHARS: usize = 1000;
+
+/// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each excerpt
+/// follows the path of its log file.
+fn log_excerpts(cluster: &Cluster, suspect: NodeId) -> String {
+    let specs = cluster.node_ids().into_iter().map(|node| cluster.spec(node));
+    log_excerpts_of(specs, suspect)
+}
+
+fn log_excerpts_of<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) -> String {
+    let (mut text, mut shown) = (String::new(), 0);
+    let (first, others) = specs.partition::<Vec<_>, _>(|spec| spec.id == suspect);
+    for spec in first.into_iter().chain(others) {
+        let streams = streams(spec);
+        if spec.id != suspect && !streams.iter().any(|(_, lines)| lines.iter().any(|line| is_error(line))) {
+            continue;
+        }
+        shown += 1;
+        for (path, lines) in streams {
+            let lines = if shown > NODES_SHOWN { Vec::new() } else { excerpt(&lines) };
+            let suffix = if lines.is_empty() && shown <= NODES_SHOWN { " is empty" } else { "" };
+            writeln!(text, "{} {}{suffix}", spec.id, path.display())
+                .expect("writing to a string does not fail");
+            text.extend(lines.iter().map(|line| format!("  {line}\n")));
+        }
+    }
+    text
+}
+
+/// Returns the path and the last lines of each log of the node: standard output, standard error, and the standard error
+/// of its client program.
+fn streams(spec: &NodeSpec) -> Vec<(PathBuf, Vec<String>)> {
+    let client = Some(spec.client_log()).filter(|path| path.exists());
+    let paths = [spec.stdout(), spec.stderr()].into_iter().chain(client);
+    let read = |path: PathBuf| {
+        // A log that cannot be read is shown as empty, with its path.
+        let lines = logs::last_lines(&path, u64::MAX, LINES_SEARCHED).unwrap_or_default();
+        let lines =
+            lines.iter().map(|line| printable(line, LINE_CHARS)).filter(|line| !line.trim().is_empty());
+        (path, lines.collect())
+    };
+    paths.map(read).collect()
+}
+
+/// Returns the first lines that contain an error, followed by the last lines of the log.
+fn excerpt(lines: &[String]) -> Vec<String> {
+    let last = lines.len().saturating_sub(LAST_LINES_SHOWN);
+    let errors = lines[..last].iter().filter(|line| is_error(line)).take(ERROR_LINES_SHOWN);
+    let mut shown = errors.cloned().collect::<Vec<_>>();
+    if shown.len() < last {
+        shown.push("…".to_owned());
+    }
+    shown.extend_from_slice(&lines[last..]);
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_excerpt_has_the_first_errors_and_the_end() {
+        let mut lines = (0..100).map(|number| format!("line {number}")).collect::<Vec<_>>();
+        lines[3] = "bind: address in use, FATAL".to_owned();
+        let shown = excerpt(&lines);
+        assert_eq!(shown[..3], ["bind: address in use, FATAL", "…", "line 94"]);
+        assert_eq!((shown.len(), shown.last()), (8, Some(&"line 99".to_owned())));
+        assert_eq!(excerpt(&lines[..2]), ["line 0", "line 1"]);
+        assert!(excerpt(&[]).is_empty());
+    }
+
+    #[test]
+    fn both_streams_of_every_node_that_logged_an_error_are_shown() {
+        let run = std::env::temp_dir().join(format!("boot-{}", std::process::id()));
+        let node = |id: u16, stdout: &str, stderr: &str| {
+            let trace = run.join(format!("n{id}/trace.jsonl"));
+            let spec = NodeSpec {
+                id: NodeId(id),
+                address: [10, 77, 0, 1].into(),
+                members: Vec::new(),
+                data_dir: PathBuf::new(),
+                trace,
+                failpoints: None,
+                joins: false,
+                program: None,
+                seed: 0,
+            };
+            std::fs::create_dir_all(run.join(format!("n{id}"))).expect("a temporary directory");
+            std::fs::write(spec.stdout(), stdout).expect("it is ours");
+            std::fs::write(spec.stderr(), stderr).expect("it is ours");
+            spec
+        };
+        let nodes = [
+            node(1, "ready\n", ""),
+            node(2, "", "joining n3\n"),
+            node(3, "starting\n", "{error_logger, enospc}\nbye\n"),
+        ];
+        let shown = log_excerpts_of(nodes.iter(), NodeId(2)).replace(&run.display().to_string(), "RUN");
+        std::fs::remove_dir_all(&run).expect("it is ours");
+        let expected = "n2 RUN/n2/stdout.log is empty\nn2 RUN/n2/stderr.log\n  joining n3\n\
+                        n3 RUN/n3/stdout.log\n  starting\nn3 RUN/n3/stderr.log\n  {error_logger, enospc}\n  bye\n";
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn control_characters_are_replaced_and_long_text_is_shortened() {
+        assert_eq!(printable("a\x1b[2K\rVALID\n", 20), "a [2K VALID ");
+        assert_eq!(printable("abcdef", 3), "abc…");
+    }
+}

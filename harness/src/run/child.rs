@@ -1,0 +1,256 @@
+//! Runs a plan in a child process: the harness starts itself as `harness test --plan`.
+//!
+//! All commands that execute many runs use this module. Each run needs its own process, because a run enters Linux
+//! namespaces. A process can enter namespaces only once, and only before it starts threads. Separate processes also
+//! prevent an error in one run from affecting the next run.
+//!
+//! Runs share no state: each run has its own sandbox and run directory. A run waits most of the time, so several runs
+//! can proceed in parallel.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::ops::ControlFlow;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use checkers::plain::one_line;
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::time::TimeValLike;
+use nix::unistd::Pid;
+use serde::Deserialize;
+use systems::error::{Error, Result};
+
+use crate::os::pool;
+use crate::os::stop::Stop;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::results::findings::{Found, found};
+use crate::results::run_dir::RunDir;
+
+/// The runs that this process has in progress.
+static ALL: ChildProcesses = ChildProcesses::new();
+
+/// The outcome of a run in a child process.
+#[derive(Debug)]
+pub struct RunResult {
+    /// The verdict and the findings.
+    pub found: Found,
+    /// The run directory.
+    pub run: RunDir,
+    /// The processor time of the run and its nodes, in seconds.
+    pub cpu_s: f64,
+}
+
+/// Runs plans in child processes with these options.
+#[derive(Clone, Debug)]
+pub struct Runner {
+    /// The directory in which run directories are created.
+    pub results: PathBuf,
+    /// The path of the TUN device.
+    pub tun: PathBuf,
+    /// Whether a run continues until its time limit even if a violation has been found. With `keep_going`, all runs
+    /// have the same length.
+    pub keep_going: bool,
+}
+
+/// The field of the output of `harness test --json` that this module uses.
+#[derive(Deserialize)]
+struct Printed {
+    run: PathBuf,
+}
+
+impl Runner {
+    /// Runs the plan and waits for its verdict.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the run is interrupted, or ends without a verdict. The help of the error then contains the last lines that
+    /// the run wrote to standard error.
+    pub fn run(&self, plan: &Admitted<Plan>) -> Result<RunResult> {
+        self.run_child(&ChildProcesses::new(), plan)
+    }
+
+    /// Runs the plan up to `runs` times, `jobs` at the same time. `judge` receives the number of each run that has ended,
+    /// counted from 0, and its result. If it returns `Break`, the runs in progress are terminated and removed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a run ends without a verdict, or if `judge` returns an error. This ends the other runs too.
+    pub fn repeat(
+        &self,
+        plan: &Admitted<Plan>,
+        runs: u32,
+        jobs: u32,
+        judge: impl FnMut(u32, RunResult) -> Result<ControlFlow<()>> + Send,
+    ) -> Result<()> {
+        let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
+        pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), jobs as usize, |nth| {
+            let ran = self.run_child(&children, plan);
+            let (judge, result) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            if children.is_cancelled() {
+                return drop(ran.and_then(|ran| ran.run.remove()));
+            }
+            match ran.and_then(|ran| judge(nth, ran)) {
+                Ok(ControlFlow::Continue(())) => return,
+                ended => *result = ended.map(drop),
+            }
+            children.cancel();
+        });
+        state.into_inner().unwrap_or_else(PoisonError::into_inner).1
+    }
+
+    fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
+        std::fs::create_dir_all(&self.results).map_err(|error| Error::io("create", &self.results, &error))?;
+        let file = PlanFile::create(&self.results, plan)?;
+        let mut command = this_program();
+        command.args(["test", "--json", "--allow-programs"]).arg("--plan").arg(&file.0);
+        command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
+        if self.keep_going {
+            command.arg("--keep-going");
+        }
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
+        // when the thread that started the child process ends. This thread waits for the child process, so the thread
+        // ends earlier only if the whole harness process dies.
+        unsafe { command.pre_exec(|| set_pdeathsig(Signal::SIGTERM).map_err(Into::into)) };
+        let child =
+            command.spawn().map_err(|error| Error::harness(format!("failed to start a run: {error}")))?;
+        let pid = Pid::from_raw(child.id().cast_signed());
+        [children, &ALL].iter().for_each(|group| group.add(pid));
+        let output = child.wait_with_output();
+        [children, &ALL].iter().for_each(|group| group.remove(pid));
+        let cpu_s = reaped_cpu_s();
+        let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
+        if !matches!(output.status.code(), Some(0..=2)) {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let last = stderr.lines().rev().take(12).collect::<Vec<_>>();
+            let last = last.into_iter().rev().collect::<Vec<_>>().join("\n");
+            let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
+            return Err(Error::harness(message).help(last));
+        }
+        let printed: Printed = serde_json::from_slice(&output.stdout).map_err(|error| {
+            Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
+        })?;
+        let run = RunDir::open(&printed.run)?;
+        if children.is_cancelled() || is_interrupted() {
+            // A scheduler signals the nodes too, so this verdict says nothing about the system.
+            return run.remove().and(Err(Error::harness("interrupted")));
+        }
+        Ok(RunResult { found: found(run.path())?, run, cpu_s })
+    }
+}
+
+/// A command that starts this build of the harness, even if its file has been replaced since.
+pub(crate) fn this_program() -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(std::env::args_os().next().unwrap_or_default());
+    command
+}
+
+/// The processor time of the child processes that have ended since the last call, in seconds.
+fn reaped_cpu_s() -> f64 {
+    static COUNTED_MS: AtomicI64 = AtomicI64::new(0);
+    let used = getrusage(UsageWho::RUSAGE_CHILDREN);
+    let total_ms = used.map_or(0, |used| (used.user_time() + used.system_time()).num_milliseconds());
+    (total_ms - COUNTED_MS.fetch_max(total_ms, Ordering::Relaxed)).max(0) as f64 / 1000.0
+}
+
+/// The child processes of the runs in progress, recorded so that the harness can terminate them.
+struct ChildProcesses(Mutex<ChildPids>);
+
+struct ChildPids {
+    pids: BTreeSet<Pid>,
+    is_cancelled: bool,
+}
+
+impl ChildProcesses {
+    const fn new() -> Self {
+        Self(Mutex::new(ChildPids { pids: BTreeSet::new(), is_cancelled: false }))
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, ChildPids> {
+        // A poisoned lock can be ignored, because the pids are consistent after every single change.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, pid: Pid) {
+        let mut running = self.lock();
+        running.pids.insert(pid);
+        if running.is_cancelled {
+            terminate(pid);
+        }
+    }
+
+    /// Removes the pid of a child process that has been reaped. The kernel may give this pid to another process, which
+    /// the harness must not terminate.
+    fn remove(&self, pid: Pid) {
+        self.lock().pids.remove(&pid);
+    }
+
+    /// Terminates all runs in progress, and all runs that are added later.
+    fn cancel(&self) {
+        let mut running = self.lock();
+        running.is_cancelled = true;
+        running.pids.iter().copied().for_each(terminate);
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.lock().is_cancelled
+    }
+}
+
+/// Whether a signal has ended the runs; see [`cancel_on_signals`].
+pub(crate) fn is_interrupted() -> bool {
+    ALL.is_cancelled()
+}
+
+/// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have ended.
+pub(crate) fn cancel_on_signals() -> Result<()> {
+    let failed = |error: std::io::Error| Error::harness(format!("failed to watch for signals: {error}"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let stop = Stop::default();
+    runtime.block_on(async { stop.on_signals() }).map_err(failed)?;
+    // This thread ends with the process.
+    std::thread::spawn(move || {
+        runtime.block_on(stop.wait());
+        ALL.cancel();
+        // A second signal ends the process at once.
+        runtime.block_on(std::future::pending::<()>());
+    });
+    Ok(())
+}
+
+fn terminate(pid: Pid) {
+    // An error means that the child process has just ended by itself.
+    let _ = kill(pid, Signal::SIGTERM);
+}
+
+/// A temporary file that passes a plan to a child process. The file is removed when this value is dropped.
+struct PlanFile(PathBuf);
+
+impl PlanFile {
+    fn create(results: &Path, plan: &Plan) -> Result<Self> {
+        static NUMBER: AtomicU32 = AtomicU32::new(0);
+        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
+        let path = results.join(format!(".plan-{}-{number}.json", std::process::id()));
+        plan.write(&path)?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for PlanFile {
+    fn drop(&mut self) {
+        // Ignore the error: a plan file that remains is hidden and does no harm.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Prints a progress line to standard error. Write errors are ignored, because they must not end the runs.
+pub(crate) fn print_progress(text: &str) {
+    let _ = writeln!(std::io::stderr(), "  {}", one_line(text));
+}

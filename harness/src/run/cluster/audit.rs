@@ -1,0 +1,65 @@
+//! Adds evidence about requests to the traces at the end of a run: the second responses that clients received, and the
+//! operations in the system's own log.
+
+use std::fs::File;
+use std::io::Write;
+use std::sync::MutexGuard;
+
+use checkers::history::NodeId;
+use checkers::trace::{DiagnosticEvent, SecondResponse, TraceEvent, TraceLine};
+use systems::error::{Error, Result};
+
+use super::Cluster;
+use crate::os::clock::monotonic_ns;
+use crate::report::Progress;
+
+impl Cluster {
+    /// Keeps the second responses that a client of this node received, until the end of the run.
+    pub fn keep_second_responses(&self, node: NodeId, responses: Vec<SecondResponse>) {
+        self.second_responses().extend(responses.into_iter().map(|response| (node, response)));
+    }
+
+    /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
+    /// warning, because faults can damage it.
+    pub fn record_requests(&self, progress: &Progress) -> Result<()> {
+        for (node, response) in std::mem::take(&mut *self.second_responses()) {
+            self.append_to_trace(node, [DiagnosticEvent::SecondResponse(Box::new(response))])?;
+        }
+        for node in self.node_ids() {
+            match self.system().logged(self.spec(node)) {
+                Ok(log) => {
+                    let events = log
+                        .into_iter()
+                        .map(|(index, op)| DiagnosticEvent::Logged { index, op: Box::new(op) });
+                    self.append_to_trace(node, events)?;
+                }
+                Err(reason) => {
+                    progress.phase("warning", &format!("the log of {node} is not checked: {reason}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn append_to_trace(
+        &self,
+        node: NodeId,
+        events: impl IntoIterator<Item = DiagnosticEvent>,
+    ) -> Result<()> {
+        let line =
+            |event| TraceLine { at_ns: monotonic_ns(), event: TraceEvent::Diagnostic(event) }.to_json(node);
+        let lines = events.into_iter().map(line).collect::<String>();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let trace = &self.shared.specs[&node].trace;
+        // Append all lines at once, because the node may write to the same file at the same time.
+        let file = File::options().append(true).create(true).open(trace);
+        file.and_then(|mut file| file.write_all(lines.as_bytes()))
+            .map_err(|error| Error::io("write", trace, &error))
+    }
+
+    fn second_responses(&self) -> MutexGuard<'_, Vec<(NodeId, SecondResponse)>> {
+        self.shared.second_responses.lock().expect("no thread panics while holding this lock")
+    }
+}

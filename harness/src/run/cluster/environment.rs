@@ -1,0 +1,203 @@
+//! The links, clocks and disks of the nodes, on which the nemesis injects faults.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use checkers::history::NodeId;
+use nemesis::clock::probe::Probe;
+use nemesis::clock::{Change, Clock, Level, NodeClock};
+use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes, TcpStacks};
+use nemesis::disk::{self, Disk, FaultyDisk};
+use nemesis::faults::Needs;
+use nemesis::mutant;
+use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule};
+use nemesis::proc::{self, Stat};
+use nix::unistd::Pid;
+use systems::error::{Error, Result};
+
+use super::Cluster;
+use crate::plan::Plan;
+use crate::results::run_dir::RunDir;
+
+/// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy machine.
+const HOOK_TIMEOUT: Duration = Duration::from_millis(500);
+const HOOK_POLL: Duration = Duration::from_millis(5);
+
+impl Disks for Cluster {
+    fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk> {
+        Arc::clone(&self.shared.disks[&node]) as Arc<dyn FaultyDisk>
+    }
+}
+
+impl Links for Cluster {
+    fn set(&mut self, link: Link, rule: Rule) {
+        if mutant::is("heal-misses-a-link") && link == Link::new(NodeId(1), NodeId(2)) && !rule.block {
+            return;
+        }
+        self.shared.network.set(link.from, link.to, rule);
+    }
+
+    fn rule(&self, link: Link) -> Rule {
+        self.shared.network.rule(link.from, link.to)
+    }
+
+    fn counters(&self, link: Link) -> LinkCounters {
+        self.shared.network.counters(link.from, link.to)
+    }
+
+    fn probe(&self, link: Link, wait: Duration) -> std::result::Result<bool, ClusterError> {
+        let arrived = self.shared.network.probe(link.from, link.to, wait);
+        arrived.map_err(|source| ClusterError::Link { link, source })
+    }
+
+    fn burst(&self, links: &[Link], burst: &Burst) -> std::result::Result<Vec<BurstResult>, ClusterError> {
+        let Some(&link) = links.first() else { return Ok(Vec::new()) };
+        self.shared.network.burst(links, burst).map_err(|source| ClusterError::Link { link, source })
+    }
+
+    fn tcp(&self) -> Option<&dyn TcpStacks> {
+        Some(&self.shared.network)
+    }
+
+    fn begin_burst(&self, links: &[Link], burst: &Burst) -> Answer<Vec<BurstResult>> {
+        let Some(&link) = links.first() else { return Answer::known(Ok(Vec::new())) };
+        let (network, links, burst) = (self.shared.network.clone(), links.to_vec(), *burst);
+        Answer::of(move || {
+            network.burst(&links, &burst).map_err(|source| ClusterError::Link { link, source })
+        })
+    }
+}
+
+impl Clocks for Cluster {
+    fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> std::result::Result<(), ClusterError> {
+        let change = if mutant::is("clock-does-nothing") { Change::Step { offset_ns: 0 } } else { change };
+        self.clock(node).skew(clock, change).map_err(|source| os("skew a clock of", node, source))
+    }
+
+    fn restore(&mut self, node: NodeId, clock: Clock) -> std::result::Result<(), ClusterError> {
+        self.clock(node).restore(clock).map_err(|source| os("heal a clock of", node, source))
+    }
+
+    fn is_skewed(&self, node: NodeId, clock: Clock) -> bool {
+        self.clock(node).is_skewed(clock)
+    }
+
+    fn probe(&self, node: NodeId) -> std::result::Result<Probe, ClusterError> {
+        Probe::start(self.clock(node)).map_err(|source| os("start a probe of the clocks of", node, source))
+    }
+
+    fn is_hooked(&self, node: NodeId) -> std::result::Result<bool, ClusterError> {
+        let deadline = Instant::now() + HOOK_TIMEOUT;
+        loop {
+            let pids = self.pids(node)?;
+            if pids.is_empty() {
+                return Err(ClusterError::Down(node));
+            }
+            let mut unhooked = pids.into_iter().map(|pid| self.is_unhooked(node, pid));
+            if !unhooked.try_fold(false, |any, one| one.map(|one| any || one))? {
+                return Ok(true);
+            }
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            thread::sleep(HOOK_POLL);
+        }
+    }
+}
+
+impl Cluster {
+    /// Whether this process runs without the hook that skews its clocks.
+    fn is_unhooked(&self, node: NodeId, pid: Pid) -> std::result::Result<bool, ClusterError> {
+        let is_alive = || proc::stat(pid).map(|stat| stat.is_some_and(Stat::is_alive));
+        let is_unhooked = self.clock(node).is_mapped_by(pid).and_then(|mapped| Ok(!mapped && is_alive()?));
+        is_unhooked.map_err(|source| os("examine the memory of", node, source))
+    }
+}
+
+fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
+    ClusterError::Os { action, node, source }
+}
+
+impl Cluster {
+    /// Syncs all data that the nodes have written so far, if the plan contains disk faults. Without this sync, a power
+    /// loss at the beginning of a run could delete a whole directory that a node created at its first start. A run
+    /// should test a cluster that has been up for a while, in which Linux has already written old data to the disk.
+    pub fn sync_disks(&self) -> Result<()> {
+        self.shared.disks.keys().try_for_each(|node| {
+            let data = &self.shared.specs[node].data_dir;
+            sync_below(data).map_err(|error| Error::io("sync", data, &error))
+        })
+    }
+
+    /// Copies the files and journals of all disks with fault injection into the run directory, because the disks are
+    /// deleted when the cluster is dropped. Returns the nodes whose disks were full and therefore rejected writes.
+    pub fn copy_disks_to_run_dir(&self) -> Result<Vec<NodeId>> {
+        let mut full = Vec::new();
+        for (&node, disk) in &self.shared.disks {
+            let (data, journal) = (self.shared.run.data(node), self.shared.run.disk_journal(node));
+            disk.dump_to(&data).map_err(|error| Error::io("copy a disk to", &data, &error))?;
+            std::fs::write(&journal, disk.journal()).map_err(|error| Error::io("write", &journal, &error))?;
+            if disk.refused_by_capacity() > 0 {
+                full.push(node);
+            }
+        }
+        Ok(full)
+    }
+
+    fn clock(&self, node: NodeId) -> &NodeClock {
+        self.shared.clocks.get(&node).expect("either all nodes have a clock or none")
+    }
+}
+
+/// Creates one clock per node if the plan contains clock faults. Otherwise returns an empty map, so that the run has no
+/// overhead from the hooks that skew clocks.
+pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
+    let Some(mut level) = nemesis::faults::clocks_needed_by(&plan.schedule) else {
+        return Ok(BTreeMap::new());
+    };
+    if plan.described.is_some() && nemesis::clock::test(Level::Waits).is_ok() {
+        // The command of a system description may be a script, which executes other programs. A newly executed program
+        // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
+        level = Level::Waits;
+    }
+    nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
+    let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));
+    nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {
+        Error::harness(format!("failed to create the shared memory of the clock hook: {error}"))
+    })
+}
+
+/// Mounts a disk with fault injection for each node if the plan contains disk faults. Otherwise, the nodes keep their
+/// data in the run directory.
+pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Disk>>> {
+    if !plan.schedule.needs(Needs::Disks) {
+        return Ok(BTreeMap::new());
+    }
+    let mount = |node: NodeId| {
+        let at = run.mount_point(node);
+        std::fs::create_dir(&at).map_err(|error| Error::io("create", &at, &error))?;
+        let disk = Disk::mount(Path::new(disk::DEVICE), &at, disk::CAPACITY_BYTES)
+            .map_err(|error| Error::harness(&error).help(error.help()))?;
+        Ok((node, Arc::new(disk)))
+    };
+    run.node_ids(plan).into_iter().map(mount).collect()
+}
+
+fn sync_below(path: &Path) -> std::io::Result<()> {
+    let sync = || File::open(path)?.sync_all();
+    match sync() {
+        // The node has renamed or removed the file meanwhile. If the file must be durable, the node syncs it itself.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        synced => synced?,
+    }
+    if path.is_dir() {
+        for entry in std::fs::read_dir(path)? {
+            sync_below(&entry?.path())?;
+        }
+    }
+    Ok(())
+}

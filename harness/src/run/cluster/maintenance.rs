@@ -1,0 +1,162 @@
+//! Implements [`Maintenance`] for the nemesis, with the procedures of the system's adapter. Also records the members and
+//! settings that the nodes report after these procedures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::MutexGuard;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use checkers::history::{Backup, NodeId, Revision};
+use checkers::trace::{Configuration, DiagnosticEvent, Members};
+use nemesis::cluster::{Answer, ClusterError, Processes, Suffrage};
+use nemesis::maintenance::{Maintenance, VersionChange};
+use systems::program::Program;
+use systems::{Compaction, NodeSpec};
+
+use super::Cluster;
+use crate::os::clock::monotonic_ns;
+
+/// Time between two comparisons of the configurations.
+const COMPARE_PERIOD: Duration = Duration::from_millis(200);
+
+/// The lasting changes that maintenance has made to the nodes.
+#[derive(Default)]
+pub(super) struct Maintained {
+    /// The nodes that run the other program of the plan.
+    changed: BTreeSet<NodeId>,
+    /// The nodes that cannot start before they are restored.
+    pub(super) destroyed: BTreeSet<NodeId>,
+}
+
+impl Maintenance for Cluster {
+    fn compact(&mut self, asked: NodeId) -> Answer<Revision> {
+        self.request("compact through", asked, self.system().facts().compaction, Compaction::compact)
+    }
+
+    fn is_compacted(&mut self, asked: NodeId, revision: Revision) -> Answer<bool> {
+        self.request("read from", asked, self.system().facts().compaction, move |api, spec| {
+            api.is_compacted(spec, revision)
+        })
+    }
+
+    fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
+        let refused = |reason: &str| ClusterError::Refused {
+            action: "change the version of",
+            node,
+            reason: reason.to_owned(),
+        };
+        let [Some(from), Some(to)] = self.programs(node) else {
+            return Err(refused("the plan has only one version"));
+        };
+        if let Some(reason) = self.system().facts().version_changes.refusal(&from.version, &to.version) {
+            return Err(refused(reason));
+        }
+        let changed = &mut self.maintained().changed;
+        if !changed.remove(&node) {
+            changed.insert(node);
+        }
+        // A node may use any file of a downloaded package. Each version has its own directory in the cache.
+        let own = to.path.ancestors().take_while(|path| {
+            to.package.is_some() && from.package.is_some() && !from.path.starts_with(path)
+        });
+        let location = own.last().unwrap_or(&to.path).to_owned();
+        Ok(VersionChange { from: from.version.clone(), to: to.version.clone(), location })
+    }
+
+    fn back_up(&mut self, asked: NodeId) -> Answer<Backup> {
+        let began_ns = monotonic_ns();
+        let file = self.backup_file(began_ns);
+        self.request("take a backup through", asked, self.system().facts().backups, move |api, spec| {
+            api.save(spec, &file).map(|()| Backup { began_ns, ended_ns: monotonic_ns() })
+        })
+    }
+
+    fn destroy(&mut self, node: NodeId) -> Result<PathBuf, ClusterError> {
+        self.maintained().destroyed.insert(node);
+        // The node may have ended by itself since the last check.
+        self.reap();
+        self.wipe(node)?;
+        // A restored node founds a cluster, and does not join one.
+        self.wiped().remove(&node);
+        Ok(self.spec(node).data_dir.clone())
+    }
+
+    fn restore(&mut self, node: NodeId, backup: Backup) -> Answer<()> {
+        self.observer().forget_terms();
+        let (cluster, file) = (self.clone(), self.backup_file(backup.began_ns));
+        self.request("restore", node, self.system().facts().backups, move |api, spec| {
+            api.restore(spec, &file)?;
+            cluster.maintained().destroyed.remove(&node);
+            Ok(())
+        })
+    }
+}
+
+impl Cluster {
+    /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but at most for
+    /// the recovery limit. Does nothing if the system cannot list its members.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
+    pub fn record_configurations(&self) -> systems::error::Result<()> {
+        let facts = self.system().facts();
+        let Some(api) = facts.members else { return Ok(()) };
+        let report = |spec: &NodeSpec| {
+            let all = api.list(spec).ok()?;
+            let (voters, learners) = all.keys().partition(|node| all[*node] == Suffrage::Voter);
+            let settings =
+                facts.reported_settings.map_or_else(|| Ok(BTreeMap::new()), |ask| ask(spec)).ok()?;
+            Some(Box::new(Configuration { members: Members { voters, learners }, settings }))
+        };
+        let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
+        let reports = loop {
+            let reports = self.shared.specs.values().map(report).collect::<Vec<_>>();
+            if reports.iter().all(|report| report.is_some() && *report == reports[0])
+                || Instant::now() >= deadline
+            {
+                break reports;
+            }
+            thread::sleep(COMPARE_PERIOD);
+        };
+        for (node, report) in self.node_ids().into_iter().zip(reports) {
+            self.append_to_trace(node, report.map(DiagnosticEvent::Configuration))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the program that the node runs, and the program that it does not run.
+    pub(super) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
+        let (first, other) = (self.shared.plan.program.as_ref(), self.shared.plan.other_program.as_ref());
+        if self.maintained().changed.contains(&node) { [other, first] } else { [first, other] }
+    }
+
+    pub(super) fn maintained(&self) -> MutexGuard<'_, Maintained> {
+        self.shared.maintained.lock().expect("no thread panics while holding this lock")
+    }
+
+    fn backup_file(&self, began_ns: u64) -> PathBuf {
+        self.shared.run.path().join(format!("backup-{began_ns}"))
+    }
+
+    /// Runs a procedure of the adapter in its own thread. It always uses the tools of the first version, so that all nodes
+    /// are restored in the same way.
+    fn request<A: Send + 'static, T: Send + 'static>(
+        &self,
+        action: &'static str,
+        node: NodeId,
+        api: Option<A>,
+        procedure: impl FnOnce(A, &NodeSpec) -> Result<T, String> + Send + 'static,
+    ) -> Answer<T> {
+        let spec = self.spec(node).clone();
+        Answer::of(move || {
+            let api = api.ok_or_else(|| "the system has no such procedure".to_owned());
+            api.and_then(|api| procedure(api, &spec)).map_err(|reason| ClusterError::Refused {
+                action,
+                node,
+                reason,
+            })
+        })
+    }
+}

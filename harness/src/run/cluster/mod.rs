@@ -1,0 +1,301 @@
+//! The running cluster: the OS processes of the nodes, their links, clocks and disks, and the current leader.
+//!
+//! This module implements the traits through which the nemesis controls a cluster. The harness kills and reaps the
+//! nodes on every exit path. If the harness itself is killed, the kernel kills all processes in the pid namespace of
+//! the harness, including the nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use checkers::history::NodeId;
+use checkers::trace::{DiagnosticEvent, SecondResponse};
+use nemesis::clock::NodeClock;
+use nemesis::cluster::{Clients, Clocks, Disks, Failpoints, Links, Membership, Processes};
+use nemesis::disk::Disk;
+use nemesis::faults::Needs;
+use nemesis::maintenance::Maintenance;
+use nemesis::net::Network;
+use nemesis::signals::Signals;
+use rand::{Rng, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+use systems::error::{Error, Result};
+use systems::{NodeSpec, State, System};
+
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::results::run_dir::RunDir;
+use crate::run::observer::{Observed, Observer};
+
+mod audit;
+mod clients;
+mod deaths;
+mod environment;
+mod errors;
+mod failpoints;
+mod machine;
+mod maintenance;
+mod members;
+mod processes;
+mod restarts;
+
+use clients::PausedClients;
+use deaths::UnreportedDeath;
+pub use deaths::{Death, Supervisor};
+use errors::Errors;
+use failpoints::ArmedFailpoints;
+use machine::Machine;
+use maintenance::Maintained;
+use members::{Changes, RemovedNodes};
+use restarts::Restarts;
+
+/// A handle to the cluster of one run. Clones refer to the same cluster.
+#[derive(Clone)]
+pub struct Cluster {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    system: &'static dyn System,
+    plan: Plan,
+    run: RunDir,
+    specs: BTreeMap<NodeId, NodeSpec>,
+    network: Network,
+    /// The clocks that the nemesis can skew, one per node. If the plan contains no clock faults, this map is empty and
+    /// the nodes use the system clock.
+    clocks: BTreeMap<NodeId, NodeClock>,
+    /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults, this map is
+    /// empty. The disks are unmounted after the processes of the nodes have ended.
+    disks: BTreeMap<NodeId, Arc<Disk>>,
+    observer: Observer,
+    processes: Mutex<BTreeMap<NodeId, Process>>,
+    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
+    unreported: Mutex<Vec<UnreportedDeath>>,
+    /// Crashes during the boot, which the history does not contain yet.
+    boot_crashes: Mutex<Vec<Death>>,
+    errors: BTreeMap<NodeId, Mutex<Errors>>,
+    armed_failpoints: ArmedFailpoints,
+    restarts: Restarts,
+    /// The nodes whose disk was wiped. For each wiped node, this map contains the cluster members that the node finds
+    /// in its configuration at its next start.
+    wiped: Mutex<BTreeMap<NodeId, BTreeSet<NodeId>>>,
+    removed_nodes: RemovedNodes,
+    maintained: Mutex<Maintained>,
+    changes: Arc<Changes>,
+    /// The second responses that the clients of each node have received.
+    second_responses: Mutex<Vec<(NodeId, SecondResponse)>>,
+    paused_clients: PausedClients,
+}
+
+enum Process {
+    Down,
+    Up(Machine),
+}
+
+impl Cluster {
+    /// Creates the cluster of a plan on this network, without starting the nodes.
+    pub fn new(plan: &Admitted<Plan>, run: &RunDir, network: Network) -> Result<Self> {
+        let system = systems::of(&plan.system, plan.described.as_ref())?;
+        let nodes = run.node_ids(plan);
+        let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
+        let disks = environment::disks(plan, run)?;
+        let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
+        // Nodes read a failpoint file only if a fault of the plan needs failpoints.
+        let has_failpoints = plan.schedule.needs(Needs::Failpoints);
+        let specs = members
+            .iter()
+            .map(|&(id, address)| {
+                let spec = NodeSpec {
+                    id,
+                    address,
+                    members: members.clone(),
+                    data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
+                    trace: run.trace(id),
+                    failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
+                    joins: false,
+                    program: plan.program.clone(),
+                    seed: seeds.next_u64(),
+                };
+                (id, spec)
+            })
+            .collect::<BTreeMap<_, _>>();
+        let observed = |spec: &NodeSpec| Observed {
+            node: spec.id,
+            observe: system.observe(spec),
+            trace: spec.trace.clone(),
+            logs: vec![spec.stdout(), spec.stderr(), spec.client_log()],
+        };
+        let observer = Observer::start(specs.values().map(observed).collect())
+            .map_err(|error| Error::harness(format!("failed to start the observer: {error}")))?;
+        let clocks = environment::clocks(plan, &nodes)?;
+        let processes = Mutex::new(nodes.iter().map(|&node| (node, Process::Down)).collect());
+        let errors =
+            specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
+        Ok(Self {
+            shared: Arc::new(Shared {
+                system,
+                plan: Plan::clone(plan),
+                run: run.clone(),
+                specs,
+                network,
+                clocks,
+                disks,
+                observer,
+                processes,
+                unreported: Mutex::default(),
+                boot_crashes: Mutex::default(),
+                errors,
+                armed_failpoints: ArmedFailpoints::default(),
+                restarts: Restarts::default(),
+                wiped: Mutex::default(),
+                removed_nodes: RemovedNodes::default(),
+                maintained: Mutex::default(),
+                changes: Arc::default(),
+                second_responses: Mutex::default(),
+                paused_clients: PausedClients::default(),
+            }),
+        })
+    }
+
+    /// Starts every node.
+    pub fn start_all(&self) -> Result<()> {
+        self.shared.specs.keys().try_for_each(|&node| self.start_first(node))
+    }
+
+    /// Starts a node for the first time.
+    pub fn start_first(&self, node: NodeId) -> Result<()> {
+        self.clone().start(node).map(|_| ()).map_err(|error| {
+            Error::harness(error)
+                .help("the node's files are in the run directory; `harness doctor` checks the machine")
+        })
+    }
+
+    /// The IDs of all nodes, in ascending order.
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        self.shared.specs.keys().copied().collect()
+    }
+
+    /// The specification with which the node was first started.
+    pub fn spec(&self, node: NodeId) -> &NodeSpec {
+        &self.shared.specs[&node]
+    }
+
+    /// The system under test.
+    pub fn system(&self) -> &'static dyn System {
+        self.shared.system
+    }
+
+    /// The observer, which derives the current leader from the traces.
+    pub fn observer(&self) -> &Observer {
+        &self.shared.observer
+    }
+
+    /// The network that connects the nodes.
+    pub fn network(&self) -> &Network {
+        &self.shared.network
+    }
+
+    /// The IP address of a node.
+    pub fn address(&self, node: NodeId) -> Ipv4Addr {
+        self.shared.specs[&node].address
+    }
+
+    /// Kills and reaps every node that is up.
+    pub fn stop_all(&self) {
+        for (&node, process) in self.processes().iter_mut() {
+            if let Process::Up(machine) = process {
+                // Ignore errors: the kernel kills all remaining processes when the sandbox ends.
+                let _ = machine.end();
+                *process = Process::Down;
+                self.shared.observer.down(node);
+            }
+        }
+    }
+
+    /// Requests the state of each node and appends the state to the node's trace. Does nothing if the system has no API
+    /// for reading states, or if there is no second node for a comparison.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state of a node cannot be written to its trace. A node that does not respond causes no error, and
+    /// its trace contains no state.
+    pub fn record_states(&self) -> Result<()> {
+        let specs = self.shared.specs.values().collect::<Vec<_>>();
+        let Some(read_states) = self.shared.system.facts().states.filter(|_| specs.len() > 1) else {
+            return Ok(());
+        };
+        let states = match read_states(&specs) {
+            Ok(states) => states,
+            Err(reason) => {
+                tracing::warn!(reason, "failed to read the states of the nodes");
+                return Ok(());
+            }
+        };
+        for State { node, index, digest } in states {
+            self.append_to_trace(node, [DiagnosticEvent::State { index, state: digest }])?;
+        }
+        Ok(())
+    }
+
+    fn processes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Process>> {
+        self.shared.processes.lock().expect("no thread panics while holding this lock")
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let processes = self.processes.get_mut().expect("no thread panics while holding this lock");
+        for process in processes.values_mut() {
+            if let Process::Up(machine) = process {
+                let _ = machine.end();
+            }
+        }
+    }
+}
+
+impl nemesis::cluster::Cluster for Cluster {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.node_ids()
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        let (leader, _) = self.shared.observer.leader()?;
+        self.pid(leader).map(|_| leader)
+    }
+
+    fn processes(&mut self) -> &mut dyn Processes {
+        self
+    }
+
+    fn links(&mut self) -> Option<&mut dyn Links> {
+        Some(self)
+    }
+
+    fn clocks(&mut self) -> Option<&mut dyn Clocks> {
+        if self.shared.clocks.is_empty() { None } else { Some(self) }
+    }
+
+    fn disks(&mut self) -> Option<&mut dyn Disks> {
+        (!self.shared.disks.is_empty()).then_some(self as &mut dyn Disks)
+    }
+
+    fn failpoints(&mut self) -> Option<&mut dyn Failpoints> {
+        self.shared.system.facts().failpoints.is_some().then_some(self as &mut dyn Failpoints)
+    }
+
+    fn membership(&mut self) -> Option<&mut dyn Membership> {
+        self.shared.system.facts().members.is_some().then_some(self as &mut dyn Membership)
+    }
+
+    fn maintenance(&mut self) -> Option<&mut dyn Maintenance> {
+        Some(self)
+    }
+
+    fn clients(&mut self) -> Option<&mut dyn Clients> {
+        Some(self)
+    }
+
+    fn signals(&self) -> Signals {
+        Signals { leader: nemesis::cluster::Cluster::leader(self), ..self.shared.observer.signals() }
+    }
+}

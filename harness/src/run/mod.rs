@@ -1,0 +1,183 @@
+//! Executes a complete run: boot, drive, judge.
+
+pub mod boot;
+pub(crate) mod child;
+pub mod cluster;
+pub(crate) mod drive;
+mod observer;
+mod overload;
+mod recorder;
+pub(crate) mod self_check;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use checkers::history::Header;
+use checkers::model::Object;
+use checkers::{Consistency, Verdict};
+use nemesis::faults::Needs;
+use nemesis::net::{Network, NetworkOptions, Sandbox};
+use systems::error::{Error, Result};
+
+use crate::os::clock::Clock;
+use crate::os::stop::Stop;
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+use crate::report::Progress;
+use crate::report::files::report;
+use crate::results::evidence::{read_plan_and_history, with_traces};
+use crate::results::judgement::Judgement;
+use crate::results::run_dir::RunDir;
+use crate::run::boot::boot;
+use crate::run::recorder::Recorder;
+use crate::run::self_check::{Ledger, defect};
+
+/// Options of a run that are not part of the plan.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// Whether the packet capture is kept even if the run is valid.
+    pub keep_pcap: bool,
+    /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
+    /// the run.
+    pub keep_going: bool,
+}
+
+/// Runs a plan in a sandbox and judges the run. After Ctrl-C, the events recorded so far are judged.
+pub async fn run(
+    plan: &Admitted<Plan>,
+    run: &RunDir,
+    sandbox: &Sandbox,
+    options: Options,
+    progress: &Progress,
+    stop: &Stop,
+) -> Result<Judgement> {
+    self_check::test_checkers()?;
+    let network = network(plan, run, sandbox, Some(run.pcap()))?;
+    let clock = Clock::start();
+    let header = Header {
+        origin_ns: clock.origin_ns(),
+        system: plan.system_label(),
+        workload: plan.workload.clone(),
+        seed: plan.seed,
+    };
+    let ledger = Ledger::default();
+    let recorder = Arc::new(Recorder::create(&run.history(), clock, &header, ledger.clone(), stop.clone())?);
+    let cluster = boot(plan, run, network, progress, stop).await?;
+    cluster.sync_disks()?;
+    // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
+    let is_restored = plan.schedule.needs(Needs::Backups);
+    let is_judged_live = Object::of_workload(&plan.workload) == Object::Register
+        && plan.expectations.consistency == Consistency::Linearizable;
+    if is_judged_live && !is_restored && !options.keep_going {
+        recorder.judge_live();
+    }
+
+    let supervisor = cluster.supervise(Arc::clone(&recorder))?;
+    let driven = drive::drive(plan, &cluster, &recorder, progress, stop).await;
+    drop(supervisor);
+    for (endpoint, packets) in cluster.network().interface_drops() {
+        tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
+    }
+    let switch_is_running = cluster.network().is_running();
+    if driven.is_ok() {
+        cluster.record_states()?;
+        cluster.record_requests(progress)?;
+        if (is_restored || plan.schedule.needs(Needs::Versions)) && !stop.requested() {
+            cluster.record_configurations()?;
+        }
+    }
+    cluster.stop_all();
+    let observed = cluster
+        .observer()
+        .finish()
+        .map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")));
+    let full_disks = cluster.copy_disks_to_run_dir();
+    drop(cluster);
+    for node in run.node_ids(plan) {
+        // The mount point exists only if the plan contains disk faults.
+        let _ = std::fs::remove_dir(run.mount_point(node));
+    }
+    progress.clear();
+    // Only warn about errors in files that the checkers do not need: a full disk must not hide the verdict.
+    let warn = |error: Error| progress.phase("warning", &error.message);
+    for node in full_disks.unwrap_or_else(|error| {
+        warn(error);
+        Vec::new()
+    }) {
+        let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
+        progress.phase(
+            "warning",
+            &format!("the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"),
+        );
+    }
+    let driven = driven.map(|packets| run.write_traffic(packets).unwrap_or_else(warn));
+    if let Some(violation) = recorder.violation() {
+        progress.phase("stop", &format!("the run ends early: {violation}"));
+    }
+    if !switch_is_running {
+        return Err(Error::harness(
+            "the network switch ended unexpectedly, which cut all links; the run cannot be judged",
+        )
+        .help(format!("the cause may be in {}", run.log().display())));
+    }
+    let recorder =
+        Arc::into_inner(recorder).expect("every process, the nemesis and the supervisor have ended");
+    // A warning is enough, because the verdict is never `valid` if the end of the history is missing. Such a
+    // history cannot agree with the ledger.
+    let ledger = recorder.finish().map_err(warn).is_ok().then_some(ledger);
+
+    progress.phase("check", "reading and judging the run");
+    let judgement = judge_new_run(run, ledger)?;
+    match driven.and(observed) {
+        // A warning is enough, because the recorded events already prove a violation.
+        Err(error) if judgement.verdict == Verdict::Invalid => warn(error),
+        ended => ended?,
+    }
+    if judgement.verdict == Verdict::Valid {
+        remove_unneeded_files(run, plan, options.keep_pcap).unwrap_or_else(warn);
+    }
+    Ok(judgement)
+}
+
+/// Creates the network of a plan.
+pub fn network(plan: &Plan, run: &RunDir, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Network> {
+    let options = NetworkOptions {
+        seed: plan.streams.packets,
+        pcap,
+        tcp: plan.tcp.clone(),
+        ..NetworkOptions::default()
+    };
+    sandbox.network(&run.node_ids(plan), options).map_err(|error| Error::harness(&error).help(error.help()))
+}
+
+/// Maximum size of a node's log that is kept after a valid run, in bytes. Larger logs are deleted, but the traces still
+/// contain the events that were derived from these logs.
+const KEPT_LOG_BYTES_MAX: u64 = 1 << 20;
+
+/// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the packet
+/// capture. Keeps the packet capture if `keep_pcap` is `true`.
+fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
+    for node in run.node_ids(plan) {
+        let data = run.data(node);
+        std::fs::remove_dir_all(&data).map_err(|error| Error::io("remove", &data, &error))?;
+        let _ = std::fs::remove_file(run.disk_journal(node));
+        for log in ["stdout.log", "stderr.log", "client.log"].map(|name| run.node(node).join(name)) {
+            if std::fs::metadata(&log).is_ok_and(|log| log.len() > KEPT_LOG_BYTES_MAX) {
+                std::fs::remove_file(&log).map_err(|error| Error::io("remove", &log, &error))?;
+            }
+        }
+    }
+    if !keep_pcap && run.pcap().exists() {
+        std::fs::remove_file(run.pcap()).map_err(|error| Error::io("remove", &run.pcap(), &error))?;
+    }
+    Ok(())
+}
+
+/// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
+/// ledger of the clients, the harness is at fault, and the run is not judged.
+fn judge_new_run(run: &RunDir, ledger: Option<Ledger>) -> Result<Judgement> {
+    let wrong = |what: String| defect(format!("the harness recorded a wrong history: {what}"));
+    let (plan, history, warnings) = read_plan_and_history(run).map_err(|error| wrong(error.message))?;
+    ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
+    report(run, with_traces(run, plan, history, warnings)?, false)
+}

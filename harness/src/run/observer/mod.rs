@@ -1,0 +1,339 @@
+//! Derives the current leader and the log position of each node from the traces. The observed state is used by the
+//! progress line, by faults that target the leader, and by steps that wait for an event.
+//!
+//! A thread reads the lines that the nodes append to their traces. The thread notices a new leader some milliseconds
+//! after the node became leader, so no checker uses the observed leader. The traces do not contain the responses to
+//! clients. The clients report these responses to the observer. If a node writes a log instead of a trace, this module
+//! translates the log into a trace ([`source`]). This module also adds the end of a node's processes to the trace,
+//! because a node cannot report its own end.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use checkers::history::NodeId;
+use nemesis::signals::{NodeSignals, Signals};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use systems::Observe;
+
+use crate::os::logs::BoundedLog;
+use source::Source;
+pub(crate) use source::Tail;
+
+mod source;
+
+const UNPOISONED: &str = "no thread panics while holding this lock";
+
+/// Time between two reads of the traces.
+const READ_PERIOD: Duration = Duration::from_millis(10);
+
+/// The lock on a source of trace events is poisoned if a log translator panicked. Then the run must end.
+const SOURCE_UNPOISONED: &str = "no log translator panics";
+
+/// Reads the growing traces of all nodes until this value is dropped.
+pub struct Observer {
+    view: Arc<Mutex<View>>,
+    sources: Arc<BTreeMap<NodeId, Mutex<Source>>>,
+    /// The first error that occurred when the end of a node was recorded in its trace.
+    exit_error: Mutex<Option<io::Error>>,
+    end: Arc<AtomicBool>,
+    thread: Mutex<Option<JoinHandle<io::Result<()>>>>,
+}
+
+/// The files of one node that the observer reads.
+pub struct Observed {
+    /// The node that writes the files.
+    pub node: NodeId,
+    /// The file that the observer reads: the trace, or the log with its translator.
+    pub observe: Observe,
+    /// The trace file. If the node writes only a log, the observer writes the translated events to the trace file.
+    pub trace: PathBuf,
+    /// The node's logs. The observer also limits the size of these logs, because it must read a part of a log before
+    /// that part is deleted.
+    pub logs: Vec<PathBuf>,
+}
+
+#[derive(Debug, Default)]
+struct View {
+    nodes: BTreeMap<NodeId, NodeView>,
+    /// The highest term in which a leader was observed, and that leader.
+    newest: Option<(u64, NodeId)>,
+    /// Number of leader changes since the first leader.
+    changes: u64,
+    /// The term of the newest leader at the time of the last acknowledged write.
+    written_term: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeView {
+    /// The term in which the node is leader. `None` if the node is not leader.
+    leads: Option<u64>,
+    /// The last role that the trace contains, such as `follower`. `None` if the node is down or has reported no role.
+    role: Option<String>,
+    term: u64,
+    signals: NodeSignals,
+}
+
+impl Observer {
+    /// Starts the thread that reads the traces.
+    pub fn start(nodes: Vec<Observed>) -> io::Result<Self> {
+        let view = Arc::new(Mutex::new(View::default()));
+        let end = Arc::new(AtomicBool::new(false));
+        let mut logs =
+            nodes.iter().flat_map(|node| &node.logs).cloned().map(BoundedLog::new).collect::<Vec<_>>();
+        let source = |Observed { node, observe, trace, .. }| {
+            Ok((node, Mutex::new(Source::new(node, observe, trace)?)))
+        };
+        let sources = Arc::new(nodes.into_iter().map(source).collect::<io::Result<BTreeMap<_, _>>>()?);
+        let thread = thread::Builder::new().name("observer".into()).spawn({
+            let (view, sources, end) = (Arc::clone(&view), Arc::clone(&sources), Arc::clone(&end));
+            move || {
+                loop {
+                    // Load the stop flag first, so that the thread reads the files once more after the request to stop.
+                    let is_last = end.load(Ordering::Relaxed);
+                    for source in sources.values() {
+                        let mut source = source.lock().expect(SOURCE_UNPOISONED);
+                        let lines = source.read()?;
+                        update_view(source.node, &lines, &view);
+                    }
+                    if is_last {
+                        logs.into_iter().for_each(BoundedLog::finish);
+                        return Ok(());
+                    }
+                    logs.iter_mut().for_each(BoundedLog::trim);
+                    thread::sleep(READ_PERIOD);
+                }
+            }
+        })?;
+        Ok(Self { view, sources, exit_error: Mutex::default(), end, thread: Mutex::new(Some(thread)) })
+    }
+
+    /// Reads the traces and logs for the last time and stops the observer thread. Call this function after the nodes
+    /// have ended.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log of a node cannot be read, or if its trace cannot be written.
+    pub fn finish(&self) -> io::Result<()> {
+        self.end.store(true, Ordering::Relaxed);
+        let thread = self.thread.lock().expect("no thread panics while holding this lock").take();
+        // The observer thread panics only if a lock is poisoned, that is, after another thread has panicked and
+        // reported the cause.
+        thread.map_or(Ok(()), |thread| thread.join().unwrap_or(Ok(())))?;
+        self.exit_error.lock().expect(UNPOISONED).take().map_or(Ok(()), Err)
+    }
+
+    /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
+    pub fn leader(&self) -> Option<(NodeId, u64)> {
+        self.view.lock().expect(UNPOISONED).leader()
+    }
+
+    /// Number of leader changes since the first leader. A new election of the same leader in a later term also counts
+    /// as a change.
+    pub fn leader_changes(&self) -> u64 {
+        self.view.lock().expect(UNPOISONED).changes
+    }
+
+    /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
+    pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
+        let view = self.view.lock().expect(UNPOISONED);
+        let seen = view.nodes.get(&node)?;
+        Some((seen.role.clone()?, seen.term))
+    }
+
+    /// Forgets the observed terms, because a restored cluster counts its terms from the beginning. All nodes must be down.
+    pub fn forget_terms(&self) {
+        let mut view = self.view.lock().expect(UNPOISONED);
+        view.newest = view.newest.map(|(_, leader)| (0, leader));
+        view.nodes.values_mut().for_each(|seen| seen.term = 0);
+    }
+
+    /// Counts an operation that a client completed through this node.
+    pub fn acknowledged(&self, node: NodeId, is_write: bool) {
+        let mut view = self.view.lock().expect(UNPOISONED);
+        if is_write {
+            view.written_term = view.newest.map_or(0, |(term, _)| term);
+        }
+        view.nodes.entry(node).or_default().signals.acknowledged += 1;
+    }
+
+    /// The observed state of all nodes. The reported leader may be down, because the observer cannot determine whether
+    /// a node is up.
+    pub fn signals(&self) -> Signals {
+        let view = self.view.lock().expect(UNPOISONED);
+        Signals {
+            leader: view.leader().map(|(node, _)| node),
+            elections: view.newest.map_or(0, |_| view.changes + 1),
+            written_term: view.written_term,
+            nodes: view.nodes.iter().map(|(&node, seen)| (node, seen.signals.clone())).collect(),
+        }
+    }
+
+    /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit event is added
+    /// to its trace after all events that the node reported. The caller must not restart the node before this function
+    /// returns.
+    pub fn down(&self, node: NodeId) {
+        let mut source = self.sources[&node].lock().expect(SOURCE_UNPOISONED);
+        match source.exit() {
+            Ok(lines) => update_view(node, &lines, &self.view),
+            Err(error) => drop(self.exit_error.lock().expect(UNPOISONED).get_or_insert(error)),
+        }
+        let mut view = self.view.lock().expect(UNPOISONED);
+        let seen = view.nodes.entry(node).or_default();
+        (seen.leads, seen.role) = (None, None);
+    }
+}
+
+impl Drop for Observer {
+    fn drop(&mut self) {
+        // A caller that needs the error has called `finish` before.
+        let _ = self.finish();
+    }
+}
+
+/// The fields of a trace line that the observer uses. Other fields are ignored, and unknown events are only counted.
+#[derive(Deserialize)]
+struct TraceEventFields<'a> {
+    event: Cow<'a, str>,
+    role: Option<Cow<'a, str>>,
+    #[serde(default)]
+    term: u64,
+    #[serde(default)]
+    index: u64,
+    #[serde(default)]
+    first_index: u64,
+    #[serde(default)]
+    from_index: u64,
+    #[serde(default)]
+    last_index: u64,
+    #[serde(default)]
+    entries: Vec<IgnoredAny>,
+}
+
+/// Updates the observed state of the cluster with lines from a node's trace.
+fn update_view(node: NodeId, lines: &[u8], view: &Mutex<View>) {
+    let parsed = lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty());
+    let parsed = parsed
+        .filter_map(|line| serde_json::from_slice::<TraceEventFields<'_>>(line).ok())
+        .collect::<Vec<_>>();
+    let mut view = view.lock().expect(UNPOISONED);
+    for line in &parsed {
+        view.update_view(node, line);
+    }
+}
+
+impl View {
+    fn leader(&self) -> Option<(NodeId, u64)> {
+        self.nodes.iter().filter_map(|(&node, seen)| Some((node, seen.leads?))).max_by_key(|&(_, term)| term)
+    }
+
+    fn update_view(&mut self, node: NodeId, line: &TraceEventFields<'_>) {
+        let seen = self.nodes.entry(node).or_default();
+        count(&mut seen.signals, line);
+        if !matches!(&*line.event, "role" | "boot" | "term" | "exit") {
+            return;
+        }
+        match &*line.event {
+            "role" => seen.role = line.role.as_deref().map(ToOwned::to_owned),
+            "boot" => seen.role = Some("follower".to_owned()),
+            "exit" => seen.role = None,
+            _ => (),
+        }
+        seen.term = line.term.max(seen.term);
+        let leads = line.event == "role" && line.role.as_deref() == Some("leader");
+        seen.leads = leads.then_some(line.term);
+        let newer = self.newest.is_none_or(|(term, _)| line.term > term);
+        if leads && newer {
+            if self.newest.is_some() {
+                self.changes += 1;
+            }
+            self.newest = Some((line.term, node));
+        }
+    }
+}
+
+/// Updates the signals of a node with a line from its trace.
+fn count(signals: &mut NodeSignals, line: &TraceEventFields<'_>) {
+    match signals.events.get_mut(&*line.event) {
+        Some(times) => *times += 1,
+        None => drop(signals.events.insert(line.event.to_string(), 1)),
+    }
+    match &*line.event {
+        "role" => {
+            let role = format!("role {}", line.role.as_deref().unwrap_or_default());
+            *signals.events.entry(role).or_default() += 1;
+        }
+        "boot" => signals.last_index = line.last_index,
+        "append" => signals.last_index = (line.first_index + line.entries.len() as u64).saturating_sub(1),
+        "truncate" => signals.last_index = line.from_index.saturating_sub(1),
+        "commit" => signals.commit_index = signals.commit_index.max(line.index),
+        // A snapshot contains only committed entries.
+        "restore" => {
+            signals.commit_index = signals.commit_index.max(line.index);
+            signals.last_index = signals.last_index.max(line.index);
+        }
+        _ => (),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::io::Write;
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn leadership_is_read_from_the_traces_as_they_grow() {
+        let path = std::env::temp_dir().join(format!("observer-{}.jsonl", std::process::id()));
+        let mut trace = File::create(&path).expect("a temporary file");
+        let observe = Observe::Trace(path.clone());
+        let observed = Observed { node: NodeId(2), observe, trace: path.clone(), logs: Vec::new() };
+        let observer = Observer::start(vec![observed]).expect("a thread");
+        let wait = |leader: Option<(NodeId, u64)>| {
+            let deadline = Instant::now() + Duration::from_secs(20);
+            while observer.leader() != leader {
+                assert!(Instant::now() < deadline, "{leader:?} was not observed");
+                thread::sleep(READ_PERIOD);
+            }
+        };
+        wait(None);
+        // A line that is written in two parts is read as one line.
+        trace.write_all(br#"{"event":"role","role":"leader","#).expect("write");
+        trace.write_all(b"\"term\":3}\n").expect("write");
+        wait(Some((NodeId(2), 3)));
+        trace.write_all(b"{\"event\":\"role\",\"role\":\"follower\",\"term\":4}\n").expect("write");
+        wait(None);
+        trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
+        wait(Some((NodeId(2), 5)));
+        assert_eq!(observer.leader_changes(), 1);
+        observer.acknowledged(NodeId(2), true);
+        let lines = [
+            r#"{"event":"append","term":5,"first_index":4,"entries":[[5,"a"],[5,"b"]]}"#,
+            r#"{"event":"commit","term":5,"index":4,"entry_term":5}"#,
+            r#"{"event":"something-new","index":99}"#,
+        ];
+        trace.write_all((lines.join("\n") + "\n").as_bytes()).expect("write");
+        let deadline = Instant::now() + Duration::from_secs(20);
+        let seen = loop {
+            let signals = observer.signals();
+            let node = signals.nodes[&NodeId(2)].clone();
+            if node.events.contains_key("something-new") {
+                assert_eq!((signals.leader, signals.elections), (Some(NodeId(2)), 2));
+                break node;
+            }
+            assert!(Instant::now() < deadline, "the last line was not read");
+            thread::sleep(READ_PERIOD);
+        };
+        assert_eq!((seen.acknowledged, seen.last_index, seen.commit_index), (1, 5, 4));
+        assert_eq!((seen.events["role leader"], seen.events["append"]), (2, 1));
+        std::fs::remove_file(path).expect("the temporary file is ours");
+    }
+}

@@ -1,0 +1,288 @@
+//! Reads the events of a node in the trace format: from its trace, or by translating its log.
+//!
+//! The harness translates a log while the log grows, so the time at which a line was written is known within a short
+//! interval. The node's own timestamps may be wrong, because faults skew its clock. But a line that is new in the
+//! current read of the log was written after the last read began:
+//!
+//! ```text
+//!      last read            line is written             this read
+//!   ──────┼───────────────────────┼─────────────────────────┼─────▶  CLOCK_MONOTONIC
+//!         └───────────── possible time of the line ─────────┘
+//! ```
+//! If the node's timestamp is between the two reads, the event gets this timestamp. Otherwise, the event gets the time
+//! of the later read. If the node's clock is correct, an event may get an earlier time than its cause, but at most by
+//! the resolution of the node's timestamps.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::PathBuf;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use checkers::history::NodeId;
+use checkers::trace::{DiagnosticEvent, TraceEvent, TraceLine};
+use systems::{LogLine, Observe, Translator};
+
+use crate::os::clock::monotonic_ns;
+
+/// The source of the trace events of one node.
+pub(super) struct Source {
+    pub(super) node: NodeId,
+    tail: Tail,
+    translation: Option<Translation>,
+}
+
+impl Source {
+    /// `trace` is the file to which the translation of a log is written.
+    pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf) -> io::Result<Self> {
+        Ok(match observe {
+            Observe::Trace(path) => Self { node, tail: Tail::new(path), translation: None },
+            Observe::Log { log, translator } => {
+                let translation = Translation::new(node, translator, trace)?;
+                Self { node, tail: Tail::new(log), translation: Some(translation) }
+            }
+        })
+    }
+
+    /// Returns the complete trace lines that were added since the last read.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read, or if its translation cannot be written. A trace that cannot be read causes no
+    /// error here, because the trace is read again when the run is judged.
+    pub(super) fn read(&mut self) -> io::Result<Vec<u8>> {
+        let read_ns = monotonic_ns();
+        let Some(translation) = &mut self.translation else {
+            return Ok(self.tail.read().unwrap_or_default());
+        };
+        let lines = self.tail.read()?;
+        translation.translate(&lines, read_ns)
+    }
+
+    /// Records the end of the node's processes as an event in the trace. Returns the trace lines that were added since
+    /// the last read. If the node never reported an event, its end is not recorded.
+    pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
+        let mut lines = self.read()?;
+        let exit = |at_ns| {
+            let event = TraceEvent::Diagnostic(DiagnosticEvent::Exit);
+            TraceLine { at_ns, event }.to_json(self.node).into_bytes()
+        };
+        match &mut self.translation {
+            None => self.tail.append_line(&exit(monotonic_ns()))?,
+            Some(translation) if translation.trace.metadata()?.len() > 0 => {
+                let line = exit(translation.stamp(None, monotonic_ns()));
+                translation.trace.write_all(&line)?;
+                lines.extend(line);
+            }
+            Some(_) => {}
+        }
+        // Discard an incomplete line of the ended process, because the first line after a restart does not continue
+        // this line.
+        self.tail.partial_line.clear();
+        Ok(lines)
+    }
+}
+
+/// Maximum number of bytes that are kept of an incomplete line. Without this limit, a node that writes no newlines
+/// would exhaust the memory.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// Reads the lines that are appended to a growing file.
+pub(crate) struct Tail {
+    path: PathBuf,
+    file: Option<File>,
+    /// The beginning of a line that is not complete yet.
+    partial_line: Vec<u8>,
+    /// The total length of all complete lines that were read, in bytes.
+    complete_bytes: u64,
+}
+
+impl Tail {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self { path, file: None, partial_line: Vec::new(), complete_bytes: 0 }
+    }
+
+    /// Returns the complete lines that were added since the last read.
+    pub(crate) fn read(&mut self) -> io::Result<Vec<u8>> {
+        if self.file.is_none() {
+            // A node that was never started has no trace and no log.
+            self.file = File::open(&self.path).ok();
+        }
+        let Some(file) = &mut self.file else { return Ok(Vec::new()) };
+        file.read_to_end(&mut self.partial_line)?;
+        let end = self.partial_line.iter().rposition(|&byte| byte == b'\n').map_or(0, |last| last + 1);
+        let lines = self.partial_line.drain(..end).collect();
+        self.complete_bytes = file.stream_position()? - self.partial_line.len() as u64;
+        self.partial_line.truncate(LINE_BYTES_MAX);
+        Ok(lines)
+    }
+
+    /// Appends a line to the file. An incomplete last line is removed first, because otherwise the middle of the file
+    /// would contain a damaged line. A file without a complete line is not changed.
+    fn append_line(&mut self, line: &[u8]) -> io::Result<()> {
+        let Some(file) = &mut self.file else { return Ok(()) };
+        if self.complete_bytes > 0 {
+            file.seek(SeekFrom::Start(self.complete_bytes))?;
+            let mut file = File::options().append(true).open(&self.path)?;
+            file.set_len(self.complete_bytes)?;
+            file.write_all(line)?;
+        }
+        Ok(())
+    }
+}
+
+struct Translation {
+    node: NodeId,
+    translator: Box<dyn Translator>,
+    trace: File,
+    /// The time at which the last read of the log began.
+    last_read_ns: u64,
+    /// The timestamp of the last translated event.
+    last_ns: u64,
+}
+
+impl Translation {
+    fn new(node: NodeId, translator: Box<dyn Translator>, trace: PathBuf) -> io::Result<Self> {
+        let trace = File::options().create(true).append(true).open(trace)?;
+        Ok(Self { node, translator, trace, last_read_ns: monotonic_ns(), last_ns: 0 })
+    }
+
+    fn translate(&mut self, lines: &[u8], read_ns: u64) -> io::Result<Vec<u8>> {
+        let now_ns = monotonic_ns();
+        let mut translated = Vec::new();
+        for line in String::from_utf8_lossy(lines).lines() {
+            let LogLine { stamp_ns, events } = self.translator.read(line);
+            for event in events {
+                let at_ns = self.stamp(stamp_ns, now_ns);
+                translated.extend_from_slice(TraceLine { at_ns, event }.to_json(self.node).as_bytes());
+            }
+        }
+        self.last_read_ns = read_ns;
+        self.trace.write_all(&translated)?;
+        Ok(translated)
+    }
+
+    fn stamp(&mut self, stamp_ns: Option<u64>, now_ns: u64) -> u64 {
+        let within = |at_ns: &u64| (self.last_read_ns..=now_ns).contains(at_ns);
+        let event_ns = stamp_ns.and_then(to_monotonic_ns).filter(within).unwrap_or(now_ns);
+        self.last_ns = event_ns.max(self.last_ns);
+        self.last_ns
+    }
+}
+
+/// Converts nanoseconds since 1970 to `CLOCK_MONOTONIC`. Returns `None` for a time in the future or before the zero of
+/// `CLOCK_MONOTONIC`.
+fn to_monotonic_ns(stamp_ns: u64) -> Option<u64> {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).expect("the wall clock is past 1970");
+    let age_ns = u64::try_from(since_1970.as_nanos()).ok()?.checked_sub(stamp_ns)?;
+    monotonic_ns().checked_sub(age_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use checkers::Trace;
+    use checkers::trace::{Role, TraceEvent};
+
+    use super::*;
+
+    /// Translates log lines in the format `STAMP_NS TERM`.
+    struct LeaderTerms;
+
+    impl Translator for LeaderTerms {
+        fn read(&mut self, line: &str) -> LogLine {
+            let Some((stamp, term)) = line.split_once(' ') else { return LogLine::default() };
+            let role = TraceEvent::Role { role: Role::Leader, term: term.parse().expect("a term") };
+            LogLine { stamp_ns: stamp.parse().ok(), events: vec![role] }
+        }
+    }
+
+    #[test]
+    fn a_log_is_translated_and_timestamps_outside_the_read_interval_are_replaced() {
+        let dir = std::env::temp_dir().join(format!("source-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a temporary directory");
+        let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
+        let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
+        let mut source = Source::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        assert!(source.read().expect("no log yet").is_empty());
+        let before_ns = monotonic_ns();
+        let wall_ns = SystemTime::now().duration_since(UNIX_EPOCH).expect("past 1970").as_nanos();
+        let hour_ns = 3_600_000_000_000;
+        // Timestamps: now, an hour ago, an hour in the future. The last line is incomplete.
+        let lines =
+            format!("{wall_ns} 1\n{} 2\n{} 3\nnothing\n{wall_ns} 4", wall_ns - hour_ns, wall_ns + hour_ns);
+        std::fs::write(&log, lines).expect("a log");
+        let translated = String::from_utf8(source.read().expect("the log")).expect("text");
+        let after_ns = monotonic_ns();
+        let kept = std::fs::read_to_string(&trace).expect("a trace");
+        assert_eq!(kept, translated);
+        let (kept, warnings) = Trace::parse(&kept, "trace.jsonl", NodeId(2)).expect("a trace");
+        assert!(warnings.is_empty());
+        let stamps = kept.lines().iter().map(|line| line.at_ns).collect::<Vec<_>>();
+        assert_eq!(stamps.len(), 3);
+        assert!(stamps.is_sorted() && stamps[2] <= after_ns);
+        // The conversion reads the two clocks one after the other, so the converted timestamp is slightly late. But the
+        // timestamp is still before the end of the read.
+        assert!(stamps[0] >= before_ns && stamps[0] < stamps[1], "{stamps:?} after {before_ns}");
+        std::fs::remove_dir_all(dir).expect("the directory is ours");
+    }
+
+    /// If a node is restarted at once, the next read returns lines from before and after the restart.
+    #[test]
+    fn the_exit_event_is_between_the_lines_before_and_after_a_restart() {
+        let dir = std::env::temp_dir().join(format!("source-exit-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).expect("a temporary directory");
+        let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
+        let append = |path: &PathBuf, text: &str| {
+            let mut file = File::options().append(true).create(true).open(path).expect("a file");
+            file.write_all(text.as_bytes()).expect("it can be written");
+        };
+        let leads = |term| TraceEvent::Role { role: Role::Leader, term };
+        let line = |term| TraceLine { at_ns: 1, event: leads(term) }.to_json(NodeId(2));
+        let events = || {
+            let text = std::fs::read_to_string(&trace).expect("a trace");
+            let (trace, warnings) = Trace::parse(&text, "trace.jsonl", NodeId(2)).expect("a trace");
+            assert!(warnings.is_empty(), "{warnings:?}");
+            trace.lines().iter().map(|line| line.event.clone()).collect::<Vec<_>>()
+        };
+        let exit = TraceEvent::Diagnostic(DiagnosticEvent::Exit);
+        let expected = [leads(1), exit.clone(), leads(23), exit.clone()];
+
+        // If the node has written no line, its end is not recorded.
+        let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
+        let mut source = Source::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        source.exit().expect("no log yet");
+        assert_eq!(events(), []);
+        append(&log, "0 1\n0 2");
+        source.exit().expect("the log");
+        append(&log, "0 23\n");
+        source.exit().expect("the log");
+        assert_eq!(events(), expected);
+
+        std::fs::remove_file(&trace).expect("the trace is ours");
+        let mut source =
+            Source::new(NodeId(2), Observe::Trace(trace.clone()), trace.clone()).expect("a trace");
+        source.exit().expect("a node that never started");
+        assert!(!trace.exists());
+        append(&trace, &line(1));
+        append(&trace, &line(2)[..9]);
+        source.exit().expect("the trace");
+        append(&trace, &line(23));
+        source.exit().expect("the trace");
+        assert_eq!(events(), expected);
+        std::fs::remove_dir_all(dir).expect("the directory is ours");
+    }
+
+    #[test]
+    fn an_endless_line_does_not_exhaust_the_memory() {
+        let path = std::env::temp_dir().join(format!("harness-endless-line-{}", std::process::id()));
+        let mut file = File::options().create(true).append(true).open(&path).expect("a log");
+        let mut tail = Tail::new(path.clone());
+        for _ in 0..8 {
+            file.write_all(&vec![b'x'; LINE_BYTES_MAX / 2]).expect("there is room");
+            assert!(tail.read().expect("the log").is_empty());
+            assert!(tail.partial_line.len() <= LINE_BYTES_MAX);
+        }
+        file.write_all(b"\nnext\n").expect("there is room");
+        assert!(tail.read().expect("the log").ends_with(b"x\nnext\n"));
+        std::fs::remove_file(path).expect("the file is ours");
+    }
+}
