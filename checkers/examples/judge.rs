@@ -12,7 +12,8 @@ fn main() -> ExitCode {
     for path in std::env::args().skip(1) {
         let read = std::fs::read(&path).map_err(|error| error.to_string());
         let recording = read.and_then(|bytes| {
-            Recording::read(&[(path.clone(), bytes)]).map_err(|malformed| malformed.to_string())
+            Recording::parse(&String::from_utf8_lossy(&bytes), &path)
+                .map_err(|malformed| malformed.to_string())
         });
         let recording = match recording {
             Ok(recording) => recording,

@@ -5,13 +5,12 @@
 //! this module also provides a summary in two sentences.
 
 use super::Case;
-use crate::counterexample::CoreOperation;
 use crate::evidence::TraceCoverage;
-use crate::finding::seconds;
-use crate::history::{Completion, NodeId, OpKind, Reply, Time};
-use crate::leadership::LeadershipInterval;
-use crate::model::show;
-use crate::trace::{Role, TraceEvent};
+use crate::evidence::leadership::LeadershipInterval;
+use crate::explain::counterexample::CoreOperation;
+use crate::history::trace::{Role, TraceEvent};
+use crate::history::{Completion, NodeId, OpKind, Reply, Time, show};
+use crate::text::seconds;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
 const LOG_DELAY_NS: Time = 50_000_000;

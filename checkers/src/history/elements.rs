@@ -28,6 +28,11 @@ pub(crate) fn elements(values: &[Value]) -> String {
     format!("[{}]", listed.join(", "))
 }
 
+/// Formats the value of a register. A register without a value is shown as `nil`.
+pub(crate) fn show(held: Option<Value>) -> String {
+    held.map_or_else(|| "nil".to_owned(), |value| value.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,12 +1,10 @@
 //! Recognizes the format of a history and reads histories that other tools recorded.
 
-use std::borrow::Cow;
-
 use super::edn::{Edn, Notation, Reader};
-use super::etcd::is_etcd_report;
+
 use super::rows::{self, Row};
-use super::{History, Recording, jepsen_file};
-use crate::json::{Malformed, Warning};
+use super::{History, Recording};
+use crate::history::json::{Malformed, Warning};
 use crate::judge;
 
 /// A file format for histories.
@@ -66,46 +64,6 @@ const LOG_LINES: usize = 1_000;
 pub(super) const WORKLOAD: &str = "; exported by harness from a history of the workload ";
 
 impl Recording {
-    /// Reads a history that another tool recorded, from the bytes of its files with their names. Text is read as by
-    /// [`Recording::parse`].
-    ///
-    /// # Errors
-    ///
-    /// Fails at the first event that cannot be read. The error contains its line.
-    pub fn read(files: &[(String, Vec<u8>)]) -> Result<Recording, Malformed> {
-        let [(name, bytes), ..] = files else { return Ok(Recording::default()) };
-        let binary = if jepsen_file::is_jepsen_file(bytes) {
-            jepsen_file::read(bytes)
-        } else if std::str::from_utf8(bytes).is_err() {
-            jepsen_file::read_fressian_test(bytes)
-        } else {
-            let texts = files.iter().map(|(name, bytes)| (name.as_str(), String::from_utf8_lossy(bytes)));
-            let texts: Vec<(&str, Cow<'_, str>)> = texts.collect();
-            if is_etcd_report(&texts[0].1) {
-                let texts: Vec<(&str, &str)> = texts.iter().map(|(name, text)| (*name, &**text)).collect();
-                return Recording::of_etcd_report(&texts);
-            }
-            if texts[0].1.trim().is_empty() {
-                let problem = "the file is empty; expected events such as {:process 0, :type :invoke, …}";
-                return Err(Malformed {
-                    file: name.clone(),
-                    line: 1,
-                    field: None,
-                    problem: problem.to_owned(),
-                });
-            }
-            return Recording::parse(&texts[0].1, name);
-        };
-        let malformed = |problem| Malformed { file: name.clone(), line: 1, field: None, problem };
-        let (file, problem) = binary.map_err(malformed)?;
-        let warning = |problem: String| Warning::end_missing(name, file.history.len(), &problem);
-        let warnings = problem.map(warning).into_iter().collect();
-        // A binary file has no lines, so the number of the event stands for its line.
-        let events: Vec<(usize, Edn)> = (1..).zip(file.history).collect();
-        let recording = Recording::of_forms(name, &events, warnings)?;
-        Ok(Recording { results: file.results, ..recording })
-    }
-
     /// Reads a history that another tool recorded, in any [`Format`] except the one of harness. `name` is the name of the
     /// file, which errors and findings contain.
     ///

@@ -5,9 +5,9 @@
 //! of recording.
 
 use super::{Completion, Event, Header, MicroOp, NodeId, Op, Phase, ProcessId, Reply, Time, Value};
-use crate::event_ref::EventRef;
-use crate::hash::FastMap;
-use crate::json::Malformed;
+use crate::history::EventRef;
+use crate::history::hash::FastMap;
+use crate::history::json::Malformed;
 
 /// The position of an event in a history, counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -443,5 +443,68 @@ fn contains_results(op: &Op) -> bool {
     match op {
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Read { values: Some(_), .. })),
         _ => false,
+    }
+}
+
+/// Returns whether the operation is acknowledged and has changed the state.
+pub(crate) fn is_write(operation: &Operation) -> bool {
+    match (&operation.op, operation.reply()) {
+        (Op::Read { .. } | Op::Watch { .. }, _)
+        | (_, None | Some(Reply::NotSwapped { .. } | Reply::Mismatch | Reply::Dequeue { value: None })) => {
+            false
+        }
+        (Op::Txn { ops }, Some(_)) => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
+        (_, Some(_)) => true,
+    }
+}
+
+/// Returns whether the operation changes the state and succeeds whenever the cluster serves clients. Operations on
+/// locks and elections are excluded, because a client may have to wait for another client. Dequeues are excluded,
+/// because they can drain a backlog although the queue accepts no element.
+pub(crate) fn is_update(operation: &Operation) -> bool {
+    match &operation.op {
+        Op::Read { .. }
+        | Op::Dequeue { .. }
+        | Op::Acquire { .. }
+        | Op::Release { .. }
+        | Op::Campaign { .. }
+        | Op::Resign { .. }
+        | Op::Watch { .. }
+        | Op::Other { .. } => false,
+        Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
+        Op::Write { .. }
+        | Op::Cas { .. }
+        | Op::Delete { .. }
+        | Op::Append { .. }
+        | Op::Add { .. }
+        | Op::Enqueue { .. } => true,
+    }
+}
+
+/// Formats an operation with its result: `read → 5`.
+pub(crate) fn phrase(op: &Op, completion: Option<&Completion>) -> String {
+    match (op, completion) {
+        (Op::Txn { .. }, Some(Completion::Ok(Reply::Txn { ops }))) => {
+            Op::Txn { ops: ops.clone() }.to_string()
+        }
+        (op, Some(Completion::Ok(Reply::Read { value } | Reply::Dequeue { value }))) => {
+            format!("{op} → {}", super::show(*value))
+        }
+        (op, Some(Completion::Ok(Reply::ReadList { values }))) => {
+            format!("{op} → {}", super::elements(values))
+        }
+        (op, Some(Completion::Ok(Reply::NotSwapped { seen }))) => {
+            format!("{op} → saw {}", super::show(*seen))
+        }
+        (op, Some(Completion::Ok(Reply::Mismatch))) => format!("{op} → refused"),
+        (op, Some(Completion::Ok(Reply::Events { events }))) => {
+            format!("{op} → {}", super::revisions(events))
+        }
+        (op, Some(Completion::Ok(Reply::Compacted { revision }))) => {
+            format!("{op} → compacted before {revision}")
+        }
+        (op, Some(Completion::Ok(_))) => op.to_string(),
+        (op, Some(Completion::Fail { .. })) => format!("{op} ✗"),
+        (op, Some(Completion::Info { .. }) | None) => format!("{op} ?"),
     }
 }

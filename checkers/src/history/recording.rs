@@ -12,16 +12,13 @@ use std::collections::{HashMap, HashSet};
 use super::Time;
 use super::edn::{Edn, Notation, Reader};
 use super::rows::{Client, Kind, Row, Stamp};
-use crate::event_ref::EventRef;
-use crate::json::Warning;
+use crate::history::EventRef;
+use crate::history::json::Warning;
 
 /// A history that another tool recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recording {
     pub(crate) name: String,
-    /// The files of a recording that consists of several files: the number of lines before each file, and its name. Empty
-    /// for a recording that consists of one file.
-    pub(crate) files: Vec<(usize, String)>,
     /// The operations, in the order of their invocations.
     pub(crate) operations: Vec<RecordedOperation>,
     pub(crate) warnings: Vec<Warning>,
@@ -166,14 +163,8 @@ impl Recording {
         &self.warnings
     }
 
-    /// Returns the file and the line of an event.
     pub(crate) fn locate(&self, moment: Moment) -> EventRef {
-        let following = self.files.partition_point(|(before, _)| *before < moment.line);
-        let (before, file) = match following.checked_sub(1) {
-            Some(position) => (self.files[position].0, &self.files[position].1),
-            None => (0, &self.name),
-        };
-        EventRef { file: file.clone(), line: moment.line - before }
+        EventRef { file: self.name.clone(), line: moment.line }
     }
 
     /// Pairs invocations with completions.

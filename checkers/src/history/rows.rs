@@ -5,7 +5,7 @@
 //! module [`super::recording`] combines the rows to operations.
 
 use super::edn::{Edn, Notation, Reader, Unreadable};
-use crate::json::{Malformed, Warning};
+use crate::history::json::{Malformed, Warning};
 
 /// One event of a file, before the event is interpreted.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::{
     Completion, Event, FORMAT, FaultEffect, FaultPhase, History, NodeId, Op, Phase, ProcessId, Receipt,
     Reply, Time,
 };
-use crate::json::{self, Line, Malformed, Warning};
+use crate::history::json::{self, Line, Malformed, Warning};
 
 /// The first line of a history, which describes the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

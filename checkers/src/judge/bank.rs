@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::objects::name;
 use super::report::{Report, by_key, integer, phrase};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count};
+use crate::finding::Finding;
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, Recording};
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
     let mut report = Report::new(recording);

@@ -24,10 +24,11 @@ use super::queues::{Duplicates, Element, Queue};
 use super::report::{Report, by_key, phrase};
 use super::{ModelName, Question, objects};
 use crate::evidence::{Evidence, Expectations};
-use crate::finding::{Budget, Checker, Finding, count};
+use crate::finding::{Budget, Checker, Finding};
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, Recording, Time};
 use crate::linearizable::Linearizable;
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
     let mut report = Report::new(recording);

@@ -71,8 +71,7 @@ pub(super) fn first_misfit(model: ModelName, recording: &Recording) -> Option<St
     recording.operations.iter().filter(|operation| !operation.failed()).find_map(|operation| {
         let RecordedOperation { function, request, invoked, .. } = operation;
         if !is_known(model, operation) {
-            let is_of_other =
-                MODELS.iter().any(|&(other, ..)| other != ModelName::Etcd && other.knows(function));
+            let is_of_other = MODELS.iter().any(|&(other, ..)| other.knows(function));
             let which = if is_of_other {
                 format!("the model {model} does not know")
             } else {
@@ -100,7 +99,7 @@ fn answers(model: ModelName, operation: &RecordedOperation, reply: &Edn) -> bool
     match (model, function) {
         (ModelName::Log, "send" | "txn") => *request == Edn::Nil || has_same_sends(request, reply),
         (ModelName::Monotonic, "write") if integer(request).and(integer(reply)).is_some() => confirms(),
-        (ModelName::Etcd | ModelName::Log | ModelName::Monotonic | ModelName::UniqueIds, _) => true,
+        (ModelName::Log | ModelName::Monotonic | ModelName::UniqueIds, _) => true,
         // Some tools record the steps only in the completion.
         _ if model.has_transactions() && (function == "txn" || operation.steps().is_some()) => {
             *request == Edn::Nil || has_same_steps(request, reply)

@@ -16,9 +16,10 @@ use std::collections::HashMap;
 use super::progress::{Reads, Step};
 use super::report::{Report, phrase};
 use super::{ModelName, Question};
-use crate::finding::{Finding, Verdict, count};
+use crate::finding::{Finding, Verdict};
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, Recording};
+use crate::text::count;
 
 /// A key, with the key that the tool recorded separately.
 type Key<'a> = (Option<&'a Edn>, &'a Edn);

@@ -42,8 +42,6 @@ pub enum ModelName {
     UniqueIds,
     /// Logs in the manner of Kafka: sent messages have offsets and are polled in their order.
     Log,
-    /// An etcd store with revisions, as recorded by etcd's robustness tests.
-    Etcd,
 }
 
 /// All models with their names, other names that are accepted, and descriptions.
@@ -89,7 +87,6 @@ pub const MODELS: &[(ModelName, &str, &[&str], &str)] = &[
     (ModelName::Monotonic, "monotonic", &[], "values that only increase"),
     (ModelName::UniqueIds, "unique-ids", &["ids"], "generated identifiers are unique"),
     (ModelName::Log, "log", &["kafka"], "logs with offsets, in the manner of Kafka"),
-    (ModelName::Etcd, "etcd", &[], "a store with revisions, from etcd's robustness tests"),
 ];
 
 impl ModelName {
@@ -102,10 +99,6 @@ impl ModelName {
     /// model. If several models fit, the function returns the one that promises the least about their order, because a
     /// correct system must not cause an alarm.
     pub(crate) fn of(recording: &Recording) -> ModelName {
-        // Only the reports of etcd's robustness tests consist of several files.
-        if !recording.files.is_empty() {
-            return ModelName::Etcd;
-        }
         // In the workloads of the harness, queues keep their order.
         if recording.workload.as_deref() == Some("queue") {
             return ModelName::FifoQueue;
@@ -188,8 +181,6 @@ impl ModelName {
             ModelName::Log => {
                 &["txn", "send", "poll", "assign", "subscribe", "crash", "debug-topic-partitions"]
             }
-            // The type of a request is a part of its value, and the model reports values that it cannot read.
-            ModelName::Etcd => return true,
         };
         functions.contains(&function)
     }

@@ -85,8 +85,7 @@ fn workload(model: ModelName) -> &'static str {
         | ModelName::LongFork
         | ModelName::Monotonic
         | ModelName::UniqueIds
-        | ModelName::Log
-        | ModelName::Etcd => "register",
+        | ModelName::Log => "register",
     }
 }
 

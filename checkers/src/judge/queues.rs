@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 
 use super::report::{Report, phrase};
-use crate::finding::count;
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, RecordedOutcome as Outcome};
+use crate::text::count;
 
 /// An element and the operations on it.
 pub(super) struct Element<'a> {

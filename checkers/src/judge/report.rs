@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ModelName;
-use crate::event_ref::EventRef;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Finding, Verdict, count, seconds};
+use crate::finding::{ANOMALIES_MAX, Anomaly, Finding, Verdict};
 use crate::history::edn::Edn;
-use crate::history::{RecordedOperation, RecordedOutcome as Outcome, Recording};
+use crate::history::{EventRef, RecordedOperation, RecordedOutcome as Outcome, Recording};
+use crate::text::{count, seconds};
 
 /// The maximum number of operations that an anomaly lists.
 const LISTED_MAX: usize = 8;

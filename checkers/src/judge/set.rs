@@ -22,8 +22,9 @@
 use super::elements::{Elements, Read, has_results};
 use super::report::{Report, and_more, by_key, phrase};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count};
+use crate::finding::Finding;
 use crate::history::Recording;
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
     let has_results = has_results(recording);

@@ -18,9 +18,10 @@
 use super::elements::{Elements, Read, has_results};
 use super::report::{Report, and_more, by_key, phrase};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count, seconds};
+use crate::finding::Finding;
 use crate::history::edn::Edn;
 use crate::history::{Recording, Time};
+use crate::text::{count, seconds};
 
 pub(super) fn check(recording: &Recording, question: &Question) -> Finding {
     let has_results = has_results(recording);

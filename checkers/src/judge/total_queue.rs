@@ -8,8 +8,9 @@
 use super::queues::{Duplicates, Element, Queue};
 use super::report::{Report, and_more, by_key};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count};
+use crate::finding::Finding;
 use crate::history::{RecordedOperation, Recording};
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     let mut report = Report::new(recording);

@@ -2,9 +2,10 @@
 
 use super::report::by_key;
 use super::{ModelName, NOT_SWAPPED};
-use crate::finding::{Finding, Verdict, count};
+use crate::finding::{Finding, Verdict};
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, RecordedOutcome as Outcome, Recording};
+use crate::text::count;
 
 /// Adds the parts that were not checked to the summary of a valid finding. If clients tried to read registers or lists
 /// and never succeeded, the check could not fail, and the verdict is unknown.

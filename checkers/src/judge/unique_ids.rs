@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::report::{Report, by_key};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count};
+use crate::finding::Finding;
 use crate::history::edn::Edn;
 use crate::history::{RecordedOperation, Recording};
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     let mut report = Report::new(recording);

@@ -6,8 +6,9 @@
 use super::queues::{Duplicates, Queue};
 use super::report::{Report, by_key};
 use super::{ModelName, Question};
-use crate::finding::{Finding, count};
+use crate::finding::Finding;
 use crate::history::Recording;
+use crate::text::count;
 
 pub(super) fn check(recording: &Recording, _question: &Question) -> Finding {
     let mut report = Report::new(recording);

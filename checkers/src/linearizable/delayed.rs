@@ -21,7 +21,7 @@ use super::depth_first::Progress;
 use super::future::Future;
 use super::sets::Trails;
 use crate::finding::Budget;
-use crate::hash::{BuildMix, Mix};
+use crate::history::hash::{BuildMix, Mix};
 use crate::model::Model;
 
 const NONE: u32 = u32::MAX;

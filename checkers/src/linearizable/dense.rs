@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use super::call::Call;
 use super::reductions::{Reduction, Reductions};
-use crate::hash::BuildMix;
+use crate::history::hash::BuildMix;
 use crate::model::{Held, Model, RegisterView};
 
 /// The effect of a call on the register; `Opaque` if only the model can determine it.

@@ -15,7 +15,7 @@ use std::collections::{HashMap, HashSet};
 use super::dense::{Act, Dense, INITIAL};
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
-use crate::hash::{BuildMix, scatter};
+use crate::history::hash::{BuildMix, scatter};
 use crate::model::Model;
 
 /// The result of a search engine at the end of its turn.

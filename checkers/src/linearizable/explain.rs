@@ -15,9 +15,10 @@ use super::call::Call;
 use super::judge::core_budget;
 use super::reductions::Reductions;
 use super::search::{Outcome, search};
-use crate::finding::{Anomaly, seconds};
-use crate::history::{History, Op, Operation, Phase, Reply};
-use crate::model::{Held, Model, Register, RegisterView, SequentialSpec, show};
+use crate::finding::Anomaly;
+use crate::history::{History, Op, Operation, Phase, Reply, show};
+use crate::model::{Held, Model, Register, RegisterView, SequentialSpec};
+use crate::text::seconds;
 
 /// The title for a read that returned an overwritten value, if a later operation observed the newer value.
 pub(crate) const STALE_READ: &str = "stale read";

@@ -10,7 +10,7 @@ use super::search::{Engine, Outcome, search_by};
 use super::zones::{Zones, zones};
 use super::{Call, Judgement, judge};
 use crate::finding::Budget;
-use crate::hash::scatter;
+use crate::history::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
 
 /// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that fail

@@ -8,7 +8,7 @@
 
 use std::hash::Hasher;
 
-use crate::hash::Mix;
+use crate::history::hash::Mix;
 
 /// Bit masks that determine how two rows are compared.
 #[derive(Clone, Debug, Default)]

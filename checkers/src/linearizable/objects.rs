@@ -6,9 +6,10 @@ use super::judge::{Judgement, core_budget, judge};
 use super::reductions::Reductions;
 use super::search::{Outcome, search};
 use super::{KeyResult, undecided};
-use crate::finding::{Anomaly, Budget, count, seconds};
+use crate::finding::{Anomaly, Budget};
 use crate::history::{History, Operation, Reply, elements};
 use crate::model::{Object, ObjectModel};
+use crate::text::{count, seconds};
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
 /// lines, including the reasons.

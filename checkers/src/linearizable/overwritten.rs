@@ -17,7 +17,7 @@
 use std::collections::HashMap;
 
 use super::call::Call;
-use crate::hash::BuildMix;
+use crate::history::hash::BuildMix;
 use crate::model::{Held, Model, RegisterView};
 
 /// A time before every invocation. The initial value counts as written at this time.

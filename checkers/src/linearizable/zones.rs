@@ -35,7 +35,7 @@ use std::collections::HashMap;
 
 use super::call::{Call, replay};
 use super::overwritten::overwritten;
-use crate::hash::BuildNear;
+use crate::history::hash::BuildNear;
 use crate::model::{Held, Model, RegisterView};
 
 /// The result of the fast check.

@@ -3,7 +3,7 @@
 use stateright::semantics::SequentialSpec;
 
 use super::{Held, Model, RegisterView, unsupported};
-use crate::history::{Op, Reply};
+use crate::history::{Op, Reply, show};
 
 /// The state of one register. The model ignores the keys of operations, because each key has its own register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -93,9 +93,4 @@ impl Model for Register {
             _ => "the reply does not match the operation".to_owned(),
         }
     }
-}
-
-/// Formats the value of a register. A register without a value is shown as `nil`.
-pub(crate) fn show(held: Held) -> String {
-    held.map_or_else(|| "nil".to_owned(), |value| value.to_string())
 }

@@ -6,8 +6,9 @@
 
 use super::{Anomalies, entry_map, events, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, count};
-use crate::trace::{Digest, LogIndex, Place, TraceEvent};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct AtMostOnce;
 

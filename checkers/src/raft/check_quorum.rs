@@ -5,11 +5,12 @@
 
 use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node, Tenure};
-use super::{Anomalies, names, when, without_settings};
+use super::{Anomalies, when, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Time};
-use crate::trace::TraceEvent;
+use crate::text::{count, names, seconds};
 
 pub(crate) struct CheckQuorum;
 

@@ -6,11 +6,11 @@
 use std::cell::OnceCell;
 
 use super::steps::{Kind, Step, Steps, Tenure};
-use crate::connectivity::Connectivity;
-use crate::disturbance::{Disturbance, disturbances};
+use crate::evidence::connectivity::Connectivity;
+use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, RaftSettings};
+use crate::history::trace::{DiagnosticEvent, Trace, TraceEvent, TraceLine};
 use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
-use crate::trace::{DiagnosticEvent, Trace, TraceEvent, TraceLine};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;

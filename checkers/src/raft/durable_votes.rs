@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 
 use super::{Anomalies, Wipes, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::hash::FastMap;
+use crate::finding::{Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
-use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::history::hash::FastMap;
+use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct DurableVotes;
 

@@ -10,12 +10,13 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use super::{Anomalies, ends_process, events, when, without_traces};
-use crate::disturbance::disturbances;
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
+use crate::finding::{Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
-use crate::restoration::clusters::restorations;
-use crate::trace::{DiagnosticEvent, Place, Role, Term, TraceEvent};
+use crate::history::trace::{DiagnosticEvent, Place, Role, Term, TraceEvent};
+use crate::text::count;
 
 /// The checker for Raft's election safety property: at most one leader per term, over all nodes and restarts.
 pub struct ElectionSafety;

@@ -4,11 +4,12 @@
 //! here depends on timeouts or faults.
 
 use super::steps::{Kind, LogEnd, Reason, Step, Steps};
-use super::{Anomalies, names, without_traces};
+use super::{Anomalies, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, count};
+use crate::finding::{Budget, Checker, Finding};
 use crate::history::NodeId;
-use crate::trace::{Role, Term, TraceEvent};
+use crate::history::trace::{Role, Term, TraceEvent};
+use crate::text::{count, names};
 
 pub(crate) struct Elections;
 

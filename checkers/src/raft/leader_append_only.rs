@@ -9,8 +9,9 @@
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
+use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct LeaderAppendOnly;
 

@@ -4,8 +4,9 @@
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, entry_map, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct LeaderCompleteness;
 

@@ -14,10 +14,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::names;
 use crate::evidence::Evidence;
 use crate::history::NodeId;
-use crate::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use crate::text::names;
 
 /// The index and the term of an entry.
 pub(super) type EntryId = (LogIndex, Term);

@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conditions::{Conditions, Period, SECOND, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, seconds};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
-use crate::trace::{DiagnosticEvent, Place, Trace, TraceEvent, TraceLine};
+use crate::text::seconds;
 
 /// The numbers of consecutive messages that are judged together. The larger ones outweigh snapshots and backlogs.
 const WINDOWS: [u64; 3] = [800, 3000, FLOOD];

@@ -10,13 +10,13 @@
 //! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
 
 use super::{Anomalies, Wipes, events, label, when, without_traces};
-use crate::disturbance::disturbances;
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, count};
-use crate::history::Time;
-use crate::liveness::is_write;
-use crate::restoration::clusters::restorations;
-use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::history::{Time, is_write};
+use crate::text::count;
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
 const STORE_NS: Time = 200_000_000;

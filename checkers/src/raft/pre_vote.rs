@@ -5,11 +5,12 @@
 
 use super::conditions::{Conditions, MILLISECOND, Period, affects_link};
 use super::steps::{Kind, Reason, Step};
-use super::{Anomalies, names, time, without_settings};
+use super::{Anomalies, time, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::finding::{Budget, Checker, Finding};
 use crate::history::NodeId;
-use crate::trace::{PreVoteAnswer, Role, Term};
+use crate::history::trace::{PreVoteAnswer, Role, Term};
+use crate::text::{count, names, seconds};
 
 /// The number of rounds for a passed term that is reported.
 const STALE_ROUNDS: usize = 3;

@@ -6,10 +6,11 @@
 use super::check_quorum::lacking_voters;
 use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node};
-use super::{Anomalies, names, without_settings};
+use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, count, seconds};
-use crate::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
+use crate::text::{count, names, seconds};
 
 pub(crate) struct ReadQuorum;
 

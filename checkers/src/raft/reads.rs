@@ -9,8 +9,9 @@
 
 use super::{Anomalies, events, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, count};
-use crate::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+use crate::text::count;
 
 pub(crate) struct Reads;
 

@@ -8,9 +8,10 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Node, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, count, seconds};
+use crate::finding::{Budget, Checker, Finding};
 use crate::history::Time;
-use crate::trace::{DiagnosticEvent, LogIndex, TraceEvent, TraceLine};
+use crate::history::trace::{DiagnosticEvent, LogIndex, TraceEvent, TraceLine};
+use crate::text::{count, seconds};
 
 /// The number of election timeouts within which a follower must make progress.
 const STALL_TIMEOUTS: u64 = 2;

@@ -11,9 +11,10 @@ use std::cell::OnceCell;
 use super::lineage::{Configuration, Lineage};
 use super::{Anomalies, entry_map, events, label, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, count};
-use crate::hash::FastMap;
-use crate::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::hash::FastMap;
+use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct SnapshotMatchesLog;
 

@@ -8,8 +8,9 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Reason, Step, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding, count};
-use crate::trace::{Place, PreVoteAnswer, Term};
+use crate::finding::{Budget, Checker, Finding};
+use crate::history::trace::{Place, PreVoteAnswer, Term};
+use crate::text::count;
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;

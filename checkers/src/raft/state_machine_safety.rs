@@ -5,9 +5,10 @@
 
 use super::{Anomalies, entry_map, label, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict, count};
-use crate::hash::FastMap;
-use crate::trace::{Digest, LogIndex, Place, Term, TraceEvent};
+use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::history::hash::FastMap;
+use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
+use crate::text::count;
 
 pub(crate) struct StateMachineSafety;
 

@@ -3,8 +3,8 @@
 //! not tolerate the loss of a disk.
 
 use crate::evidence::Evidence;
+use crate::history::trace::{Place, TraceEvent};
 use crate::history::{Event, History, NodeId, Outcome, Time};
-use crate::trace::{Place, TraceEvent};
 
 /// A fault that wiped the disk of a node at some time between `from` and `until`.
 struct Wipe {

@@ -3,7 +3,7 @@
 
 use history_checker::history::NodeId;
 use history_checker::picture::{BYTES_MAX, draw, draw_first};
-use history_checker::{Budget, CHECKERS, Evidence, Expectations, Finding, History, Trace, check, finding};
+use history_checker::{Budget, CHECKERS, Evidence, Expectations, Finding, History, Trace, check};
 
 const HEADER: &str =
     r#"{"format":1,"kind":"history","origin_ns":1000,"system":"s <&> t","workload":"register","seed":7}"#;
@@ -161,7 +161,7 @@ fn a_long_history_does_not_make_a_large_picture() {
 #[test]
 fn findings_contain_the_core_of_an_anomaly() {
     let evidence = evidence(STALE_READ, &[N1, N2]);
-    let text = finding::to_json(&judged(&evidence), &evidence);
+    let text = history_checker::explain::to_json(&judged(&evidence), &evidence);
     let file: serde_json::Value = serde_json::from_str(&text).expect("findings are JSON");
     let findings = file["findings"].as_array().expect("findings are a list");
     let linearizable = findings.iter().find(|finding| finding["checker"] == "linearizable");

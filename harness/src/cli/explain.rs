@@ -24,7 +24,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let run = RunDir::open(&args.run)?;
     let judgement = judge_run(&run)?;
     let (evidence, _) = read_evidence(&run)?;
-    let mut text = explain(&evidence, &judgement.findings);
+    let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings);
     // Describe the faults, for example whether clients can still reach an isolated node.
     let faults =
         named(&text).map(|fault| format!("  {}: {}\n", fault.name(), fault.about())).collect::<String>();

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use checkers::Consistency;
-use checkers::finding::count;
+use checkers::text::count;
 use nemesis::net::{self, Request};
 use systems::error::{Error, Result};
 use systems::{Reads, Settings};

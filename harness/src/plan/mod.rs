@@ -15,9 +15,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::finding::count;
 use checkers::history::{NodeId, OpKind};
 use checkers::model::Object;
+use checkers::text::count;
 use checkers::{
     Consistency, Expectations, ExpectedFault, MajorityService, RaftSettings, SITUATIONS, ServiceTimes,
 };

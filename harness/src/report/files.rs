@@ -65,7 +65,7 @@ pub(crate) fn report(
         let situations = observing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Judgement { situations, ..judgement }
     });
-    let findings = checkers::finding::to_json(&judgement.findings, &evidence);
+    let findings = checkers::explain::to_json(&judgement.findings, &evidence);
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
     let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
         let Judgement { findings, situations, diagnosis, picture, .. } = &judgement;

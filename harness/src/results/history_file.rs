@@ -142,7 +142,8 @@ fn read_files(files: &[PathBuf]) -> Result<(Recorded, Vec<Warning>)> {
         warnings.extend(incomplete);
         return Ok((Recorded::Own(Box::new(history)), warnings));
     }
-    let recording = Recording::read(&parts).map_err(|malformed| damaged(&files[0], &malformed))?;
+    let recording = Recording::parse(&String::from_utf8_lossy(&parts[0].1), &parts[0].0)
+        .map_err(|malformed| damaged(&files[0], &malformed))?;
     let warnings = [incomplete.as_slice(), recording.warnings()].concat();
     Ok((Recorded::Other(recording), warnings))
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use checkers::finding::count;
+use checkers::text::count;
 use systems::error::{Error, Result};
 
 use super::case::Prepared;

@@ -59,7 +59,7 @@ fn a_saved_stale_read_is_explained() {
     let found = found(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");
-    let text = explain(&evidence, &found.findings);
+    let text = explain(checkers::CHECKERS, &evidence, &found.findings);
     for expected in [
         "Cause: stale read\n  ",
         "the others elected ",

@@ -19,8 +19,8 @@
 
 use super::super::report::{Report, phrase};
 use super::{Addition, Counter, Read};
-use crate::finding::count;
 use crate::history::{RecordedOperation, Time};
+use crate::text::count;
 
 /// The number of additions that an anomaly lists.
 const LISTED_MAX: usize = 5;

@@ -2,10 +2,11 @@
 
 use super::super::report::{Report, phrase};
 use super::{Addition, Counter};
-use crate::finding::{Budget, count};
+use crate::finding::Budget;
 use crate::history::RecordedOperation;
 use crate::linearizable::{Call, Judgement, judge};
 use crate::model::{Model, SequentialSpec};
+use crate::text::count;
 
 /// A counter without limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{element, result};
-use crate::hash::BuildMix;
+use crate::history::hash::BuildMix;
 use crate::history::{Op, Reply, Value};
 use crate::linearizable::call::Call;
 use crate::model::List;

@@ -10,8 +10,8 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::hash::BuildMix;
 use crate::history::Time;
+use crate::history::hash::BuildMix;
 
 /// The writes and compare-and-sets that timed out and whose values were not observed.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use std::collections::{HashMap, HashSet};
 use super::slab::Slab;
 use super::violation::Violation;
 use super::{State, Stream};
-use crate::hash::BuildMix;
+use crate::history::hash::BuildMix;
 use crate::history::{Event, ProcessId, Time};
 use crate::model::Held;
 

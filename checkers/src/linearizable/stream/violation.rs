@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use crate::finding::seconds;
-use crate::history::{ProcessId, Time};
-use crate::model::{Held, show};
+use crate::history::{ProcessId, Time, show};
+use crate::model::Held;
+use crate::text::seconds;
 
 /// A violation of linearizability, with the event that made the violation certain.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! follower records a term before it sends a message in this term, so the traces show the mistake without such a commit.
 
 use crate::evidence::Evidence;
+use crate::history::trace::{DiagnosticEvent, Term, TraceEvent};
 use crate::raft::{Anomalies, events};
-use crate::trace::{DiagnosticEvent, Term, TraceEvent};
 
 pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
     for (counted, event) in events(evidence) {

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
 use crate::history::NodeId;
+use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::raft::lineage::{EntryId, Lineage};
 use crate::raft::{Anomalies, when};
-use crate::trace::{LogIndex, Place, Role, Term, TraceEvent};
 
 /// A change of the commit index of a node.
 #[derive(Clone, Copy)]

@@ -6,10 +6,10 @@
 use std::cell::OnceCell;
 
 use crate::evidence::Evidence;
+use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, TraceEvent};
 use crate::raft::lineage::Lineage;
 use crate::raft::log_view::LogView;
 use crate::raft::{Anomalies, ends_process, when};
-use crate::trace::{DiagnosticEvent, LogIndex, Place, Term, TraceEvent};
 
 /// The state of one node.
 pub(super) struct Removals<'a, 'l> {

@@ -2,7 +2,7 @@
 //!
 //! The memory does not depend on the values of the indexes, which a trace can choose freely.
 
-use crate::trace::{LogIndex, Term};
+use crate::history::trace::{LogIndex, Term};
 
 /// A map from indexes to terms that is fast for changes at its end.
 #[derive(Clone, Debug, Default)]

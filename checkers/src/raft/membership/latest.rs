@@ -4,9 +4,9 @@
 //! log and the configuration may disagree. So they are compared at the next event that begins another action.
 
 use crate::evidence::Evidence;
+use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
 use crate::raft::lineage::{Configuration, EntryId, Lineage};
 use crate::raft::{Anomalies, when};
-use crate::trace::{LogIndex, Place, Trace, TraceEvent};
 
 pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomalies) {
     let mut in_use: Option<Configuration<'_>> = None;

@@ -1,6 +1,6 @@
 //! Formats a plan as text, as a scenario file, and as options of `harness test`.
 
-use checkers::finding::count;
+use checkers::text::count;
 use nemesis::faults;
 use nemesis::faults::Needs;
 use nemesis::schedule::Step;

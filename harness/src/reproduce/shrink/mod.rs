@@ -23,8 +23,8 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::finding::count;
 use checkers::history::{Event, FaultPhase, Outcome, Phase};
+use checkers::text::count;
 use checkers::{Counterexample, Verdict};
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};

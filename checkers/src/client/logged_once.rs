@@ -1,0 +1,124 @@
+//! Logged once: the system's own log contains no operation more often than clients invoked it. A failed
+//! invocation does not count, because it must have no effect.
+//!
+//! Clients never retry, so a repetition is the work of the system. Reads reveal a repetition only if it changes a value,
+//! and an operation with an unknown outcome can explain the same value. The log is direct evidence. Operations that the
+//! history does not contain, such as the probes of the boot, are ignored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::Evidence;
+use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::hash::FastMap;
+use crate::history::trace::{DiagnosticEvent, LogIndex, Trace, TraceEvent};
+use crate::history::{NodeId, Op, Operation};
+use crate::text::{count, names};
+
+pub(crate) struct LoggedOnce;
+
+impl Checker for LoggedOnce {
+    fn name(&self) -> &'static str {
+        "logged-once"
+    }
+
+    fn about(&self) -> &'static str {
+        "the system's own log contains no operation more often than clients invoked it"
+    }
+
+    fn promise(&self) -> &'static str {
+        "no operation is logged twice"
+    }
+
+    /// With complete traces, `at-most-once` checks the same promise.
+    fn applies(&self, evidence: &Evidence) -> bool {
+        !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence)
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if !has_logs(evidence) {
+            return Finding::skipped(self, "no `log.command` listed the committed operations");
+        }
+        let mut invoked: FastMap<&Op, Vec<&Operation>> = FastMap::default();
+        for operation in evidence.history.operations() {
+            invoked.entry(&operation.op).or_default().push(operation);
+        }
+        let (mut repeated, mut entries) = (BTreeMap::new(), 0);
+        // Each log is counted on its own, because the nodes of some systems number their entries independently.
+        for trace in &evidence.traces {
+            let mut log: FastMap<&Op, BTreeSet<LogIndex>> = FastMap::default();
+            for (index, op) in logged(trace) {
+                log.entry(op).or_default().insert(index);
+            }
+            for (op, indexes) in log {
+                let Some(operations) = invoked.get(op) else { continue };
+                entries += indexes.len();
+                if indexes.len() > operations.iter().filter(|operation| !operation.failed()).count() {
+                    repeated.entry(operations[0].index).or_insert((operations, trace.node(), indexes));
+                }
+            }
+        }
+        if entries == 0 {
+            return Finding::new(
+                self,
+                Verdict::Unknown,
+                "not checked: the logs contain no operation of the history",
+            );
+        }
+        let listed = repeated.values().take(ANOMALIES_MAX);
+        let anomalies =
+            listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
+        let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
+        let finding = Finding::from_anomalies(self, anomalies.collect(), repeated.len(), valid);
+        let mut unread = evidence.expectations.nodes.clone();
+        unread.retain(|&node| {
+            !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
+        });
+        let finding = finding.with_checked("entries", entries);
+        match unread[..] {
+            [] => finding,
+            _ => finding
+                .without(self.promise(), &format!("`log.command` listed nothing for {}", names(&unread))),
+        }
+    }
+}
+
+fn has_logs(evidence: &Evidence) -> bool {
+    evidence.traces.iter().flat_map(logged).next().is_some()
+}
+
+fn logged(trace: &Trace) -> impl Iterator<Item = (LogIndex, &Op)> {
+    trace.lines().iter().filter_map(|line| match &line.event {
+        TraceEvent::Diagnostic(DiagnosticEvent::Logged { index, op }) => Some((*index, &**op)),
+        _ => None,
+    })
+}
+
+fn anomaly(
+    evidence: &Evidence,
+    operations: &[&Operation],
+    node: NodeId,
+    indexes: &BTreeSet<LogIndex>,
+) -> Anomaly {
+    let op = &operations[0].op;
+    let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
+    let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
+    let (invoked, times) = (often(operations.len()), indexes.len());
+    let (title, failed) = if times > operations.len() {
+        ("operation repeated in the log", String::new())
+    } else {
+        let failed = operations.iter().filter(|operation| operation.failed()).count();
+        ("failed operation in the log", format!(" and it failed {}", often(failed)))
+    };
+    let times = often(times);
+    let indexes = indexes.iter().map(LogIndex::to_string).collect::<Vec<_>>().join(", ");
+    let events =
+        operations.iter().flat_map(|operation| [Some(operation.invoke_event), operation.complete_event]);
+    Anomaly {
+        title: title.to_owned(),
+        text: vec![
+            format!("clients invoked {op}{key} {invoked}{failed}, but the log of {node} contains it {times}"),
+            format!("committed at index {indexes}"),
+        ],
+        events: events.flatten().map(|event| evidence.history.locate(event)).collect(),
+    }
+}

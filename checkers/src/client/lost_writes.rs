@@ -1,0 +1,206 @@
+//! Lost writes: the number of acknowledged writes that are missing at the end of a run.
+//!
+//! One example is enough to prove a violation of linearizability. But for a system that loses writes by design, the
+//! number of lost writes matters. A write counts as lost if it is missing in the final reads through all nodes:
+//!
+//! | object | a write is lost if |
+//! |---|---|
+//! | set, list | its element is missing |
+//! | register | it was invoked after all writes of the current value had returned |
+//!
+//! ```text
+//! write 1  |---|
+//! write 2         |---|                    ← lost: it was invoked after write 1 had returned, but the value is 1
+//! last read                  |- 1 -|
+//! ```
+//!
+//! In a register, most lost writes cannot be detected, because a later write would have overwritten their values
+//! anyway. So the reported number of lost writes is a minimum.
+//!
+//! A key is checked only if clients read it through a majority of the nodes at the end, because a single node may be
+//! behind. If a run ends early, some keys are not read. The report lists the writes to unread keys as not checked. If
+//! the traces contain the entries of the log, this checker does not apply, because `durable-commit` reports each entry
+//! that can be lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::{Consistency, Evidence};
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::keys::by_key;
+use crate::history::{NodeId, Op, Operation, Phase, Reply, Time, Value, elements, show};
+use crate::model::Object;
+use crate::text::{count, seconds};
+
+pub(crate) struct LostWrites;
+
+impl Checker for LostWrites {
+    fn name(&self) -> &'static str {
+        "lost-writes"
+    }
+
+    fn about(&self) -> &'static str {
+        "acknowledged writes are still present at the end of the run; lost writes are counted"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        let expected = &evidence.expectations;
+        // A system with a weaker guarantee may answer the final reads with an old state.
+        !expected.trace_coverage.is_everything()
+            && expected.consistency == Consistency::Linearizable
+            && matches!(Object::of(&evidence.history), Object::Register | Object::Set | Object::List)
+            && evidence.history.operations().iter().any(|operation| written(operation).is_some())
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let history = &evidence.history;
+        let Some(end) = history.phase_start(Phase::FinalReads) else {
+            return Finding::new(self, Verdict::Unknown, "the run ended before its final reads");
+        };
+        let (mut checked, mut lost) = (Scope::default(), Vec::new());
+        let mut all = Scope::default();
+        let majority = evidence.expectations.nodes.len() / 2 + 1;
+        for operations in by_key(history.operations()).values() {
+            let writes = operations.iter().filter_map(|&write| Some((write, written(write)?)));
+            let writes = writes.collect::<Vec<_>>();
+            all.add(writes.len());
+            let reads = operations.iter().filter(|operation| operation.invoked_at >= end);
+            let last =
+                reads.filter_map(|read| Some((*read, Shown::by(read, operations)?))).collect::<Vec<_>>();
+            let through = last.iter().map(|(read, _)| read.node).collect::<BTreeSet<_>>();
+            let Some(&(read, _)) = last.first().filter(|_| through.len() >= majority) else { continue };
+            checked.add(writes.len());
+            let is_lost = |value| last.iter().all(|(_, shown)| shown.lacks(value));
+            lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
+        }
+        if checked.writes == 0 {
+            return Finding::new(
+                self,
+                Verdict::Unknown,
+                "not checked: no key was read from a majority of the nodes at the end",
+            );
+        }
+        lost.sort_by_key(|(write, _)| write.index);
+        let unchecked = all.writes - checked.writes;
+        let rest = (unchecked > 0).then(|| {
+            let writes = count(unchecked, "acknowledged write");
+            format!(
+                "{writes} not checked, because their keys were not read from a majority of the nodes at the end"
+            )
+        });
+        let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
+        anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
+        let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
+        let finding = Finding::from_anomalies(self, anomalies, 1, valid)
+            .with_checked("acknowledged writes", checked.writes)
+            .with_checked("lost writes", lost.len());
+        rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
+    }
+}
+
+/// A number of acknowledged writes, and the number of their keys.
+#[derive(Clone, Copy, Default)]
+struct Scope {
+    writes: usize,
+    keys: usize,
+}
+
+impl Scope {
+    fn add(&mut self, writes: usize) {
+        self.writes += writes;
+        self.keys += usize::from(writes > 0);
+    }
+}
+
+/// Returns the value that an acknowledged write leaves in the object. Returns `Some(None)` for a delete, and `None` for
+/// any other operation.
+pub(crate) fn written(operation: &Operation) -> Option<Option<Value>> {
+    match (&operation.op, operation.reply()?) {
+        (Op::Write { value, .. } | Op::Add { value, .. } | Op::Append { value, .. }, _) => Some(Some(*value)),
+        (Op::Cas { to, .. }, Reply::Swapped) => Some(Some(*to)),
+        (Op::Delete { .. }, _) => Some(None),
+        _ => None,
+    }
+}
+
+/// What a read shows about the writes before it.
+pub(crate) enum Shown<'a> {
+    /// The elements of the object.
+    Elements(&'a [Value]),
+    /// The time when all writes of the returned value had completed.
+    WrittenUntil(Time),
+}
+
+impl<'a> Shown<'a> {
+    /// Returns `None` if the operation is not a read or has no reply.
+    pub(crate) fn by(read: &'a Operation, operations: &[&Operation]) -> Option<Self> {
+        match read.reply()? {
+            Reply::ReadList { values } => Some(Self::Elements(values)),
+            Reply::Read { value } => {
+                let may_write = |operation: &&&Operation| match &operation.op {
+                    Op::Write { value: new, .. } | Op::Cas { to: new, .. } => *value == Some(*new),
+                    Op::Delete { .. } => value.is_none(),
+                    _ => false,
+                };
+                let writers = operations.iter().filter(may_write).filter_map(|writer| match writer.reply() {
+                    Some(_) => written(writer).and(writer.completed_at),
+                    // A write without a reply may take effect at any later time.
+                    None => (!writer.failed()).then_some(Time::MAX),
+                });
+                // If no operation wrote the value, the value is the initial value of the register.
+                Some(Self::WrittenUntil(writers.max().unwrap_or(0)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether the read proves that the write is lost.
+    pub(crate) fn lacks(&self, (write, value): (&Operation, Option<Value>)) -> bool {
+        match self {
+            Self::Elements(elements) => value.is_some_and(|value| !elements.contains(&value)),
+            Self::WrittenUntil(returned) => write.invoked_at > *returned,
+        }
+    }
+}
+
+/// Creates one anomaly for all lost writes, with the first lost write as an example.
+fn anomaly(
+    evidence: &Evidence,
+    lost: &[(&Operation, &Operation)],
+    checked: Scope,
+    all: Scope,
+) -> Option<Anomaly> {
+    let acknowledged_at = |write: &Operation| write.completed_at.unwrap_or(write.invoked_at);
+    let &(first, read) = lost.iter().min_by_key(|(write, _)| acknowledged_at(write))?;
+    let &(last, _) = lost.iter().max_by_key(|(write, _)| acknowledged_at(write))?;
+    let mut nodes: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for node in lost.iter().filter_map(|(write, _)| write.node) {
+        *nodes.entry(node).or_default() += 1;
+    }
+    let nodes = nodes.iter().map(|(node, writes)| format!("{writes} through {node}")).collect::<Vec<_>>();
+    let through = if nodes.is_empty() { String::new() } else { format!(", {}", nodes.join(", ")) };
+    let seen = match read.reply() {
+        Some(Reply::ReadList { values }) => elements(values),
+        Some(Reply::Read { value }) => show(*value),
+        _ => String::new(),
+    };
+    let key = first.op.key().unwrap_or_default();
+    let [from, to] = [first, last].map(|write| seconds(acknowledged_at(write)));
+    let when = if from == to { format!("at {from}") } else { format!("from {from} to {to}") };
+    let text = vec![
+        format!("acknowledged {when}{through}"),
+        format!("the first: p{}'s {} on {key}; the final read returned {seen}", first.process.0, first.op),
+    ];
+    let of_keys = if checked.keys < all.keys {
+        format!(" to {} of {}", checked.keys, count(all.keys, "key"))
+    } else {
+        String::new()
+    };
+    let title = format!("{} of {} acknowledged writes{of_keys} were lost", lost.len(), checked.writes);
+    // The first read that misses the write shows when it was lost.
+    let of_key = evidence.history.operations().iter().filter(|operation| operation.op.key() == Some(key));
+    let (of_key, value) = (of_key.collect::<Vec<_>>(), written(first)?);
+    let mut later = of_key.iter().copied().filter(|read| read.invoked_at > acknowledged_at(first));
+    let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
+    let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();
+    Some(Anomaly { title, text, events: events.map(|event| evidence.history.locate(event)).collect() })
+}

@@ -1,0 +1,95 @@
+//! One response: a second response to a request does not contradict the first.
+//!
+//! A client acts on the first response. If requests travel over a message bus, two nodes can answer the same request.
+//! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
+
+use crate::evidence::Evidence;
+use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::trace::{DiagnosticEvent, Place, SecondResponse, Trace, TraceEvent};
+use crate::history::{Completion, OpKind, Operation, phrase};
+use crate::text::count;
+
+pub(crate) struct OneResponse;
+
+impl Checker for OneResponse {
+    fn name(&self) -> &'static str {
+        "one-response"
+    }
+
+    fn about(&self) -> &'static str {
+        "a second response to a request does not contradict the first"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        second_responses(evidence).next().is_some()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let all = second_responses(evidence).count();
+        if all == 0 {
+            return Finding::new(self, Verdict::Unknown, "not checked: no client reported a second response");
+        }
+        let mut wrong =
+            second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
+        // A client that takes the first response is misled only if that response is a rejection, above all of an update.
+        wrong.sort_by_key(|(_, responses)| {
+            (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
+        });
+        let anomalies =
+            wrong.iter().take(ANOMALIES_MAX).map(|&(place, responses)| anomaly(evidence, place, responses));
+        let valid = format!("{}, without a contradiction", count(all, "second response"));
+        Finding::from_anomalies(self, anomalies.collect(), wrong.len(), valid)
+            .with_checked("second responses", all)
+    }
+}
+
+fn second_responses(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &SecondResponse)> {
+    evidence.traces.iter().flat_map(Trace::events).filter_map(|(place, event)| match event {
+        TraceEvent::Diagnostic(DiagnosticEvent::SecondResponse(responses)) => Some((place, &**responses)),
+        _ => None,
+    })
+}
+
+fn contradict(responses: &SecondResponse) -> bool {
+    use Completion::{Fail, Info, Ok};
+    match (&responses.first, &responses.second) {
+        (Ok(first), Ok(second)) => first != second,
+        (Ok(_), Fail { .. }) | (Fail { .. }, Ok(_)) => true,
+        (Fail { .. }, Fail { .. }) | (Info { .. }, _) | (_, Info { .. }) => false,
+    }
+}
+
+fn anomaly(
+    evidence: &Evidence,
+    place: Place<'_>,
+    SecondResponse { op, first, second }: &SecondResponse,
+) -> Anomaly {
+    let (history, node) = (&evidence.history, place.node());
+    let describe = |completion: &Completion| match completion {
+        Completion::Ok(_) => format!("a success ({})", phrase(op, Some(completion))),
+        Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({reason})"),
+    };
+    let matches = |operation: &&Operation| {
+        operation.node == Some(node) && operation.op == *op && operation.completion.as_ref() == Some(first)
+    };
+    // The trace event is written at the end of the run. Only the history shows when the request was sent.
+    let events = match history.operations().iter().filter(matches).collect::<Vec<_>>()[..] {
+        [only] => [only.invoke_event]
+            .into_iter()
+            .chain(only.complete_event)
+            .map(|event| history.locate(event))
+            .collect(),
+        _ => vec![place.locate()],
+    };
+    let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
+    let title = match first {
+        Completion::Fail { .. } => "rejected request acknowledged later",
+        Completion::Ok(_) | Completion::Info { .. } => "acknowledgement contradicted later",
+    };
+    let (first, second) = (describe(first), describe(second));
+    Anomaly {
+        title: title.to_owned(),
+        text: vec![format!("a client of {node} sent {op}{key} once, and received {first}, then {second}")],
+        events,
+    }
+}

@@ -1,0 +1,117 @@
+//! Restoration: a cluster that was restored from a backup has every write that was acknowledged before the backup began.
+//!
+//! The updates after the backup are lost by design. This checker counts them, and measures the time until the restored
+//! cluster acknowledges an update. The checkers `availability` and `recovery` limit this time.
+//!
+//! This checker detects missing writes in registers, sets and lists. The checkers of consistency detect them in all
+//! objects, because [`crate::evidence::restorations`] gives them the history of each cluster.
+
+use crate::client::lost_writes::{Shown, written};
+use crate::evidence::Evidence;
+use crate::evidence::restorations::{Restored, restorations, view};
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::keys::by_key;
+use crate::history::{History, Operation, Time, is_write, phrase};
+use crate::model::Object;
+use crate::text::{count, seconds};
+
+pub(crate) struct Restoration;
+
+impl Checker for Restoration {
+    fn name(&self) -> &'static str {
+        "restoration"
+    }
+
+    fn about(&self) -> &'static str {
+        "a restored cluster has every write that was acknowledged before its backup began; later updates are counted as lost"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        !restorations(&evidence.history).is_empty()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let history = &evidence.history;
+        let all = restorations(history);
+        let Some(last) = all.last() else {
+            return Finding::new(self, Verdict::Unknown, "not checked: the cluster was not restored");
+        };
+        let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
+        let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
+
+        let updates = || history.operations().iter().filter(|operation| is_write(operation));
+        let (mut kept, mut uncertain, mut lost) = (0, 0, 0);
+        for update in updates().filter(|update| update.invoked_at <= last.ended) {
+            if all.iter().any(|restored| restored.discards(update)) {
+                lost += 1;
+            } else if all.iter().any(|restored| restored.overlaps(restored.backup_began, update)) {
+                uncertain += 1;
+            } else {
+                kept += 1;
+            }
+        }
+        let resumed = |restored: &Restored| {
+            let later = updates().filter(|update| update.invoked_at > restored.ended);
+            Some(later.filter_map(|update| update.completed_at).min()? - restored.began)
+        };
+        if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
+            let when = if kept == 0 { "before the backup" } else { "after the restoration" };
+            return Finding::new(self, Verdict::Unknown, format!("not checked: no update succeeded {when}"));
+        }
+        let slowest = all.iter().filter_map(resumed).max().unwrap_or(0);
+        let valid = format!(
+            "{}, with service after {}; acknowledged updates: {kept} before a backup (kept), {uncertain} during one (may be \
+             lost), {lost} after one (lost)",
+            count(all.len(), "restoration"),
+            seconds(slowest),
+        );
+        let found = anomalies.len();
+        Finding::from_anomalies(self, anomalies, found, valid)
+            .with_checked("updates before a backup", kept)
+            .with_checked("updates during a backup", uncertain)
+            .with_checked("updates lost after a backup", lost)
+            .with_checked("served after ms", (slowest / 1_000_000) as usize)
+    }
+}
+
+/// Compares the first read of each key in the view of a restored cluster with the writes before the backup.
+fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
+    if !matches!(Object::of(view), Object::Register | Object::Set | Object::List) {
+        return None;
+    }
+    let acknowledged = |operation: &Operation| operation.completed_at.unwrap_or(Time::MAX);
+    let mut missing = Vec::new();
+    for operations in by_key(view.operations()).values() {
+        let mut later = operations.iter().filter(|operation| operation.invoked_at > restored.ended);
+        let Some((read, shown)) = later.find_map(|&read| Some((read, Shown::by(read, operations)?))) else {
+            continue;
+        };
+        let promised = operations.iter().copied().filter(|write| acknowledged(write) < restored.backup_began);
+        let lacking =
+            promised.filter(|write| written(write).is_some_and(|value| shown.lacks((write, value))));
+        missing.extend(lacking.map(|write| (write, read)));
+    }
+    let &(write, read) = missing.iter().min_by_key(|(write, _)| acknowledged(write))?;
+    let text = vec![
+        format!(
+            "the restored cluster lacks {} from before its backup, which began at {}",
+            count(missing.len(), "acknowledged write"),
+            seconds(restored.backup_began),
+        ),
+        format!(
+            "the first: p{}'s {} on {}, acknowledged at {}",
+            write.process.0,
+            write.op,
+            write.op.key().unwrap_or_default(),
+            seconds(acknowledged(write)),
+        ),
+        format!(
+            "after the restoration at {}: {}",
+            seconds(restored.ended),
+            phrase(&read.op, read.completion.as_ref())
+        ),
+    ];
+    let events = [write.complete_event, read.complete_event].into_iter().flatten();
+    let title = "write missing after a restoration".to_owned();
+    Some(Anomaly { title, text, events: events.map(|event| view.locate(event)).collect() })
+}

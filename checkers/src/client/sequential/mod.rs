@@ -1,0 +1,215 @@
+//! Sequential consistency (Lamport 1979): operations appear to happen one at a time, and the operations of each process
+//! appear in program order. A process may observe the effects of other processes late.
+//!
+//! Unlike linearizability, sequential consistency is not local: a valid order may exist for each key, but not for all
+//! keys together. The checker first checks keys with unique values one by one ([`blocks`]). This check takes linear
+//! time, is exact for a single register, and finds most violations with a short proof. If this check does not decide
+//! the history, the checker searches for an order of the operations on all keys ([`search`]), within a budget.
+
+mod blocks;
+mod search;
+
+use super::words::{phrase, row};
+use crate::evidence::{Consistency, Evidence};
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::keys::{by_key, for_each_key};
+use crate::history::{History, Operation};
+use crate::linearizable::{self, Call};
+use crate::model::{Counter, Election, List, Lock, Object, ObjectModel, Queue, Register, Set};
+use crate::text::count;
+
+use blocks::Blocks;
+use search::{Searched, search};
+
+/// The checker for systems that promise only sequential consistency.
+pub struct Sequential;
+
+impl Checker for Sequential {
+    fn name(&self) -> &'static str {
+        "sequential"
+    }
+
+    fn about(&self) -> &'static str {
+        "operations happen one at a time, those of each process in its own order"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        let operations = evidence.history.operations();
+        evidence.expectations.consistency == Consistency::Sequential
+            && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
+    }
+
+    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
+        let history = &evidence.history;
+        let object = Object::of(history);
+        if let Some(reason) = object.unsupported_reason(history) {
+            return Finding::new(self, Verdict::Unknown, reason);
+        }
+        let judge = match object {
+            Object::Register => judge_registers,
+            Object::List => judge::<List>,
+            Object::Set => judge::<Set>,
+            Object::Counter => judge::<Counter>,
+            Object::Queue => judge::<Queue>,
+            Object::Lock => judge::<Lock>,
+            Object::Election => judge::<Election>,
+        };
+        // Leave out failed operations, because they had no effect.
+        let operations: Vec<&Operation> = history
+            .operations()
+            .iter()
+            .filter(|operation| operation.op.key().is_some() && !operation.failed())
+            .collect();
+        if operations.iter().all(|operation| operation.reply().is_none()) {
+            return Finding::new(
+                self,
+                Verdict::Unknown,
+                "no operation succeeded, so there is nothing to check",
+            );
+        }
+        let finding = match judge(history, &operations, budget) {
+            Judgement::Sequential => {
+                let summary = format!("found a valid order for all {}", count(operations.len(), "operation"));
+                Finding::new(self, Verdict::Valid, summary)
+            }
+            Judgement::NotSequential(anomalies) => {
+                let found = anomalies.len();
+                Finding::from_anomalies(self, anomalies, found, "")
+            }
+            Judgement::Unknown { configurations } => Finding::new(
+                self,
+                Verdict::Unknown,
+                format!(
+                    "no verdict for {} after {configurations} configurations; a larger budget, fewer processes \
+                     or shorter histories make them decidable",
+                    count(operations.len(), "operation")
+                ),
+            ),
+        };
+        finding.with_checked("operations", operations.len())
+    }
+}
+
+enum Judgement {
+    Sequential,
+    NotSequential(Vec<Anomaly>),
+    Unknown { configurations: u64 },
+}
+
+/// Judges a history of registers, one key at a time if possible. A valid order of all operations contains a valid order
+/// for each key. So a key without a valid order proves a violation.
+fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> Judgement {
+    let keys = by_key(operations.iter().copied());
+    let mut anomalies = Vec::new();
+    let mut last = None;
+    for (key, operations) in &keys {
+        match blocks::judge(operations) {
+            Blocks::Ordered(order) => {
+                assert!(
+                    search::replay::<Register>(operations, &order),
+                    "the order from the blocks of a register can be replayed"
+                );
+                last = Some(Judgement::Sequential);
+            }
+            Blocks::Impossible(argument) => anomalies.push(argument.to_anomaly(history, key, operations)),
+            Blocks::NotUnique => last = None,
+        }
+    }
+    if !anomalies.is_empty() {
+        return Judgement::NotSequential(anomalies);
+    }
+    match last {
+        Some(judgement) if keys.len() == 1 => judgement,
+        _ => judge::<Register>(history, operations, budget),
+    }
+}
+
+/// Returns whether every key is linearizable if the positions of events are used as times. If every key is
+/// linearizable, the whole history is sequentially consistent, because the positions of events respect the program
+/// order of each process. This check decides most runs. It is much faster than a search over all keys at once, because
+/// each key has its own search.
+fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) -> bool {
+    let call = |(id, operation): (usize, &&Operation)| Call {
+        id,
+        op: M::op(operation),
+        ret: operation.reply().cloned(),
+        // Use the positions of events as times, because two operations of one process would be unordered if their times
+        // were equal.
+        invoked: operation.invoke_event.0 as u64,
+        returned: operation.reply().and(operation.complete_event).map(|event| event.0 as u64),
+    };
+    let judgements = for_each_key(&by_key(operations.iter().copied()), |_, operations| {
+        let calls: Vec<Call<M>> = operations.iter().enumerate().map(call).collect();
+        matches!(linearizable::judge(&M::default(), &calls, budget), linearizable::Judgement::Linearizable)
+    });
+    judgements.into_iter().all(|is_linearizable| is_linearizable)
+}
+
+/// Judges the operations on all keys. First checks whether each key is linearizable. If a key is not linearizable,
+/// searches for an order of the operations on all keys.
+fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> Judgement {
+    if is_linearizable::<M>(operations, budget) {
+        return Judgement::Sequential;
+    }
+    match search::<M>(operations, budget) {
+        Searched::Ordered(order) => {
+            assert!(
+                search::replay::<M>(operations, &order),
+                "the order that the search found can be replayed"
+            );
+            Judgement::Sequential
+        }
+        Searched::Impossible { configurations } => {
+            let left =
+                Budget { configurations: budget.configurations.saturating_sub(configurations), ..budget };
+            let core = search::shrink::<M>(operations, left);
+            Judgement::NotSequential(vec![no_order(history, &core)])
+        }
+        Searched::OutOfBudget { configurations } => Judgement::Unknown { configurations },
+    }
+}
+
+/// The maximum number of operations that the text of an anomaly lists.
+const LISTED_MAX: usize = 12;
+
+fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
+    let mut text = vec![format!(
+        "no valid order that respects the order of each process exists for these {}",
+        count(core.len(), "operation")
+    )];
+    let mut rows: Vec<&&Operation> = core.iter().collect();
+    rows.sort_by_key(|operation| (operation.process, operation.invoke_event));
+    for operation in rows.iter().take(LISTED_MAX) {
+        text.push(format!("{} on {}", row(history, operation), operation.op.key().unwrap_or_default()));
+    }
+    if core.len() > LISTED_MAX {
+        text.push(format!("  … and {} more", core.len() - LISTED_MAX));
+    }
+    let events = core.iter().map(|operation| history.locate(operation.invoke_event)).collect();
+    Anomaly { title: "not sequential".to_owned(), text, events }
+}
+
+impl blocks::Argument {
+    fn to_anomaly(&self, history: &History, key: &str, operations: &[&Operation]) -> Anomaly {
+        let mut text = vec![format!("{} on {key}", self.headline(|id| phrase(operations[id])))];
+        let mut shown = self.operations();
+        shown.sort_by_key(|&id| (operations[id].process, operations[id].invoke_event));
+        shown.dedup();
+        text.extend(shown.iter().take(LISTED_MAX / 2).map(|&id| row(history, operations[id])));
+        let reasons = self.reasons(|id| phrase(operations[id]));
+        if reasons.len() > LISTED_MAX / 2 {
+            text.extend_from_slice(&reasons[..LISTED_MAX / 2 - 1]);
+            text.push(format!("… and {} more steps", reasons.len() - LISTED_MAX / 2));
+            text.extend_from_slice(&reasons[reasons.len() - 1..]);
+        } else {
+            text.extend(reasons);
+        }
+        let mut events = Vec::new();
+        for &id in &shown {
+            events.push(history.locate(operations[id].invoke_event));
+            events.extend(operations[id].complete_event.map(|event| history.locate(event)));
+        }
+        events.sort_unstable();
+        Anomaly { title: self.title().to_owned(), text, events }
+    }
+}

@@ -1,0 +1,304 @@
+//! Evaluates the reads of lists. A read returns the elements in the order in which they were appended, so the longest
+//! result shows the order of the versions. Elements that no read returned come after all others, because a list only
+//! grows.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::{
+    Effect, Observed, Read, ReadAnomaly, ReadAnomalyKind, ReadRules, Seen, Version, VersionId, Write, Writes,
+};
+use crate::client::transactions::transaction::{Key, Step, TransactionId, Transactions, Value};
+
+/// A read of a list that agrees with the transaction's own earlier appends.
+struct ListRead {
+    reader: TransactionId,
+    step: usize,
+    seen: Vec<Value>,
+    /// The number of elements that other transactions appended. The transaction's own elements come after them.
+    external: usize,
+}
+
+pub(super) fn observe(
+    observed: &mut Observed,
+    transactions: &Transactions,
+    writes: &Writes,
+    rules: ReadRules,
+) {
+    let mut lists = Lists { observed, transactions, writes, rules };
+    let repeated = lists.repeated();
+    let mut reads: BTreeMap<Key, Vec<ListRead>> = BTreeMap::new();
+    for (reader, transaction) in transactions.list.iter().enumerate() {
+        if transaction.has_committed() {
+            lists.own_reads(reader, &repeated, &mut reads);
+        }
+    }
+    // The reads of a list without any judged read still have versions, for example if all reads were wrong.
+    let mut judged = HashSet::new();
+    for (key, reads) in reads {
+        if lists.add_list(key, &reads) {
+            judged.insert(key);
+        }
+    }
+    lists.add_unseen(&judged, &repeated);
+}
+
+struct Lists<'a> {
+    observed: &'a mut Observed,
+    transactions: &'a Transactions,
+    writes: &'a Writes,
+    rules: ReadRules,
+}
+
+impl Lists<'_> {
+    /// Returns the lists to which an element was appended more than once.
+    fn repeated(&mut self) -> HashSet<Key> {
+        let mut keys = HashSet::new();
+        let is_list = |write: &Write| {
+            let steps = &self.transactions.list[write.transaction].steps;
+            steps.contains(&Step::Append { key: write.key, value: write.value })
+        };
+        for pair in self.writes.0.windows(2) {
+            let is_same = (pair[0].key, pair[0].value) == (pair[1].key, pair[1].value);
+            // A failed append had no effect, so the element belongs to the other transaction.
+            if is_same && !pair[1].aborted && is_list(&pair[0]) {
+                self.observed.repeated.push((pair[0].key, pair[0].value));
+                keys.insert(pair[0].key);
+            }
+        }
+        keys
+    }
+
+    fn writer(&self, key: Key, value: Value) -> Option<Write> {
+        self.writes.of_value(key, value).first().copied()
+    }
+
+    /// Collects the reads of a transaction that agree with its own earlier appends, and reports the others.
+    fn own_reads(
+        &mut self,
+        reader: TransactionId,
+        repeated: &HashSet<Key>,
+        reads: &mut BTreeMap<Key, Vec<ListRead>>,
+    ) {
+        // For each list, the result of the last read without the transaction's own appends, and the own appends.
+        let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
+        for (position, step) in self.transactions.list[reader].steps.iter().enumerate() {
+            match step {
+                Step::Append { key, value } => known.entry(*key).or_default().1.push(*value),
+                Step::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
+                    let (before, own) = known.entry(*key).or_default();
+                    let seen: Vec<Value> = if self.rules.dirty {
+                        elements.iter().copied().filter(|&element| self.is_committed(*key, element)).collect()
+                    } else {
+                        elements.clone()
+                    };
+                    let mut internal = |value, expected| {
+                        self.observed.anomalies.push(ReadAnomaly {
+                            kind: ReadAnomalyKind::Internal,
+                            reader,
+                            other: None,
+                            key: *key,
+                            seen: Seen::List(elements.clone()),
+                            value,
+                            expected,
+                        });
+                    };
+                    if !seen.ends_with(own) {
+                        internal(Some(own[0]), own.clone());
+                        continue;
+                    }
+                    let external = seen.len() - own.len();
+                    let is_same = before.as_ref().is_some_and(|before| *before == seen[..external]);
+                    // The read shows nothing new, unless the transaction has appended in the meantime.
+                    if is_same && own.is_empty() && self.rules.repeatable {
+                        continue;
+                    }
+                    if let (Some(before), false, true) = (&before, is_same, self.rules.repeatable) {
+                        internal(None, [before.as_slice(), own].concat());
+                    }
+                    *before = Some(seen[..external].to_vec());
+                    reads.entry(*key).or_default().push(ListRead { reader, step: position, seen, external });
+                }
+                Step::ReadList { .. } | Step::Write { .. } | Step::Read { .. } => {}
+            }
+        }
+    }
+
+    /// Returns whether an element may stay in the result of a dirty read. Elements without a writer stay, because they
+    /// are reported later.
+    fn is_committed(&self, key: Key, element: Value) -> bool {
+        let writer = self.writer(key, element);
+        writer.is_none_or(|writer| self.transactions.list[writer.transaction].has_committed())
+    }
+
+    /// Determines the order of a list. Returns false if the reads contradict each other.
+    fn add_list(&mut self, key: Key, reads: &[ListRead]) -> bool {
+        // Of several results with the maximum length, take the first one, so that the text is deterministic.
+        let longest = reads.iter().rev().max_by_key(|read| read.seen.len());
+        let longest = longest.expect("a list is here because it was read");
+        let before = self.observed.anomalies.len();
+        self.judge_elements(key, longest);
+        let is_clean = self.observed.anomalies.len() == before;
+        let writers: Option<Vec<Write>> =
+            longest.seen.iter().map(|&element| self.writer(key, element)).collect();
+        let mut agree = longest.seen.iter().collect::<HashSet<_>>().len() == longest.seen.len();
+        for read in reads {
+            let is_prefix = longest.seen.starts_with(&read.seen);
+            match &writers {
+                // Every element was already judged, except for the position of the read in its own transaction.
+                Some(writers) if is_clean && is_prefix => self.judge_end(key, read, writers),
+                _ if std::ptr::eq(read, longest) => {}
+                _ => self.judge_elements(key, read),
+            }
+            if !is_prefix {
+                agree = false;
+                let differing = read.seen.iter().zip(&longest.seen).find(|(a, b)| a != b);
+                self.report(
+                    ReadAnomalyKind::IncompatibleOrder,
+                    key,
+                    read,
+                    differing.map(|(a, _)| *a),
+                    Some(longest.reader),
+                    longest.seen.clone(),
+                );
+            }
+        }
+        let Some(writers) = writers else { return false };
+        if !agree || !self.appends_are_in_order(key, longest, &writers) {
+            return false;
+        }
+        self.add_versions(key, reads, &longest.seen, &writers);
+        true
+    }
+
+    fn add_versions(&mut self, key: Key, reads: &[ListRead], elements: &[Value], writers: &[Write]) {
+        let first: VersionId = self.observed.versions.len();
+        for (&value, writer) in elements.iter().zip(writers) {
+            self.observed.versions.push(Version { key, writer: writer.transaction, value });
+        }
+        self.observed.keys[key].ordered = (first..first + elements.len()).collect();
+        for read in reads {
+            let source = read.external.checked_sub(1).map(|last| first + last);
+            self.observed.reads.push(Read {
+                reader: read.reader,
+                step: read.step,
+                key,
+                sources: vec![source],
+            });
+        }
+    }
+
+    /// Checks all elements in the result of a read.
+    fn judge_elements(&mut self, key: Key, read: &ListRead) {
+        use ReadAnomalyKind as Kind;
+        let mut once = HashSet::new();
+        for (position, &value) in read.seen.iter().enumerate() {
+            let writer = self.writer(key, value);
+            let mut report = |kind, other| self.report(kind, key, read, Some(value), other, Vec::new());
+            if !once.insert(value) {
+                report(Kind::Duplicate, None);
+            }
+            match writer {
+                None => report(Kind::FromNowhere, None),
+                Some(writer) if writer.transaction == read.reader => {
+                    if position < read.external {
+                        report(Kind::FutureRead, None);
+                    }
+                }
+                Some(writer) if writer.aborted => report(Kind::AbortedRead, Some(writer.transaction)),
+                Some(writer) => self.observed.effects[writer.transaction] = Effect::Yes,
+            }
+        }
+        if let Some(last) = read.external.checked_sub(1).and_then(|last| self.writer(key, read.seen[last])) {
+            self.judge_last(key, read, last);
+        }
+    }
+
+    /// Checks a read whose elements were all checked as part of a longer result.
+    fn judge_end(&mut self, key: Key, read: &ListRead, writers: &[Write]) {
+        let others = &read.seen[..read.external];
+        for step in &self.transactions.list[read.reader].steps {
+            if let Step::Append { key: appended_to, value } = step
+                && *appended_to == key
+                && others.contains(value)
+            {
+                self.report(ReadAnomalyKind::FutureRead, key, read, Some(*value), None, Vec::new());
+            }
+        }
+        if let Some(last) = read.external.checked_sub(1) {
+            self.judge_last(key, read, writers[last]);
+        }
+    }
+
+    /// Reports a read that returned an intermediate state of the transaction that appended the last element.
+    fn judge_last(&mut self, key: Key, read: &ListRead, last: Write) {
+        if !self.rules.dirty && !last.is_last && !last.aborted && last.transaction != read.reader {
+            let (kind, other) = (ReadAnomalyKind::IntermediateRead, Some(last.transaction));
+            self.report(kind, key, read, Some(last.value), other, Vec::new());
+        }
+    }
+
+    /// Checks that the appends of each transaction are in the order in which it made them. If only the last appends of a
+    /// transaction are missing, they are not reordered: either the read returned an intermediate state, or the
+    /// transaction itself read the list before its last append.
+    fn appends_are_in_order(&mut self, key: Key, longest: &ListRead, writers: &[Write]) -> bool {
+        let mut shown: BTreeMap<TransactionId, Vec<Value>> = BTreeMap::new();
+        for writer in writers {
+            shown.entry(writer.transaction).or_default().push(writer.value);
+        }
+        let mut in_order = true;
+        for (writer, shown) in shown {
+            let own = appends(self.transactions, writer, key);
+            if !own.starts_with(&shown) {
+                in_order = false;
+                self.report(ReadAnomalyKind::Reordered, key, longest, None, Some(writer), own);
+            }
+        }
+        in_order
+    }
+
+    /// Adds the appends that took effect but whose elements no read returned.
+    fn add_unseen(&mut self, judged: &HashSet<Key>, repeated: &HashSet<Key>) {
+        let Observed { versions, keys, effects, anomalies, .. } = &mut *self.observed;
+        let seen: HashSet<(Key, Value)> =
+            versions.iter().map(|version| (version.key, version.value)).collect();
+        let mut contradictory: HashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
+        contradictory.retain(|key| !judged.contains(key));
+        for (writer, transaction) in self.transactions.list.iter().enumerate() {
+            if effects[writer] != Effect::Yes {
+                continue;
+            }
+            for step in &transaction.steps {
+                let &Step::Append { key, value } = step else { continue };
+                let is_known = seen.contains(&(key, value))
+                    || keys[key].unordered.last().is_some_and(|&last| versions[last].writer == writer);
+                if !is_known && !repeated.contains(&key) && !contradictory.contains(&key) {
+                    keys[key].unordered.push(versions.len());
+                    versions.push(Version { key, writer, value });
+                }
+            }
+        }
+    }
+
+    fn report(
+        &mut self,
+        kind: ReadAnomalyKind,
+        key: Key,
+        read: &ListRead,
+        value: Option<Value>,
+        other: Option<TransactionId>,
+        expected: Vec<Value>,
+    ) {
+        let seen = Seen::List(read.seen.clone());
+        let reader = read.reader;
+        self.observed.anomalies.push(ReadAnomaly { kind, reader, other, key, seen, value, expected });
+    }
+}
+
+/// Returns the elements that a transaction appended to a list, in order.
+fn appends(transactions: &Transactions, transaction: TransactionId, key: Key) -> Vec<Value> {
+    let appended = transactions.list[transaction].steps.iter().filter_map(|step| match step {
+        Step::Append { key: appended_to, value } if *appended_to == key => Some(*value),
+        _ => None,
+    });
+    appended.collect()
+}

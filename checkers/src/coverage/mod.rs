@@ -1,0 +1,289 @@
+//! Coverage: whether a run exercised enough for its verdict to be meaningful.
+//!
+//! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
+//! less than expected, its verdict is unknown, and the finding lists what is missing.
+
+pub mod situations;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::evidence::leadership::leadership_intervals;
+use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
+use crate::evidence::{Evidence, TraceCoverage, receipts};
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::{
+    Completion, Event, FaultPhase, History, INVALID_RESPONSE, NodeId, Op, Outcome, Phase, Time, is_write,
+};
+use crate::text::log_lines::printable;
+use crate::text::{count, names, seconds};
+
+pub(crate) struct Coverage;
+
+impl Checker for Coverage {
+    fn name(&self) -> &'static str {
+        "coverage"
+    }
+
+    fn about(&self) -> &'static str {
+        "the run was complete, operations of each kind succeeded, faults were installed, and the intended situations were reached"
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let summary = Summary::of(evidence);
+        let expected = &evidence.expectations;
+        let history = &evidence.history;
+        let mut missing_items = Vec::new();
+
+        for &kind in &expected.operation_kinds {
+            let succeeded = |operation: &&crate::history::Operation| operation.reply().is_some();
+            let mut of_kind = history.operations().iter().filter(|operation| operation.op.kind() == kind);
+            if !of_kind.any(|operation| succeeded(&operation)) {
+                missing_items.push(format!("no {kind} succeeded"));
+            }
+        }
+        if summary.operations.ok < expected.ok_operations_min {
+            missing_items.push(format!(
+                "{} succeeded, needed {}",
+                count(summary.operations.ok as usize, "operation"),
+                expected.ok_operations_min
+            ));
+        }
+        for fault in &expected.faults {
+            let nothing = FaultCounts { name: fault.name.clone(), ..FaultCounts::default() };
+            let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
+            if counts.installed < fault.times {
+                missing_items.push(format!(
+                    "fault {} was installed {}, needed {} ({} skipped, {} indeterminate)",
+                    fault.name,
+                    count(counts.installed as usize, "time"),
+                    fault.times,
+                    counts.skipped,
+                    counts.indeterminate
+                ));
+                missing_items.extend(not_injected(history, counts));
+            }
+        }
+        missing_items.extend(invalid_responses(history));
+        missing_items.extend(missed_situations(evidence));
+        if expected.successor && history.phase_start(Phase::Recovery).is_some() {
+            missing_items.extend(no_successor(evidence));
+        }
+        missing_items.extend(history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)));
+        let unread = unread_keys(history);
+        if history.phase_start(Phase::End).is_some() {
+            missing_items.extend(never_healed(history));
+            let lost =
+                unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
+            missing_items.extend(lost.first().map(|key| {
+                format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"))
+            }));
+        }
+        if expected.complete && history.phase_start(Phase::End).is_none() {
+            missing_items.push("the run ended early".to_owned());
+        }
+
+        let mut exercised = exercised(&summary);
+        if expected.trace_coverage != TraceCoverage::Nothing {
+            let changes = count(summary.leader_changes as usize, "leader change");
+            exercised.insert(1, format!("{changes} up to term {}", summary.terms));
+        }
+        if missing_items.is_empty() {
+            let mut finding = with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
+            if let Some((key, (nodes, _))) = unread.first_key_value() {
+                let (keys, nodes) =
+                    (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
+                let missing =
+                    format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+                finding = finding.without("every node has every key", &missing);
+            }
+            let is_unseen = expected.successor
+                && !expected.faults.is_empty()
+                && leadership_intervals(evidence).is_empty();
+            return if is_unseen {
+                finding.without("a successor takes over", "no log patterns show leaders and terms")
+            } else {
+                finding
+            };
+        }
+        let finding = Finding::new(self, Verdict::Unknown, missing_items.join("; "));
+        let anomaly =
+            Anomaly { title: "what the run exercised".to_owned(), text: exercised, events: Vec::new() };
+        with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
+    }
+}
+
+/// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
+fn invalid_responses(history: &History) -> Option<String> {
+    let mut invalid = history.operations().iter().filter_map(|operation| match &operation.completion {
+        Some(Completion::Fail { reason } | Completion::Info { reason })
+            if reason.starts_with(INVALID_RESPONSE) =>
+        {
+            Some((history.locate(operation.complete_event?), reason))
+        }
+        _ => None,
+    });
+    let (first, reason) = invalid.next()?;
+    let responses = count(1 + invalid.count(), "response");
+    Some(format!("{responses} could not be judged; the first is at {first}: {}", printable(reason, 200)))
+}
+
+/// Returns the keys whose final reads through a node have all failed, each with these nodes, and whether any node answered.
+fn unread_keys(history: &History) -> BTreeMap<&str, (BTreeSet<NodeId>, bool)> {
+    let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+    let mut keys = BTreeMap::<&str, (BTreeSet<NodeId>, bool)>::new();
+    for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
+        let (Op::Read { key }, Some(node)) = (&read.op, read.node) else { continue };
+        let (failed, is_read) = keys.entry(key).or_default();
+        *is_read |= read.reply().is_some();
+        // The successful read is the last attempt.
+        if read.reply().is_some() {
+            failed.remove(&node)
+        } else {
+            failed.insert(node)
+        };
+    }
+    keys.retain(|_, (failed, _)| !failed.is_empty());
+    keys
+}
+
+/// Returns the situations that the run was meant to reach but did not reach. Even a run without violations proves
+/// nothing about these situations.
+fn missed_situations(evidence: &Evidence) -> Vec<String> {
+    let intended = &evidence.expectations.situations;
+    if intended.is_empty() {
+        return Vec::new();
+    }
+    let observed = situations::observe(evidence);
+    let observed = |name: &str| {
+        let situation = situations::find(name)?;
+        observed.iter().find(|known| known.name == situation.name)
+    };
+    let missed = |name: &String| match observed(name) {
+        Some(known) => known.missing().map(|missing| format!("situation {name} was not reached: {missing}")),
+        None => Some(format!("situation {name} cannot be detected in this run{}", lacking(name))),
+    };
+    let mut missing_items: Vec<String> = intended.iter().filter_map(missed).collect();
+    if !missing_items.is_empty() && evidence.traces.is_empty() {
+        missing_items.push("no node left a trace, and most situations are detected in traces".to_owned());
+    }
+    missing_items
+}
+
+/// Names the events that the traces would need to show a situation.
+fn lacking(name: &str) -> &'static str {
+    match situations::find(name).map(|situation| situation.needs) {
+        Some(TraceCoverage::Everything) => ": the traces do not contain the entries and commits of the nodes",
+        Some(TraceCoverage::Leaders) => ": no trace shows which node leads",
+        Some(TraceCoverage::Nothing) | None => "",
+        Some(_) => ": the traces do not contain candidates and votes",
+    }
+}
+
+/// Reports faults that took the leader away, if none of them led to a successor that acknowledged a write. An old leader that
+/// keeps its memory can only contradict writes from the time of its fault, so later writes count only for a killed leader.
+fn no_successor(evidence: &Evidence) -> Option<String> {
+    let leaders = leadership_intervals(evidence);
+    let mut faults = 0;
+    for fault in disturbances(evidence).iter().filter(|fault| fault.shown && !fault.is_death()) {
+        let leading = leaders.iter().filter(|leader| (leader.from..=leader.until).contains(&fault.began));
+        let Some(old) = leading.max_by_key(|leader| leader.term).map(|leader| leader.node) else { continue };
+        if !forces_election(fault, old, &evidence.expectations.nodes) {
+            continue;
+        }
+        faults += 1;
+        let ended = fault.ended.unwrap_or(Time::MAX);
+        let Some(new) =
+            leaders.iter().find(|new| new.node != old && (fault.began..=ended).contains(&new.from))
+        else {
+            continue;
+        };
+        let period = new.from..=if fault.effect.down.contains(&old) { Time::MAX } else { ended };
+        let mut writes =
+            evidence.history.operations().iter().filter(|write| write.node != Some(old) && is_write(write));
+        if writes.any(|write| write.completed_at.is_some_and(|at| period.contains(&at))) {
+            return None;
+        }
+    }
+    (faults > 0).then(|| {
+        format!(
+            "{} took the leader away, but no successor acknowledged a write in the meantime; \
+             the faults must last longer than a failover, so check the election timeout",
+            count(faults, "fault")
+        )
+    })
+}
+
+/// Returns whether the fault keeps the heartbeats of the leader from a majority, and these nodes are connected with each other.
+fn forces_election(fault: &Disturbance, leader: NodeId, nodes: &[NodeId]) -> bool {
+    let effect = &fault.effect;
+    let runs = |node| !effect.down.contains(&node) && !effect.stopped.contains(&node);
+    let reaches = |from, to| runs(from) && runs(to) && !effect.cut.contains(&(from, to));
+    let connected = |one, other| reaches(one, other) && reaches(other, one);
+    nodes.iter().any(|&new| {
+        let voters = nodes.iter().copied().filter(|&node| connected(new, node) && !reaches(leader, node));
+        let voters = voters.collect::<Vec<_>>();
+        2 * voters.len() > nodes.len()
+            && voters.iter().all(|&one| voters.iter().all(|&other| connected(one, other)))
+    })
+}
+
+/// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.
+fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
+    if counts.indeterminate == 0 {
+        history.phase_start(Phase::Recovery)?;
+        if counts.installed + counts.skipped == 0 {
+            return Some(format!("the harness never tried to inject {}", counts.name));
+        }
+    }
+    history.incidents().iter().find_map(|(_, event)| receipts::injection(event, &counts.name))
+}
+
+/// Returns the faults that were never healed. The recovery phase and the final reads took place while these faults were
+/// still in force. Each injection needs its own heal, even if another fault affects the same nodes.
+fn never_healed(history: &History) -> impl Iterator<Item = String> {
+    let mut open = Vec::new();
+    for (_, event) in history.incidents() {
+        let Event::Fault { time, fault, phase, nodes, receipt, .. } = event else { continue };
+        match phase {
+            FaultPhase::Inject if receipt.outcome == Outcome::Skipped => (),
+            FaultPhase::Inject => open.push((fault, nodes, *time)),
+            FaultPhase::Heal => {
+                // If two injections have the same fault and the same nodes, the first heal belongs to the first
+                // injection.
+                let healed =
+                    open.iter().position(|(other, affected, _)| *other == fault && *affected == nodes);
+                if let Some(healed) = healed {
+                    open.remove(healed);
+                }
+            }
+        }
+    }
+    open.into_iter().map(|(fault, nodes, time)| {
+        let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>();
+        format!("{fault} of {} at {} was never healed", nodes.join("+"), seconds(time))
+    })
+}
+
+/// Describes what the run exercised, one line per item.
+fn exercised(summary: &Summary) -> Vec<String> {
+    let OperationCounts { ok, fail, info } = summary.operations;
+    let operations = count((ok + fail + info) as usize, "operation");
+    let mut lines = vec![format!("{operations} ({ok} ok, {fail} fail, {info} info)")];
+    for fault in &summary.faults {
+        let mut line = format!("{} installed {}", fault.name, count(fault.installed as usize, "time"));
+        if fault.skipped + fault.indeterminate > 0 {
+            line.push_str(&format!(" ({} skipped, {} indeterminate)", fault.skipped, fault.indeterminate));
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+fn with_counts(finding: Finding, summary: &Summary) -> Finding {
+    let installed: u64 = summary.faults.iter().map(|fault| fault.installed).sum();
+    finding
+        .with_checked("ok operations", summary.operations.ok as usize)
+        .with_checked("faults installed", installed as usize)
+        .with_checked("leader changes", summary.leader_changes as usize)
+}

@@ -1,0 +1,192 @@
+//! Situations with unnecessary campaigns: campaigns against a working leader, repeated campaigns, and campaigns of
+//! removed nodes.
+//!
+//! PreVote and leader stickiness prevent unnecessary campaigns. The detectors in this file need only the roles of the
+//! nodes, the faults and the replies to clients. So the detectors also work if the traces of a system contain only
+//! roles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::cluster::Cluster;
+use super::moment::Moment;
+use super::{Seen, Situation, Watch, WatchClients};
+use crate::evidence::TraceCoverage;
+use crate::history::trace::{Role, Term, TraceEvent};
+use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
+
+/// Returns the node that starts a campaign with this event, and the term of the campaign.
+fn campaigner(now: &Moment<'_>) -> Option<(NodeId, Term)> {
+    match now.traced() {
+        Some((id, &TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, term })) => {
+            Some((id, term))
+        }
+        _ => None,
+    }
+}
+
+/// A leader counts as working if an update succeeds that a client invoked after the campaign. A leader that is only
+/// alive does not count as working: a campaign against an isolated leader is necessary.
+pub(super) const CAMPAIGN_AGAINST_WORKING_LEADER: Situation = Situation {
+    name: "campaign-against-working-leader",
+    about: "a node campaigned against a leader that still served an update afterwards",
+    source: "Raft thesis, section 4.2.3 and 9.6",
+    needs: TraceCoverage::Leadership,
+    steps: &[
+        "a node campaigned while another node led",
+        "a client then requested an update",
+        "the update succeeded without a new leader",
+    ],
+    watch: || Box::<WorkingLeader>::default(),
+};
+
+#[derive(Default)]
+struct WorkingLeader {
+    /// The latest campaign of each node. A campaign is removed when a later update succeeds.
+    campaigns: BTreeMap<NodeId, Campaign>,
+}
+
+struct Campaign {
+    at: Time,
+    leader: NodeId,
+    leader_term: Term,
+    events: Vec<EventRef>,
+    update_requested: bool,
+}
+
+impl Watch for WorkingLeader {
+    fn of_clients(&mut self) -> Option<&mut dyn WatchClients> {
+        Some(self)
+    }
+
+    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+        if let Some((id, &TraceEvent::Role { role, .. })) = now.traced() {
+            // If another node is elected, or if the leader changes its role, a later successful update does not prove
+            // that the campaign was against a working leader.
+            self.campaigns.retain(|_, campaign| role != Role::Leader && campaign.leader != id);
+        }
+        for id in cluster.ended_by(now) {
+            self.campaigns.retain(|_, campaign| campaign.leader != id);
+        }
+        if let Some((id, _)) = campaigner(now)
+            && let Some((leader, leading)) = cluster.leader().filter(|(leader, _)| *leader != id)
+        {
+            seen.step(0);
+            let events = leading.role_event().into_iter().chain([now.locate()]).collect();
+            let leader_term = leading.term;
+            self.campaigns
+                .insert(id, Campaign { at: now.time, leader, leader_term, events, update_requested: false });
+        }
+    }
+}
+
+impl WatchClients for WorkingLeader {
+    fn client(&mut self, event: Recorded<'_>, now: &Moment<'_>, _cluster: &Cluster<'_>, seen: &mut Seen) {
+        match event {
+            Recorded::Invoke(operation) if operation.op.kind() != OpKind::Read => {
+                for campaign in self.campaigns.values_mut().filter(|campaign| !campaign.update_requested) {
+                    campaign.update_requested = true;
+                    seen.step(1);
+                }
+            }
+            Recorded::Complete(operation, Completion::Ok(_)) if operation.op.kind() != OpKind::Read => {
+                let served = |_: &NodeId, campaign: &mut Campaign| campaign.at < operation.invoked_at;
+                for (id, campaign) in self.campaigns.extract_if(.., served) {
+                    let Campaign { leader, leader_term, mut events, .. } = campaign;
+                    events.extend([now.history().locate(operation.invoke_event), now.locate()]);
+                    let text = format!(
+                        "{id} campaigned, and {leader} still served updates as leader of term {leader_term}"
+                    );
+                    seen.reached(now.time, || (text, events));
+                }
+            }
+            Recorded::Invoke(_) | Recorded::Complete(..) | Recorded::Incident(_) => {}
+        }
+    }
+}
+
+/// An unstable link can separate a node from its leader again and again, and the node campaigns each time.
+pub(super) const LEADER_LOST_AND_FOUND: Situation = Situation {
+    name: "leader-lost-and-found",
+    about: "during a fault a node campaigned, became a follower again, and campaigned again",
+    source: "Cloudflare's outage of November 2020: a switch that failed intermittently",
+    needs: TraceCoverage::Leadership,
+    steps: &[
+        "a node campaigned during a fault",
+        "it became a follower again during the fault",
+        "it campaigned again",
+    ],
+    watch: || Box::<LostAndFound>::default(),
+};
+
+#[derive(Default)]
+struct LostAndFound {
+    /// Nodes that have campaigned during a fault, with the event of the last campaign.
+    campaigned: BTreeMap<NodeId, EventRef>,
+    /// Nodes that have become followers again after a campaign during a fault.
+    following: BTreeSet<NodeId>,
+}
+
+impl Watch for LostAndFound {
+    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+        for id in cluster.ended_by(now) {
+            self.campaigned.remove(&id);
+            self.following.remove(&id);
+        }
+        let Some((id, &TraceEvent::Role { role, term })) = now.traced() else { return };
+        if cluster.faults().next().is_none() {
+            self.campaigned.clear();
+            self.following.clear();
+            return;
+        }
+        match role {
+            Role::Candidate | Role::PreCandidate => {
+                if self.following.remove(&id)
+                    && let Some(first) = self.campaigned.get(&id)
+                {
+                    let events = vec![first.clone(), now.locate()];
+                    seen.reached(now.time, || (format!("{id} campaigned again, in term {term}"), events));
+                }
+                if self.campaigned.insert(id, now.locate()).is_none() {
+                    seen.step(0);
+                }
+            }
+            Role::Follower => {
+                if self.campaigned.contains_key(&id) && self.following.insert(id) {
+                    seen.step(1);
+                }
+            }
+            // The node won the election, so its next campaign is not a repetition.
+            Role::Leader => {
+                self.campaigned.remove(&id);
+            }
+        }
+    }
+}
+
+/// A removed node receives neither the new configuration nor heartbeats, so its election timeout expires.
+pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
+    name: "removed-server-campaigns",
+    about: "a node campaigned after it had been removed from the cluster",
+    source: "Raft thesis, section 4.2.3: disruptive servers",
+    needs: TraceCoverage::Leadership,
+    steps: &["a node was removed", "it campaigned after that"],
+    watch: || Box::new(RemovedServer),
+};
+
+struct RemovedServer;
+
+impl Watch for RemovedServer {
+    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+        let Some((id, term)) = campaigner(now) else { return };
+        if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
+            let events = vec![removed.at.clone(), now.locate()];
+            seen.reached(now.time, || (format!("{id} campaigned in term {term} after its removal"), events));
+        }
+    }
+
+    fn after(&mut self, now: &Moment<'_>, _cluster: &Cluster<'_>, seen: &mut Seen) {
+        if Cluster::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
+            seen.step(0);
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! Connectivity: which nodes run, are connected, vote, or have other faults in each period of a run.
+//!
+//! Connectivity is derived from the recorded effects of faults, never from the names of faults. A new period starts
+//! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a phase of the run begins.
+//! While a fault is being installed or healed, its effect may be incomplete. So a period with an incomplete effect is
+//! not *settled*, and checkers draw no conclusions from this period.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::Evidence;
+use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::history::trace::TraceEvent;
+use crate::history::{Event, FaultPhase, NodeId, Outcome, Time};
+
+/// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
+/// needs at most as many sets as there are nodes.
+const SETS_MAX: usize = 10_000;
+
+/// The periods of a run, in order of time.
+pub(crate) struct Connectivity {
+    periods: Vec<Period>,
+}
+
+/// A period in which no fault, node or configuration changed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Period {
+    pub(crate) from: Time,
+    pub(crate) until: Time,
+    /// Whether no fault was being installed or healed during the period.
+    pub(crate) settled: bool,
+    /// Whether a fault was in force.
+    pub(crate) disturbed: bool,
+    /// Nodes whose processes run.
+    pub(crate) running: BTreeSet<NodeId>,
+    /// Nodes with a skewed clock, a faulty disk, lost data, bad links or too little processor time.
+    pub(crate) faulty: BTreeSet<NodeId>,
+    /// The faulty nodes, once for each of their faults.
+    faults: Vec<NodeId>,
+    /// The nodes with a faulty disk, each with the delay of its syncs in milliseconds; `None` for a disk that fails.
+    pub(crate) disks: BTreeMap<NodeId, Option<u64>>,
+    /// Nodes that clients cannot reach.
+    pub(crate) unreachable: BTreeSet<NodeId>,
+    /// Links that carry no packets, as pairs of sender and receiver.
+    cut: BTreeSet<(NodeId, NodeId)>,
+    /// The voters of each configuration that a running node uses. During a membership change, several configurations
+    /// can be in use.
+    configurations: BTreeSet<BTreeSet<NodeId>>,
+}
+
+impl Connectivity {
+    /// Finds the periods that last longer than `length`.
+    pub(crate) fn longer_than(evidence: &Evidence, length: Time) -> Self {
+        let faults = disturbances(evidence);
+        let traced = Traced::of(evidence);
+        let changing = changing(evidence);
+        let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
+        let phases =
+            evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
+        edges.extend(phases.map(|(_, event)| event.time()));
+        edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
+        edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
+        edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
+        // If a fault restarts a node repeatedly, these restarts do not start new periods.
+        let steady = |node: NodeId, at: Time| {
+            !faults.iter().any(|fault| fault.touches(at, at) && fault.effect.impaired.contains(&node))
+        };
+        let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
+        edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
+        let edges: Vec<Time> =
+            edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
+        let period = |pair: &[Time]| {
+            let (from, until) = (pair[0], pair[1]);
+            let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
+            let in_force =
+                |fault: &&Disturbance| fault.began < until && fault.ended.is_none_or(|ended| ended > from);
+            let period = Period { from, until, settled, ..Period::default() };
+            period.with(evidence, faults.iter().filter(in_force), &traced)
+        };
+        Self { periods: edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect() }
+    }
+
+    pub(crate) fn periods(&self) -> &[Period] {
+        &self.periods
+    }
+}
+
+impl Period {
+    fn with<'a>(
+        mut self,
+        evidence: &Evidence,
+        faults: impl Iterator<Item = &'a Disturbance>,
+        traced: &Traced,
+    ) -> Self {
+        let mut voters: BTreeSet<NodeId> = evidence.expectations.nodes.iter().copied().collect();
+        self.running = voters.clone();
+        for Disturbance { effect, .. } in faults {
+            self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
+            self.disturbed = true;
+            self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
+            self.cut.extend(&effect.cut);
+            self.unreachable.extend(&effect.unreachable);
+            for nodes in
+                [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped, &effect.impaired]
+            {
+                self.faulty.extend(nodes);
+                self.faults.extend(nodes);
+            }
+            voters.retain(|node| !effect.removed.contains(node));
+        }
+        let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
+        self.configurations = known.cloned().collect();
+        if self.configurations.is_empty() {
+            self.configurations.insert(voters);
+        }
+        self
+    }
+
+    /// Returns whether both nodes run and receive each other's packets.
+    pub(crate) fn connected(&self, one: NodeId, other: NodeId) -> bool {
+        self.receives_from(one, other) && self.receives_from(other, one)
+    }
+
+    /// Returns whether both nodes run and `node` receives the packets of `from`.
+    pub(crate) fn receives_from(&self, node: NodeId, from: NodeId) -> bool {
+        self.running.contains(&node) && self.running.contains(&from) && !self.cut.contains(&(from, node))
+    }
+
+    /// Returns whether the given nodes are a majority of the voters in every configuration in use.
+    pub(crate) fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let of = |voters: &BTreeSet<NodeId>| 2 * voters.intersection(nodes).count() > voters.len();
+        self.configurations.iter().all(of)
+    }
+
+    /// Returns whether the node votes in every configuration in use. A removed node may not know of its removal.
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+        self.configurations.iter().all(|voters| voters.contains(&node))
+    }
+
+    /// Returns the nodes that could lead: the running nodes that are connected with a majority. Nodes with other
+    /// faults, such as a skewed clock, are included.
+    pub(crate) fn could_lead(&self) -> impl Iterator<Item = NodeId> {
+        self.running.iter().copied().filter(|&node| {
+            let reached = self.running.iter().copied().filter(|&other| self.connected(node, other));
+            self.is_majority(&reached.collect())
+        })
+    }
+
+    /// Returns whether the disk of the node is its only fault.
+    pub(crate) fn has_only_faulty_disk(&self, node: NodeId) -> bool {
+        self.disks.contains_key(&node) && self.faults.iter().filter(|&&faulty| faulty == node).count() == 1
+    }
+
+    /// Returns whether two nodes that are cut off from each other both exchange packets with a third node.
+    pub(crate) fn is_partially_partitioned(&self) -> bool {
+        let linked = |one, other| self.receives_from(one, other) || self.receives_from(other, one);
+        self.cut
+            .iter()
+            .any(|&(from, to)| self.running.iter().any(|&third| linked(from, third) && linked(to, third)))
+    }
+
+    /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any leader, so
+    /// its log is up to date, and it can be elected.
+    pub(crate) fn centre(&self) -> Option<NodeId> {
+        let reaches_all =
+            |node: &NodeId| self.configurations.iter().flatten().all(|&other| self.connected(*node, other));
+        self.running
+            .iter()
+            .copied()
+            .filter(|&node| self.faulty.is_empty() && self.is_voter(node))
+            .find(reaches_all)
+    }
+
+    /// Returns all running nodes, if one of them is a [centre](Self::centre).
+    pub(crate) fn star(&self) -> Option<BTreeSet<NodeId>> {
+        self.centre().map(|_| self.running.clone())
+    }
+
+    /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
+    /// fault. Returns `None` if the search finds no connected majority.
+    pub(crate) fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
+        let free = self.running.difference(&self.faulty).copied();
+        let free = free.filter(|node| self.configurations.iter().any(|voters| voters.contains(node)));
+        let mut sets = 0;
+        self.connected_among(free.collect(), &mut sets)
+    }
+
+    /// Searches for a connected majority among `nodes`. The search tries two cases for the node with the most cut
+    /// links: a majority that contains this node, and a majority that does not.
+    fn connected_among(&self, nodes: BTreeSet<NodeId>, sets: &mut usize) -> Option<BTreeSet<NodeId>> {
+        *sets += 1;
+        if *sets > SETS_MAX || !self.is_majority(&nodes) {
+            return None;
+        }
+        let cuts = |node: NodeId| nodes.iter().filter(|&&other| !self.connected(node, other)).count();
+        let (cuts, worst) = nodes.iter().map(|&node| (cuts(node), node)).max()?;
+        if cuts == 0 {
+            return Some(nodes);
+        }
+        let with = nodes.iter().copied().filter(|&other| self.connected(worst, other)).collect();
+        let without = nodes.iter().copied().filter(|&other| other != worst).collect();
+        self.connected_among(with, sets).or_else(|| self.connected_among(without, sets))
+    }
+}
+
+/// Returns the periods in which faults were being installed or healed.
+fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
+    let changing = |event: &Event| match event {
+        Event::Fault { phase: FaultPhase::Inject, receipt, .. } if receipt.outcome == Outcome::Skipped => {
+            None
+        }
+        // A slow disk acts at once, but its proof takes as long as a sync.
+        Event::Fault { effect, .. } if effect.sync_delay_ms.is_some() => None,
+        Event::Fault { began, time, .. } => Some((*began, *time)),
+        Event::Invoke { .. }
+        | Event::Complete { .. }
+        | Event::Death { .. }
+        | Event::NodeError { .. }
+        | Event::Overload { .. }
+        | Event::Phase { .. } => None,
+    };
+    evidence.history.incidents().iter().filter_map(|(_, event)| changing(event)).collect()
+}
+
+/// The boots and configurations that the nodes' traces contain, with times on the clock of the history.
+struct Traced {
+    boots: BTreeMap<NodeId, Vec<Time>>,
+    /// The voters in the configuration of each node, with the time of each change.
+    configurations: BTreeMap<NodeId, Vec<(Time, BTreeSet<NodeId>)>>,
+}
+
+impl Traced {
+    fn of(evidence: &Evidence) -> Self {
+        let origin = evidence.history.header().origin_ns;
+        let mut traced = Self { boots: BTreeMap::new(), configurations: BTreeMap::new() };
+        for (place, event) in evidence.traces.iter().flat_map(crate::history::trace::Trace::events) {
+            let at = place.at_ns().saturating_sub(origin);
+            match event {
+                TraceEvent::Boot { .. } => traced.boots.entry(place.node()).or_default().push(at),
+                // A new node knows no voters until a leader sends it a configuration.
+                TraceEvent::Members { voters, .. } if !voters.is_empty() => {
+                    let known = traced.configurations.entry(place.node()).or_default();
+                    let voters: BTreeSet<NodeId> = voters.iter().copied().collect();
+                    if known.last().is_none_or(|(_, last)| *last != voters) {
+                        known.push((at, voters));
+                    }
+                }
+                _ => {}
+            }
+        }
+        traced
+    }
+
+    fn configuration(&self, node: NodeId, at: Time) -> Option<&BTreeSet<NodeId>> {
+        let known = self.configurations.get(&node)?;
+        known.iter().rfind(|(from, _)| *from <= at).map(|(_, voters)| voters)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a period with `size` nodes in which the given pairs of nodes are not connected.
+    fn period(size: u16, pairs: &[(u16, u16)]) -> Period {
+        let nodes: BTreeSet<NodeId> = (1..=size).map(NodeId).collect();
+        let both_ways =
+            |&(one, other): &(u16, u16)| [(NodeId(one), NodeId(other)), (NodeId(other), NodeId(one))];
+        Period {
+            running: nodes.clone(),
+            configurations: BTreeSet::from([nodes]),
+            cut: pairs.iter().flat_map(both_ways).collect(),
+            ..Period::default()
+        }
+    }
+
+    fn majority(period: &Period) -> Vec<u16> {
+        period.connected_majority().into_iter().flatten().map(|node| node.0).collect()
+    }
+
+    #[test]
+    fn an_old_leader_behind_a_middle_node_leaves_three_that_are_connected() {
+        // n1 is connected only with n2, and n5 is not connected with any node.
+        let cuts = [(1, 3), (1, 4), (1, 5), (2, 5), (3, 5), (4, 5)];
+        assert_eq!(majority(&period(5, &cuts)), [2, 3, 4]);
+    }
+
+    #[test]
+    fn a_star_is_no_connected_majority_but_its_middle_could_lead() {
+        let star = period(5, &[(1, 2), (1, 4), (1, 5), (2, 4), (2, 5), (4, 5)]);
+        assert_eq!(majority(&star), Vec::<u16>::new());
+        assert_eq!(star.could_lead().collect::<Vec<_>>(), [NodeId(3)]);
+    }
+
+    #[test]
+    fn a_link_cut_one_way_is_no_connection() {
+        let mut one_way = period(3, &[(1, 3)]);
+        one_way.cut.insert((NodeId(1), NodeId(2)));
+        assert_eq!(majority(&one_way), [2, 3]);
+        assert!(one_way.receives_from(NodeId(1), NodeId(2)) && !one_way.receives_from(NodeId(2), NodeId(1)));
+    }
+
+    #[test]
+    fn two_halves_of_a_large_cluster_are_searched_quickly() {
+        let halves = (1..=49).flat_map(|one| (50..=99).map(move |other| (one, other))).collect::<Vec<_>>();
+        assert_eq!(majority(&period(99, &halves)), (50..=99).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_majority_must_be_one_in_every_configuration_in_use() {
+        let mut changing = period(4, &[(1, 4), (2, 4), (3, 4)]);
+        assert_eq!(majority(&changing), [1, 2, 3]);
+        changing.configurations.insert([NodeId(3), NodeId(4)].into());
+        assert_eq!(majority(&changing), Vec::<u16>::new());
+    }
+}

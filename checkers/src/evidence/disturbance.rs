@@ -1,0 +1,141 @@
+//! Disturbances: periods in which a fault was in force, or in which a node was down after it had exited on its own.
+//!
+//! A disturbance lasts from the start of the injection to the end of the heal. Injection and heal include the time in
+//! which the nemesis collects evidence.
+
+use crate::evidence::Evidence;
+use crate::history::trace::{DiagnosticEvent, Trace, TraceEvent};
+use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
+
+/// A fault or the death of a node, with its start and its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Disturbance {
+    /// The name of the fault; `death` for a node that exited on its own.
+    pub(crate) fault: String,
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) began: Time,
+    /// The end of the disturbance; `None` if no event shows the end.
+    pub(crate) ended: Option<Time>,
+    /// Whether the evidence shows that the fault was in force.
+    pub(crate) shown: bool,
+    pub(crate) effect: FaultEffect,
+    /// The event that records the beginning of the disturbance.
+    pub(crate) event: EventIndex,
+    /// The number of the injection; see [`Event::Fault`].
+    injection: Option<usize>,
+    /// The event of the heal that ended the fault; `None` if the history contains no such event.
+    pub(crate) heal: Option<EventIndex>,
+}
+
+impl Disturbance {
+    /// Returns whether the disturbance was in force at any time between `from` and `until`.
+    pub(crate) fn touches(&self, from: Time, until: Time) -> bool {
+        self.began <= until && self.ended.is_none_or(|ended| ended >= from)
+    }
+
+    /// Returns true for the death of a node, and false for a fault.
+    pub(crate) fn is_death(&self) -> bool {
+        self.fault == DEATH
+    }
+}
+
+const DEATH: &str = "death";
+
+/// Returns all faults that were or may have been in force, and all deaths of nodes, ordered by their start.
+pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
+    let mut all: Vec<Disturbance> = Vec::new();
+    for &(index, ref event) in evidence.history.incidents() {
+        match event {
+            Event::Fault { phase: FaultPhase::Inject, receipt, .. }
+                if receipt.outcome == Outcome::Skipped => {}
+            Event::Fault {
+                time,
+                began,
+                injection,
+                fault,
+                phase: FaultPhase::Inject,
+                nodes,
+                receipt,
+                effect,
+                ..
+            } => all.push(Disturbance {
+                fault: fault.clone(),
+                nodes: nodes.clone(),
+                began: *began,
+                // A fault without a lasting effect, such as a leadership transfer, ends when its evidence is complete.
+                ended: effect.is_empty().then_some(*time),
+                shown: receipt.outcome == Outcome::Installed,
+                effect: (**effect).clone(),
+                event: index,
+                injection: *injection,
+                heal: None,
+            }),
+            Event::Fault { time, injection, fault, phase: FaultPhase::Heal, nodes, .. } => {
+                for healed in undone(&mut all, *injection, fault, nodes) {
+                    (healed.ended, healed.heal) = (Some(*time), Some(index));
+                }
+            }
+            Event::Death { time, node, .. } => {
+                let (began, ended) = death(evidence, *node, *time);
+                all.push(Disturbance {
+                    fault: DEATH.to_owned(),
+                    nodes: vec![*node],
+                    began,
+                    ended,
+                    shown: true,
+                    effect: FaultEffect { down: [*node].into(), ..FaultEffect::default() },
+                    event: index,
+                    injection: None,
+                    heal: None,
+                });
+            }
+            Event::Phase { time, phase: Phase::Recovery } => {
+                open(&mut all).for_each(|disturbance| disturbance.ended = Some(*time));
+            }
+            Event::NodeError { .. }
+            | Event::Overload { .. }
+            | Event::Phase { .. }
+            | Event::Invoke { .. }
+            | Event::Complete { .. } => {}
+        }
+    }
+    all.sort_by_key(|disturbance| disturbance.began);
+    all
+}
+
+/// Returns the disturbances that a heal ends. A heal with an injection number ends the injection with the same number.
+/// A heal without a number ends the oldest injection of the same fault on the same nodes. If no injection has exactly
+/// the nodes of the heal, the heal ends all injections of the fault.
+fn undone<'a>(
+    all: &'a mut [Disturbance],
+    injection: Option<usize>,
+    fault: &str,
+    nodes: &[NodeId],
+) -> Vec<&'a mut Disturbance> {
+    let mut candidates = open(all).filter(|open| open.fault == fault).collect::<Vec<_>>();
+    if injection.is_some() {
+        candidates.retain(|open| open.injection == injection);
+    } else if let Some(exact) = candidates.iter().position(|open| open.nodes == nodes) {
+        return vec![candidates.swap_remove(exact)];
+    }
+    candidates
+}
+
+fn open(all: &mut [Disturbance]) -> impl Iterator<Item = &mut Disturbance> {
+    all.iter_mut().filter(|disturbance| disturbance.ended.is_none())
+}
+
+/// Returns the period in which a node was down after it had exited on its own. The trace of the node shows when the
+/// node exited and when it restarted. If the trace does not show the exit, the period starts at `noticed`, when the
+/// harness noticed the death.
+fn death(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
+    let origin_ns = evidence.history.header().origin_ns;
+    let times = |matches: fn(&TraceEvent) -> bool| {
+        let lines = evidence.traces.iter().filter(move |trace| trace.node() == node).flat_map(Trace::lines);
+        lines.filter(move |line| matches(&line.event)).map(move |line| line.at_ns.saturating_sub(origin_ns))
+    };
+    let exits = times(|event| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)));
+    let ended = exits.take_while(|at| *at <= noticed).last().unwrap_or(noticed);
+    let started = times(|event| matches!(event, TraceEvent::Boot { .. })).find(|at| *at >= ended);
+    (ended, started)
+}

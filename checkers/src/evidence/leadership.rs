@@ -1,0 +1,61 @@
+//! Leadership intervals: the periods in which a node considered itself leader, according to its trace.
+
+use crate::evidence::Evidence;
+use crate::evidence::disturbance::disturbances;
+use crate::history::trace::{DiagnosticEvent, Role, Term, Trace, TraceEvent};
+use crate::history::{NodeId, Time};
+
+/// A period in which a node considered itself leader.
+pub(crate) struct LeadershipInterval {
+    pub(crate) node: NodeId,
+    pub(crate) term: Term,
+    pub(crate) from: Time,
+    /// The end of the period; [`Time::MAX`] if no event shows the end.
+    pub(crate) until: Time,
+}
+
+/// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
+/// records another role or term, or when its process ends for any reason.
+pub(crate) fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
+    let origin_ns = evidence.history.header().origin_ns;
+    let mut intervals = Vec::new();
+    for trace in &evidence.traces {
+        let ends = recorded_ends(evidence, trace);
+        let mut present: Option<(Term, Time)> = None;
+        let mut end = |present: &mut Option<(Term, Time)>, at: Time| {
+            let Some((term, from)) = present.take() else { return };
+            let ended = ends.iter().copied().filter(|ended| *ended >= from).min();
+            let until = ended.map_or(at, |ended| ended.min(at));
+            intervals.push(LeadershipInterval { node: trace.node(), term, from, until });
+        };
+        for (place, event) in trace.events() {
+            let at = place.at_ns().saturating_sub(origin_ns);
+            match *event {
+                TraceEvent::Role { role: Role::Leader, term } => {
+                    end(&mut present, at);
+                    present = Some((term, at));
+                }
+                TraceEvent::Role { .. }
+                | TraceEvent::Boot { .. }
+                | TraceEvent::Term { .. }
+                | TraceEvent::Diagnostic(DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. }) => {
+                    end(&mut present, at);
+                }
+                _ => {}
+            }
+        }
+        end(&mut present, Time::MAX);
+    }
+    intervals.sort_by_key(|interval| (interval.from, interval.node));
+    intervals
+}
+
+/// Returns the times when the processes of a node ended, according to the history. Returns an empty list if the trace
+/// of the node contains these times.
+fn recorded_ends(evidence: &Evidence, trace: &Trace) -> Vec<Time> {
+    if trace.records_exits() {
+        return Vec::new();
+    }
+    let ended = disturbances(evidence).into_iter().filter(|known| known.effect.down.contains(&trace.node()));
+    ended.map(|known| known.began).collect()
+}

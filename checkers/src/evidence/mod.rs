@@ -1,0 +1,230 @@
+//! The input of the checkers: the history of a run, the traces of its nodes, and what the run was expected to
+//! exercise.
+
+pub(crate) mod claims;
+pub(crate) mod connectivity;
+pub(crate) mod disturbance;
+pub(crate) mod leadership;
+pub mod overload;
+pub(crate) mod receipts;
+pub(crate) mod restorations;
+pub(crate) mod summary;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::history::trace::Trace;
+use crate::history::{History, NodeId, OpKind};
+
+/// Everything that a checker may read about a run.
+#[derive(Clone, Debug)]
+pub struct Evidence {
+    /// The operations of the clients with their results, and the faults injected into the cluster.
+    pub history: History,
+    /// The events that the nodes recorded; empty for a system without traces.
+    pub traces: Vec<Trace>,
+    /// What the run was expected to exercise.
+    pub expectations: Expectations,
+}
+
+/// What a run must have exercised for its verdict to be meaningful. The plan of the run contains these expectations.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Expectations {
+    /// The nodes of the cluster. Each node must serve clients again after all faults are healed.
+    pub nodes: Vec<NodeId>,
+    /// The kinds of operation of which at least one operation must have succeeded.
+    pub operation_kinds: Vec<OpKind>,
+    /// The minimum number of successful operations.
+    pub ok_operations_min: u64,
+    /// The faults that must have been installed.
+    pub faults: Vec<ExpectedFault>,
+    /// The situations that the run is meant to reach. If the run misses a situation, the verdict of the run is unknown.
+    #[serde(default)]
+    pub situations: Vec<String>,
+    /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub successor: bool,
+    /// The time limit for recovery, in milliseconds. After all faults are healed, each node must complete a write
+    /// within this time.
+    pub recovery_limit_ms: u64,
+    /// Whether the history must contain the end of the run.
+    pub complete: bool,
+    /// The consistency that the system guarantees to its clients.
+    #[serde(default)]
+    pub consistency: Consistency,
+    /// The maximum time for which a node may fail to serve one kind of operation while a connected majority exists, in
+    /// milliseconds. `None` if a single node without service does not affect the verdict.
+    #[serde(default)]
+    pub unavailable_max_ms: Option<u64>,
+    /// Whether a connected majority must serve clients, and within what time.
+    #[serde(default, skip_serializing_if = "MajorityService::is_unspecified")]
+    pub majority_service: MajorityService,
+    /// The conditions under which the system is known not to serve clients, each with its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub known_limits: BTreeMap<KnownLimit, String>,
+    /// Which events the nodes' traces contain.
+    #[serde(default, alias = "told", skip_serializing_if = "TraceCoverage::is_everything")]
+    pub trace_coverage: TraceCoverage,
+    /// The limits that the scenario sets on the measures of the run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bounds: Vec<Bound>,
+    /// The Raft settings of the nodes; `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raft: Option<RaftSettings>,
+}
+
+/// The settings that determine when a Raft node must campaign, step down or send messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RaftSettings {
+    /// The interval between two heartbeats.
+    pub heartbeat_ms: u64,
+    /// The minimum election timeout. The maximum is twice as long.
+    pub election_ms: u64,
+    /// Whether nodes request PreVotes before a campaign.
+    pub pre_vote: bool,
+    /// Whether a leader without a majority steps down.
+    pub check_quorum: bool,
+    /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
+    /// sync takes at most a twentieth of `election_ms`.
+    pub punctual: bool,
+    /// Whether the timers of the system only resemble those above. The checkers of timers and messages then cannot judge it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approximate: bool,
+}
+
+/// A condition under which a majority could serve clients, but some systems do not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KnownLimit {
+    /// Two nodes are cut off from each other, and a third node is connected with both, as in a chain or a star.
+    PartialPartition,
+    /// The disk of a node hangs or fails, and the node keeps running.
+    FaultyDisk,
+}
+
+/// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MajorityService {
+    /// The plan was created before the service by a connected majority was checked.
+    #[default]
+    Unspecified,
+    /// A connected majority must serve its clients within the given time limits.
+    Required(ServiceTimes),
+    /// Service by a connected majority is not checked, for the given reason.
+    NotJudged(String),
+}
+
+/// The time limits for the service to clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceTimes {
+    /// The maximum time for a connected majority to serve clients after each change of nodes, links or members, in
+    /// milliseconds.
+    pub limit_ms: u64,
+    /// The time within which a request must be answered to count as served promptly, in milliseconds.
+    pub answer_ms: u64,
+    /// The time after which clients stop waiting for a reply, in milliseconds.
+    pub operation_timeout_ms: u64,
+}
+
+impl MajorityService {
+    pub(crate) fn is_unspecified(&self) -> bool {
+        *self == Self::Unspecified
+    }
+}
+
+/// The events that the traces of a system contain. If the traces lack events that a checker needs, the report lists
+/// its promise as not checked.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TraceCoverage {
+    /// All events of the trace format. A node records each event before other nodes or clients can observe the effect
+    /// of the event.
+    #[default]
+    Everything,
+    /// Roles, terms and votes, which were read from the log output of the nodes. The traces do not show which entries
+    /// are on disk, committed or applied. A timestamp can be wrong by up to the interval at which the log output is
+    /// read.
+    Leadership,
+    /// Only the leader of each term and the starts of nodes. The traces contain no candidates, no votes, and no terms
+    /// of nodes that do not lead.
+    Leaders,
+    /// Like `Leadership`, for a system that does not use Raft. Its nodes need not store their terms.
+    Roles,
+    /// No events on which checkers can rely.
+    Nothing,
+}
+
+impl TraceCoverage {
+    /// Returns whether traces with this coverage contain all events that traces with the coverage `needed` contain.
+    pub fn covers(self, needed: Self) -> bool {
+        match needed {
+            Self::Nothing => true,
+            Self::Leaders => self != Self::Nothing,
+            Self::Leadership | Self::Roles => {
+                matches!(self, Self::Leadership | Self::Roles | Self::Everything)
+            }
+            Self::Everything => self == Self::Everything,
+        }
+    }
+
+    pub(crate) fn is_everything(&self) -> bool {
+        *self == TraceCoverage::Everything
+    }
+}
+
+/// The consistency that a system guarantees to its clients. The guaranteed consistency determines which checker checks
+/// the operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Consistency {
+    /// Operations and transactions take effect one at a time, in real-time order.
+    #[default]
+    Linearizable,
+    /// Operations take effect one at a time. The operations of each process take effect in the order in which the
+    /// process invoked them.
+    Sequential,
+    /// Updates are linearizable. A read may return a value that was overwritten at most the given number of
+    /// milliseconds before the read.
+    StaleWithinMs(u64),
+    /// Operations are linearizable. In addition, at most one process at a time believes that it is the leader of a
+    /// given election.
+    Exclusive,
+    /// A queue returns every acknowledged element at least once, in any order.
+    AtLeastOnce,
+}
+
+/// A fault that must have been installed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExpectedFault {
+    /// The name of the fault in the history.
+    pub name: String,
+    /// The minimum number of installed injections.
+    pub times: u64,
+}
+
+/// A bound on one measure.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Bound {
+    /// The name of the measure, as in `MEASURES`.
+    pub measure: String,
+    /// The maximum value of the measure. If the measure is higher, the run is invalid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_most: Option<u32>,
+    /// The minimum value of the measure. If the measure is lower, the run did not exercise what the scenario intended,
+    /// and the verdict is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_least: Option<u32>,
+    /// Whether a value below `at_least` makes the run invalid instead of unknown. The run becomes invalid only if all
+    /// faults were installed and the run lasted until all faults were healed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub required: bool,
+    /// The reason for this bound.
+    pub because: String,
+}

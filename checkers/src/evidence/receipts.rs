@@ -1,0 +1,57 @@
+//! Injections and heals that the harness could not prove.
+//!
+//! The checkers assume that a fault ends with its heal. If a probe shows that a link, a clock or a disk still does not
+//! work, this assumption is false, and an outage says nothing about the system. Violations of safety still count,
+//! because no fault excuses them.
+
+use crate::history::{Event, Evidence, FaultPhase, Outcome, Receipt};
+use crate::text::seconds;
+
+/// Only probes count, because they do not involve the system. If a node does not start again, the heal is
+/// indeterminate as well, but the cause may be a bug of the system.
+pub(crate) fn failed_heal(event: &Event) -> Option<String> {
+    let Event::Fault { receipt, .. } = event else { return None };
+    heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.starts_with("probe")))
+}
+
+/// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been in force.
+/// An uncertain heal can also mean that the fault was incomplete. For example, the packets that passed through a cut
+/// link are counted only when the link is healed.
+pub(crate) fn heal(event: &Event) -> Option<String> {
+    let Event::Fault { time, fault, phase: FaultPhase::Heal, receipt, .. } = event else { return None };
+    (receipt.outcome == Outcome::Indeterminate).then(|| {
+        format!("the harness could not prove the end of {fault} at {}: {}", seconds(*time), reason(receipt))
+    })
+}
+
+/// Reports an injection of the fault `name` if it was skipped, or if the evidence does not show its effect.
+pub(crate) fn injection(event: &Event, name: &str) -> Option<String> {
+    let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { return None };
+    match receipt.outcome {
+        _ if fault != name => None,
+        Outcome::Installed => None,
+        Outcome::Skipped => {
+            receipt.evidence.last().map(|last| format!("{fault} was skipped: {}", observation(last)))
+        }
+        Outcome::Indeterminate => {
+            Some(format!("the harness could not prove the effect of {fault}: {}", reason(receipt)))
+        }
+    }
+}
+
+fn reason(receipt: &Receipt) -> String {
+    contrary(receipt).map_or("without evidence".to_owned(), observation)
+}
+
+fn observation(Evidence { source, node, seen }: &Evidence) -> String {
+    match node {
+        Some(node) => format!("{source} of {node}: {seen}"),
+        None if source == "nemesis" => seen.clone(),
+        None => format!("{source}: {seen}"),
+    }
+}
+
+/// The observation that makes a receipt indeterminate. Only remarks of the nemesis can follow it.
+fn contrary(receipt: &Receipt) -> Option<&Evidence> {
+    receipt.evidence.iter().rfind(|seen| !matches!(seen.source.as_str(), "nemesis" | "shape"))
+}

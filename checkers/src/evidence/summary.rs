@@ -1,0 +1,108 @@
+//! Summarizes in numbers what a run exercised. Reports show these numbers next to the findings.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::evidence::Evidence;
+use crate::history::trace::{Role, Term, Trace, TraceEvent};
+use crate::history::{Completion, Event, FaultPhase, History, Outcome};
+
+/// The numbers that show what a run exercised.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// Operations by outcome.
+    pub operations: OperationCounts,
+    /// The number of elections that a node won, without the first election of the run.
+    pub leader_changes: u64,
+    /// The highest term that any node entered.
+    pub terms: Term,
+    /// The number of injections of each fault, sorted by the name of the fault.
+    pub faults: Vec<FaultCounts>,
+}
+
+/// Operations by outcome.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationCounts {
+    /// The number of operations that took effect.
+    pub ok: u64,
+    /// The number of operations that are known to have no effect.
+    pub fail: u64,
+    /// The number of operations whose outcome is unknown. Operations that were still open at the end of the run are
+    /// included.
+    pub info: u64,
+}
+
+/// Injections of one fault, by outcome.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FaultCounts {
+    /// The name of the fault.
+    pub name: String,
+    /// The number of injections for which the evidence shows that the fault was in force.
+    pub installed: u64,
+    /// The number of injections that were not attempted.
+    pub skipped: u64,
+    /// The number of injections that were attempted, but for which the evidence does not show that the fault was in
+    /// force.
+    pub indeterminate: u64,
+}
+
+impl Summary {
+    /// Counts the operations, leader changes, terms and faults of a run.
+    pub fn of(evidence: &Evidence) -> Summary {
+        let (leader_changes, terms) = count_leaders(&evidence.traces);
+        Summary {
+            operations: count_operations(&evidence.history),
+            leader_changes,
+            terms,
+            faults: count_faults(&evidence.history),
+        }
+    }
+}
+
+fn count_operations(history: &History) -> OperationCounts {
+    let mut counts = OperationCounts::default();
+    for operation in history.operations() {
+        match operation.completion {
+            Some(Completion::Ok(_)) => counts.ok += 1,
+            Some(Completion::Fail { .. }) => counts.fail += 1,
+            Some(Completion::Info { .. }) | None => counts.info += 1,
+        }
+    }
+    counts
+}
+
+fn count_leaders(traces: &[Trace]) -> (u64, Term) {
+    let (mut elections, mut highest) = (0_u64, 0);
+    for trace in traces {
+        let mut led = None;
+        for line in trace.lines() {
+            match line.event {
+                TraceEvent::Role { role: Role::Leader, term } => {
+                    // A leader that resumes its term after a restart was not elected again.
+                    elections += u64::from(led.replace(term) != Some(term));
+                    highest = highest.max(term);
+                }
+                TraceEvent::Term { term } | TraceEvent::Boot { term, .. } => highest = highest.max(term),
+                _ => {}
+            }
+        }
+    }
+    (elections.saturating_sub(1), highest)
+}
+
+fn count_faults(history: &History) -> Vec<FaultCounts> {
+    let mut faults: BTreeMap<&str, FaultCounts> = BTreeMap::new();
+    for (_, event) in history.incidents() {
+        let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { continue };
+        let counts = faults
+            .entry(fault)
+            .or_insert_with(|| FaultCounts { name: fault.clone(), ..FaultCounts::default() });
+        match receipt.outcome {
+            Outcome::Installed => counts.installed += 1,
+            Outcome::Skipped => counts.skipped += 1,
+            Outcome::Indeterminate => counts.indeterminate += 1,
+        }
+    }
+    faults.into_values().collect()
+}

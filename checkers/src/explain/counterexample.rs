@@ -1,0 +1,215 @@
+//! A counterexample: the operations and trace events that prove an anomaly.
+//!
+//! An anomaly refers to its events by file and line. But programs, pictures and bug reports need the operations and
+//! trace events themselves, so this module looks up these events in the evidence.
+
+use serde::Serialize;
+
+use crate::evidence::Evidence;
+use crate::finding::Anomaly;
+use crate::history::event_ref::lines_of;
+use crate::history::trace::{
+    DiagnosticEvent, PreVoteAnswer, Role, SnapshotOrigin, Term, Trace, TraceEvent, TransferPhase,
+};
+use crate::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
+
+/// The operations and trace events that prove an anomaly. In `findings.json`, the field `core` contains the
+/// counterexample.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Counterexample {
+    /// Operations of clients, in the order of invocation.
+    pub operations: Vec<CoreOperation>,
+    /// Trace events of nodes, in order of time.
+    pub trace: Vec<CoreEvent>,
+}
+
+/// An operation of a counterexample.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct CoreOperation {
+    /// The client process.
+    pub process: ProcessId,
+    /// The node that received the request.
+    pub node: Option<NodeId>,
+    /// The operation.
+    #[serde(flatten)]
+    pub op: Op,
+    /// The time just before the request was sent.
+    pub invoked_ns: Time,
+    /// The time when the client received the reply or gave up.
+    pub completed_ns: Option<Time>,
+    /// The result; `None` if the operation was still open at the end of the history.
+    pub completion: Option<Completion>,
+    /// The lines of the operation in the history file.
+    pub lines: Vec<usize>,
+    /// The position of the operation among all operations of the history.
+    #[serde(skip)]
+    pub(crate) index: usize,
+}
+
+/// A trace event of a counterexample.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct CoreEvent {
+    /// The node that recorded the event.
+    pub node: NodeId,
+    /// The time of the event, on the clock of the history.
+    pub time_ns: Time,
+    /// A description of the event.
+    pub event: String,
+    /// The trace file, relative to the run directory.
+    #[serde(skip)]
+    pub(crate) file: String,
+    /// The line of the event in the trace file of the node.
+    pub line: usize,
+}
+
+impl Counterexample {
+    /// Looks up the events of an anomaly in the evidence.
+    pub fn of(evidence: &Evidence, anomaly: &Anomaly) -> Counterexample {
+        let named: Vec<&EventRef> = anomaly.events.iter().collect();
+        let history = &evidence.history;
+        let named_lines = lines_of(history.name(), &named);
+        let operation = |operation: &Operation| {
+            let events = std::iter::once(operation.invoke_event).chain(operation.complete_event);
+            let lines = events.map(|event| history.line(event));
+            lines.clone().any(|line| named_lines.contains(&line)).then(|| CoreOperation {
+                process: operation.process,
+                node: operation.node,
+                op: operation.op.clone(),
+                invoked_ns: operation.invoked_at,
+                completed_ns: operation.completed_at,
+                completion: operation.completion.clone(),
+                lines: lines.collect(),
+                index: operation.index,
+            })
+        };
+        let operations = history.operations().iter().filter_map(operation).collect();
+        let mut trace: Vec<CoreEvent> =
+            evidence.traces.iter().flat_map(|trace| core_events(evidence, trace, &named)).collect();
+        trace.sort_by_key(|event| (event.time_ns, event.node));
+        Counterexample { operations, trace }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.operations.is_empty() && self.trace.is_empty()
+    }
+}
+
+fn core_events<'a>(
+    evidence: &'a Evidence,
+    trace: &'a Trace,
+    named: &'a [&'a EventRef],
+) -> impl Iterator<Item = CoreEvent> + 'a {
+    let origin = evidence.history.header().origin_ns;
+    trace.named(named).map(move |(place, event)| CoreEvent {
+        node: trace.node(),
+        time_ns: place.at_ns().saturating_sub(origin),
+        event: describe(event),
+        file: place.locate().file,
+        line: place.locate().line,
+    })
+}
+
+/// Describes a trace event in a few words.
+pub(crate) fn describe(event: &TraceEvent) -> String {
+    match event {
+        // Traces that are derived from a log contain 0 for an unknown term.
+        TraceEvent::Boot { term: 0, last_index: 0, .. } => "starts".to_owned(),
+        TraceEvent::Boot { term, last_index, last_term, .. } => {
+            format!("starts in term {term}, log ends at {last_index}@{last_term}")
+        }
+        TraceEvent::Term { term } => format!("enters term {term}"),
+        TraceEvent::Role { role, term } => describe_role(*role, *term),
+        TraceEvent::Vote { term, candidate } => format!("votes for {candidate} in term {term}"),
+        TraceEvent::Append { first_index, entries, .. } => match entries.as_slice() {
+            [] => format!("appends nothing at {first_index}"),
+            [(term, _)] => format!("appends {first_index}@{term}"),
+            [.., (term, _)] => {
+                format!("appends {first_index} to {}@{term}", first_index + entries.len() as u64 - 1)
+            }
+        },
+        TraceEvent::Truncate { from_index } => format!("truncates its log from {from_index}"),
+        TraceEvent::Durable { index, entry_term } => format!("has {index}@{entry_term} on disk"),
+        TraceEvent::Commit { index, entry_term, .. } => format!("commits {index}@{entry_term}"),
+        TraceEvent::Apply { index, entry_term, .. } => format!("applies {index}@{entry_term}"),
+        TraceEvent::Snapshot { index, entry_term, origin, .. } => match origin {
+            SnapshotOrigin::Taken => format!("took a snapshot up to {index}@{entry_term}"),
+            SnapshotOrigin::Installed => format!("installed a snapshot up to {index}@{entry_term}"),
+        },
+        TraceEvent::Restore { index, .. } => format!("restores a snapshot up to {index}"),
+        TraceEvent::Members { index, voters, .. } => {
+            format!("uses the voters {} of entry {index}", crate::text::names(voters))
+        }
+        TraceEvent::Diagnostic(event) => describe_diagnostic(event),
+    }
+}
+
+fn describe_role(role: Role, term: Term) -> String {
+    match role {
+        Role::Follower if term == 0 => "follower".to_owned(),
+        Role::PreCandidate if term == 0 => "pre-candidate".to_owned(),
+        Role::Candidate if term == 0 => "candidate".to_owned(),
+        Role::Leader => format!("leads term {term}"),
+        Role::Candidate => format!("candidate in term {term}"),
+        Role::PreCandidate => format!("pre-candidate in term {term}"),
+        Role::Follower => format!("follower in term {term}"),
+    }
+}
+
+fn describe_diagnostic(event: &DiagnosticEvent) -> String {
+    match event {
+        DiagnosticEvent::PreVote { term } => format!("requests PreVotes for term {term}"),
+        DiagnosticEvent::PreVoteAnswer { term, candidate, answer } => {
+            let answer = match answer {
+                PreVoteAnswer::Granted => "granted",
+                PreVoteAnswer::LeaderAlive => "rejected, there is a leader",
+                PreVoteAnswer::LogBehind => "rejected, the candidate's log is behind",
+                PreVoteAnswer::TermPassed => "rejected, the term is old",
+            };
+            format!("answers the PreVote of {candidate} for term {term}: {answer}")
+        }
+        DiagnosticEvent::CampaignLost { term, votes, voters } => {
+            format!("ends its campaign in term {term} with {votes} of {voters} votes")
+        }
+        DiagnosticEvent::Read { index, lease_age_ms: Some(age), .. } => {
+            format!("serves a read at {index} by a lease of {age} ms")
+        }
+        DiagnosticEvent::Read { index, .. } => format!("serves a read at {index}"),
+        DiagnosticEvent::MembersCommitted { index } => {
+            format!("commits the configuration of entry {index}")
+        }
+        DiagnosticEvent::Matched { term, follower } => {
+            format!("counts an acknowledgement of {follower} in term {term}")
+        }
+        DiagnosticEvent::SnapshotChunk { index, offset } => {
+            format!("receives the snapshot up to {index} from byte {offset}")
+        }
+        DiagnosticEvent::SnapshotSent { index, to } => {
+            format!("starts to send a snapshot up to {index} to {to}")
+        }
+        DiagnosticEvent::Transfer { to, phase, .. } => match phase {
+            TransferPhase::Requested => format!("starts to transfer its leadership to {to}"),
+            TransferPhase::Sent => format!("sends TimeoutNow to {to}"),
+            TransferPhase::Done => format!("has transferred its leadership to {to}"),
+            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
+        },
+        DiagnosticEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
+        DiagnosticEvent::Messages { to, count } => format!("has sent {count} more messages to {to}"),
+        DiagnosticEvent::State { index, state } => format!("has state {state} at index {index}"),
+        DiagnosticEvent::Configuration(_) => "reports its members and settings".to_owned(),
+        DiagnosticEvent::SessionExpired { timeout_ms } => {
+            format!("expires a session after {timeout_ms} ms without a heartbeat")
+        }
+        DiagnosticEvent::GroupRole { group, role, term } => {
+            format!("{} of group {group}", describe_role(*role, *term))
+        }
+        DiagnosticEvent::Logged { index, op } => format!("has {op} at index {index} of its log"),
+        DiagnosticEvent::SecondResponse(responses) => {
+            format!("has delivered two responses to {}", responses.op)
+        }
+        DiagnosticEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
+        DiagnosticEvent::Reset => "discards its Raft state".to_owned(),
+        DiagnosticEvent::OlderTerm { term } => format!("logs the older term {term}"),
+        DiagnosticEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
+        DiagnosticEvent::Exit => "has exited".to_owned(),
+    }
+}

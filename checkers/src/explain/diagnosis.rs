@@ -1,0 +1,390 @@
+//! Diagnoses the cause of an invalid run in a few sentences.
+//!
+//! The violation of one rule often causes further violations. Example: a node forgets its vote, so a term has two
+//! leaders, so an acknowledged write is lost, so a read is stale. [`CHECKERS`](crate::CHECKERS) and the findings are in
+//! causal order: causes come before their effects. The diagnosis describes the first violation, the event that
+//! completes the proof of the violation, and the faults that can have triggered it. It states only what was observed: a fault
+//! is named only if it began before the violation and affected a node or a link that is involved.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::evidence::Evidence;
+use crate::evidence::disturbance::Disturbance;
+use crate::explain::{Case, PERIOD_MAX_NS};
+use crate::finding::{Finding, Verdict};
+use crate::history::event_ref::lines_of;
+use crate::history::{Completion, Event, EventRef, FaultEffect, NodeId, Phase, Time};
+use crate::linearizable::{STALE_READ, STALE_READ_OR_LOST_WRITE};
+use crate::text::log_lines::{is_error, printable};
+use crate::text::plain::message;
+use crate::text::{count, names, seconds};
+
+/// Maximum number of nodes whose lost data the sentence about a power loss describes.
+const LOSSES_MAX: usize = 2;
+/// Maximum number of faults that are named. The others are counted.
+const FAULTS_MAX: usize = 3;
+/// Maximum length of a quoted error, in characters.
+const QUOTE_CHARS: usize = 240;
+/// The longest time from an error in a log until the harness records it.
+const ERROR_DELAY_NS: Time = 1_200_000_000;
+
+/// The checkers that find nodes which do not work, as opposed to wrong results.
+const OF_FAILURES: [&str; 3] = ["crashes", "recovery", "availability"];
+
+/// The checkers that compare the nodes only at the end of the run. Any earlier fault can be the cause of a difference.
+const COMPARE_AT_END: [&str; 2] = ["same-states", "same-configuration"];
+
+/// The cause of an invalid run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Diagnosis {
+    /// The checker that found the first violation in causal order.
+    pub checker: String,
+    /// The kind of the violation, in a few words.
+    pub title: String,
+    /// A description of the violation, in one or two sentences.
+    pub cause: String,
+    /// The faults that can have triggered the violation, in one sentence that begins with the most likely one.
+    pub fault: Option<String>,
+    /// The panic or last error of an involved node, and the most frequent error of the clients, in one sentence each.
+    pub errors: Vec<String>,
+    /// The event that completes the proof of the violation.
+    pub event: Option<EventRef>,
+    /// The other violations, which the first violation may have caused, as pairs of checker name and title.
+    pub others: Vec<(String, String)>,
+}
+
+impl Diagnosis {
+    /// Diagnoses the first violation in the findings, which must be in causal order. Returns `None` if no finding is
+    /// invalid.
+    pub fn of(evidence: &Evidence, findings: &[Finding]) -> Option<Self> {
+        let mut invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let first = invalid.next()?;
+        let title = |finding: &Finding| {
+            finding.anomalies.first().map_or_else(|| finding.summary.clone(), |anomaly| anomaly.title.clone())
+        };
+        let others = invalid.map(|finding| (finding.checker.clone(), finding.summary.clone())).collect();
+        let checker = first.checker.clone();
+        let Some(anomaly) = first.anomalies.first() else {
+            let cause = sentence(&first.summary);
+            return Some(Self {
+                checker,
+                title: title(first),
+                cause,
+                fault: None,
+                errors: Vec::new(),
+                event: None,
+                others,
+            });
+        };
+        let case = Case::new(evidence, anomaly);
+        let what = anomaly.text.first().unwrap_or(&anomaly.title);
+        let event = case.event_of(what);
+        let at = event.as_ref().map_or_else(|| evidence.history.last_time(), |event| event.at);
+        let mut nodes = case.involved();
+        if nodes.is_empty() || checker == "availability" {
+            nodes.clone_from(&evidence.expectations.nodes);
+        }
+        let faults = likely_faults(evidence, &case, &checker, &nodes, at);
+        let is_timeless = match checker.as_str() {
+            "bounds" => true,
+            // The states are compared only at the end of the run, so any restart can be the cause.
+            name => {
+                COMPARE_AT_END.contains(&name)
+                    && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty())
+            }
+        };
+        let fault = match &faults[..] {
+            _ if is_timeless => all_faults(case.faults()),
+            // This checker reports only events that no fault explains.
+            _ if checker == "disturbance" => None,
+            [] => None,
+            faults => Some(faults_sentence(evidence, faults, at)),
+        };
+        let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
+        let mut errors = Vec::from_iter(node_error(evidence, &nodes, from, at, what));
+        if OF_FAILURES.contains(&checker.as_str()) {
+            errors.extend(client_error(evidence, &nodes, &checker, case.first_event()));
+        }
+        let replaced_leader = if anomaly.title == STALE_READ { case.replaced_leader() } else { None };
+        let title = anomaly.title.clone();
+        let cause = replaced_leader.unwrap_or_else(|| match &event {
+            Some(event) if what.contains(&seconds(event.at)) => {
+                sentence(&format!("{what} ({})", event.event))
+            }
+            Some(event) => sentence(&format!("{what} ({}, {})", seconds(event.at), event.event)),
+            None => sentence(what),
+        });
+        Some(Self {
+            checker,
+            title,
+            cause: message(&cause),
+            fault,
+            errors,
+            event: event.map(|event| event.event),
+            others,
+        })
+    }
+
+    /// Returns the cause, the faults and the errors.
+    pub fn sentences(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.cause).chain(&self.fault).chain(&self.errors)
+    }
+}
+
+/// Quotes the last panic that one of the nodes logged between `from` and `until`, or else their last error. Returns `None` if
+/// the headline of the anomaly already quotes it.
+fn node_error(
+    evidence: &Evidence,
+    nodes: &[NodeId],
+    from: Time,
+    until: Time,
+    headline: &str,
+) -> Option<String> {
+    let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::NodeError { time, node, panic, text } => Some((*panic, *time, *node, text)),
+        Event::Death { time, node, log, .. } => {
+            Some((false, *time, *node, log.iter().rfind(|line| is_error(line))?))
+        }
+        _ => None,
+    });
+    let period = from..=until.saturating_add(ERROR_DELAY_NS);
+    let (panic, time, node, text) =
+        errors.filter(|(_, time, node, _)| period.contains(time) && nodes.contains(node)).max()?;
+    let (what, quote) = (if panic { "Panic" } else { "Last error" }, printable(text, QUOTE_CHARS));
+    (!headline.contains(text.as_str())).then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
+}
+
+/// Quotes the most frequent error that the clients of the nodes received since the failure began.
+fn client_error(evidence: &Evidence, nodes: &[NodeId], checker: &str, began: Time) -> Option<String> {
+    let healed = evidence.history.phase_start(Phase::Recovery);
+    let period = match (checker, healed) {
+        ("recovery", Some(healed)) => healed..Time::MAX,
+        ("availability", Some(healed)) => began..healed,
+        _ => began..Time::MAX,
+    };
+    let mut errors = BTreeMap::<&str, usize>::new();
+    for operation in evidence.history.operations() {
+        if let Some(Completion::Fail { reason } | Completion::Info { reason }) = &operation.completion
+            && operation.node.is_some_and(|node| nodes.contains(&node))
+            && operation.completed_at.is_some_and(|at| period.contains(&at))
+        {
+            *errors.entry(reason).or_default() += 1;
+        }
+    }
+    let (reason, times) = errors.into_iter().max_by_key(|&(_, times)| times)?;
+    Some(format!(
+        "Most frequent error of the clients, {}: {}",
+        count(times, "time"),
+        printable(reason, QUOTE_CHARS)
+    ))
+}
+
+/// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote and log
+/// entries. A leader can lack a committed entry because its log was damaged before its election. A node can use a wrong
+/// configuration because a snapshot contained it. A damaged log can make a later vote or transfer wrong.
+const EITHER_FIRST: [[&str; 2]; 4] = [
+    ["durable-votes", "monotone"],
+    ["leader-completeness", "log-matching"],
+    ["membership", "snapshot-matches-log"],
+    ["elections", "log-matching"],
+];
+
+/// Puts the findings in causal order. The findings must be in the order of [`CHECKERS`](crate::CHECKERS). Only the pairs in
+/// [`EITHER_FIRST`] can change places: the violation that happened first is the cause.
+pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding]) {
+    for pair in EITHER_FIRST {
+        let violated = |checker: &str| {
+            let finding = findings.iter().position(|finding| finding.checker == checker)?;
+            let events = findings[finding].anomalies.first()?.events.iter().collect::<Vec<_>>();
+            Some((finding, times(evidence, &events).into_values().max()?))
+        };
+        if let (Some((first, at)), Some((second, earlier))) = (violated(pair[0]), violated(pair[1]))
+            && first < second
+            && earlier < at
+        {
+            findings[first..=second].rotate_right(1);
+        }
+    }
+}
+
+/// Changes the title `stale read or lost write` to `stale read` if the traces show that a replaced leader answered the
+/// read. A stale answer of a replaced leader does not indicate that the newer write was lost.
+pub(crate) fn refine_titles(evidence: &Evidence, findings: &mut [Finding]) {
+    for finding in findings {
+        let Finding { anomalies, summary, .. } = finding;
+        for anomaly in anomalies.iter_mut().filter(|anomaly| anomaly.title == STALE_READ_OR_LOST_WRITE) {
+            if Case::new(evidence, anomaly).replaced_leader().is_some() {
+                anomaly.title = STALE_READ.to_owned();
+            }
+        }
+        if let (Some(first), Some(rest)) = (anomalies.first(), summary.strip_prefix(STALE_READ_OR_LOST_WRITE))
+        {
+            *summary = format!("{}{rest}", first.title);
+        }
+    }
+}
+
+/// Returns whether the violations that `checker` finds are often caused by a node that lost stored data at a restart.
+fn depends_on_disk(checker: &str) -> bool {
+    matches!(
+        checker,
+        "durable-votes"
+            | "monotone"
+            | "durable-commit"
+            | "leader-completeness"
+            | "same-states"
+            | "lost-writes"
+    )
+}
+
+/// Returns the faults that can have triggered the violation that `checker` found at the time `at`, the most likely one
+/// first. They were in force between the first event of the violation and `at`, and affected the involved `nodes`.
+fn likely_faults<'a>(
+    evidence: &Evidence,
+    case: &'a Case<'_>,
+    checker: &str,
+    nodes: &[NodeId],
+    at: Time,
+) -> Vec<&'a Disturbance> {
+    let size = evidence.expectations.nodes.len();
+    let depends_on_disk = depends_on_disk(checker);
+    let from = match checker {
+        _ if COMPARE_AT_END.contains(&checker) => 0,
+        _ => case.first_event().max(at.saturating_sub(PERIOD_MAX_NS)),
+    };
+    let replaced = case.last_replaced(from, at);
+    let relevance = |fault: &&Disturbance| {
+        let concerns = |node: &NodeId| nodes.contains(node);
+        let effect = &fault.effect;
+        let only_skews = *effect == FaultEffect { skewed: effect.skewed.clone(), ..FaultEffect::default() };
+        if only_skews && !depends_on_time(checker) {
+            return None;
+        }
+        let lost_data = effect.lost_unsynced.iter().chain(&effect.wiped).any(concerns);
+        let restarted = lost_data || effect.down.iter().any(concerns);
+        // A fault that caused a leader change usually explains what clients observed afterwards.
+        let changed_leader = replaced.is_some_and(|(leader, elected)| {
+            fault.nodes.contains(&leader) && fault.touches(from, elected) && fault.began <= elected
+        });
+        let is_active = fault.ended.is_none_or(|ended| ended >= at);
+        // A compaction affects the watches on all nodes.
+        let concerns_nodes =
+            fault.nodes.iter().any(concerns) || (checker == "watch" && !effect.compacting.is_empty());
+        let cut_off = |node: &NodeId| effect.cut.iter().filter(|(_, to)| to == node).count();
+        let cuts_links = effect.cut.iter().any(|(from, to)| concerns(from) && concerns(to))
+            || nodes.iter().any(|node| cut_off(node) > 0 && 2 * cut_off(node) >= size);
+        let relevant = changed_leader || concerns_nodes || cuts_links;
+        let by_disk = (depends_on_disk && lost_data, depends_on_disk && restarted);
+        let rank = (by_disk, changed_leader, is_active && concerns_nodes, concerns_nodes, fault.began);
+        relevant.then_some(rank)
+    };
+    // A crash is not its own cause.
+    let earlier =
+        case.faults().iter().filter(|fault| fault.began <= at && !(fault.is_death() && checker == "crashes"));
+    let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
+    let last = ranked.last().map(|(_, fault)| *fault);
+    ranked.retain(|(_, fault)| fault.touches(from, at));
+    ranked.sort_by_key(|(relevance, _)| Reverse(*relevance));
+    let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
+    // A node can fail long after its last fault was healed.
+    if faults.is_empty() && OF_FAILURES.contains(&checker) {
+        faults.extend(last);
+    }
+    faults
+}
+
+/// Returns whether a skewed clock can cause the violations that `checker` finds. The safety of Raft does not depend on
+/// time (Raft paper, section 5.6), but leases do.
+fn depends_on_time(checker: &str) -> bool {
+    matches!(
+        checker,
+        "exclusion"
+            | "linearizable"
+            | "sequential"
+            | "staleness"
+            | "append"
+            | "recovery"
+            | "availability"
+            | "crashes"
+    )
+}
+
+/// Counts the faults of a run.
+fn all_faults(faults: &[Disturbance]) -> Option<String> {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for fault in faults {
+        *counts.entry(&fault.fault).or_default() += 1;
+    }
+    let counts = counts.into_iter().map(|(fault, count)| format!("{fault} {count}")).collect::<Vec<_>>();
+    (!counts.is_empty()).then(|| format!("Faults of the run: {}.", counts.join(", ")))
+}
+
+fn faults_sentence(evidence: &Evidence, faults: &[&Disturbance], at: Time) -> String {
+    let named = faults.iter().take(FAULTS_MAX).map(|fault| fault_phrase(evidence, fault, at));
+    let more = (faults.len() > FAULTS_MAX).then(|| format!("and {} more", faults.len() - FAULTS_MAX));
+    let label = if faults.len() == 1 { "Fault" } else { "Faults" };
+    format!("{label}: {}.", named.chain(more).collect::<Vec<_>>().join("; "))
+}
+
+fn fault_phrase(evidence: &Evidence, fault: &Disturbance, at: Time) -> String {
+    let (name, nodes, began) = (&fault.fault, names(&fault.nodes), seconds(fault.began));
+    if fault.is_death() {
+        return format!("{nodes} exited on its own at {began}");
+    }
+    if !fault.effect.lost_unsynced.is_empty() {
+        let lost = lost_data(evidence, fault);
+        let lost = if lost.is_empty() { String::new() } else { format!(" ({})", lost.join("; ")) };
+        return format!("{name} of {nodes} at {began}, which removed unsynced data{lost}");
+    }
+    match fault.ended {
+        Some(ended) if ended < at => format!("{name} of {nodes}, active from {began} to {}", seconds(ended)),
+        Some(_) | None => format!("{name} of {nodes}, active since {began}"),
+    }
+}
+
+/// Describes the data that files lost in a power loss, according to the evidence in the receipt of the fault. Returns
+/// at most [`LOSSES_MAX`] descriptions, and the number of the others.
+fn lost_data(evidence: &Evidence, fault: &Disturbance) -> Vec<String> {
+    let event = evidence.history.incidents().iter().find(|(index, _)| *index == fault.event);
+    let Some((_, Event::Fault { receipt, .. })) = event else { return Vec::new() };
+    let lost =
+        receipt.evidence.iter().filter(|seen| seen.source == "disk journal" && seen.seen.contains(" lost"));
+    let lost = lost.map(|seen| match seen.node {
+        Some(node) => format!("{node} {}", seen.seen),
+        None => seen.seen.clone(),
+    });
+    let mut lost = lost.collect::<Vec<_>>();
+    let more = lost.len().saturating_sub(LOSSES_MAX);
+    lost.truncate(LOSSES_MAX);
+    lost.extend((more > 0).then(|| format!("and {more} more")));
+    lost
+}
+
+/// Returns the times of the given events of the history and the traces.
+pub(crate) fn times(evidence: &Evidence, named: &[&EventRef]) -> BTreeMap<EventRef, Time> {
+    let history = &evidence.history;
+    let lines = lines_of(history.name(), named);
+    let is_named = |index| lines.contains(&history.line(index));
+    let of_history = history.recorded().filter(|(index, _)| is_named(*index));
+    let of_history = of_history.map(|(index, event)| (history.locate(index), event.time()));
+    let origin_ns = history.header().origin_ns;
+    let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(named));
+    let of_traces = of_traces.map(|(place, _)| (place.locate(), place.at_ns().saturating_sub(origin_ns)));
+    of_history.chain(of_traces).collect()
+}
+
+/// Converts a headline to a sentence. A headline begins with a lowercase letter, because it follows a title and a
+/// colon.
+fn sentence(headline: &str) -> String {
+    let headline = headline.trim_end_matches('.');
+    let first = headline.split(' ').next().unwrap_or_default();
+    // The names of nodes and processes, such as `n1` and `p6's`, keep their lowercase letter.
+    let is_word = !first.is_empty() && first.chars().all(|letter| letter.is_ascii_lowercase());
+    match headline.chars().next().filter(|_| is_word) {
+        Some(letter) => format!("{}{}.", letter.to_ascii_uppercase(), &headline[1..]),
+        None => format!("{headline}."),
+    }
+}

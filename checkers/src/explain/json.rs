@@ -1,0 +1,53 @@
+//! The file `findings.json`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::counterexample::Counterexample;
+use crate::evidence::Evidence;
+use crate::finding::{Anomaly, Finding, NotChecked, Verdict, not_checked, verdict};
+
+/// The version of `findings.json`.
+const FORMAT: u32 = 1;
+
+/// Returns the text of `findings.json`. The file contains the findings. The field `core` of each anomaly contains the
+/// counterexample.
+pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
+    #[derive(Serialize)]
+    struct File<'a> {
+        format: u32,
+        verdict: Verdict,
+        findings: Vec<FindingWithCores<'a>>,
+        not_checked: Vec<&'a NotChecked>,
+    }
+    #[derive(Serialize)]
+    struct FindingWithCores<'a> {
+        checker: &'a str,
+        verdict: Verdict,
+        summary: &'a str,
+        anomalies: Vec<AnomalyWithCore<'a>>,
+        checked: &'a BTreeMap<String, u64>,
+    }
+    #[derive(Serialize)]
+    struct AnomalyWithCore<'a> {
+        #[serde(flatten)]
+        anomaly: &'a Anomaly,
+        core: Counterexample,
+    }
+    let mut entries = Vec::new();
+    for Finding { checker, verdict, summary, anomalies, checked, .. } in findings {
+        let with_core = |anomaly| AnomalyWithCore { anomaly, core: Counterexample::of(evidence, anomaly) };
+        let anomalies = anomalies.iter().map(with_core).collect();
+        entries.push(FindingWithCores { checker, verdict: *verdict, summary, anomalies, checked });
+    }
+    let file = File {
+        format: FORMAT,
+        verdict: verdict(findings),
+        findings: entries,
+        not_checked: not_checked(findings),
+    };
+    let mut text = serde_json::to_string_pretty(&file).expect("findings have string keys only");
+    text.push('\n');
+    text
+}

@@ -1,0 +1,641 @@
+//! The history of a run: the operations of logical clients with their results, and the faults that were injected during
+//! the run.
+
+pub(crate) mod edn;
+mod effect;
+mod elements;
+pub(crate) mod event_ref;
+mod export;
+pub(crate) mod hash;
+pub(crate) mod json;
+pub(crate) mod keys;
+pub mod trace;
+
+mod import;
+
+mod operation;
+mod recording;
+mod rows;
+mod text;
+mod watch_event;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use effect::{Backup, FaultEffect};
+pub(crate) use elements::{elements, show};
+pub use event_ref::EventRef;
+pub use import::Format;
+pub(crate) use operation::{EventIndex, Recorded, is_update, is_write, phrase};
+pub use operation::{History, Operation};
+pub use recording::Recording;
+pub(crate) use recording::{Moment, Outcome as RecordedOutcome, RecordedOperation};
+pub use text::{Header, HistoryReader, write_line};
+pub(crate) use watch_event::revisions;
+pub use watch_event::{Revision, WatchEvent};
+
+/// The version of the history format.
+pub(crate) const FORMAT: u32 = 1;
+
+/// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
+/// changes.
+pub type Time = u64;
+
+/// A logical client that invokes one operation at a time. After an operation with an unknown outcome (`info`), the
+/// logical client invokes no further operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ProcessId(pub u32);
+
+/// A node of the cluster, printed as `n1`, `n2`, ….
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct NodeId(pub u16);
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.width().is_none() { write!(f, "n{}", self.0) } else { f.pad(&format!("n{}", self.0)) }
+    }
+}
+
+impl std::str::FromStr for NodeId {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.strip_prefix('n')
+            .and_then(|digits| digits.parse().ok())
+            .filter(|&number| number > 0)
+            .map(NodeId)
+            .ok_or_else(|| format!("`{text}` is not a node; nodes are named n1, n2, …"))
+    }
+}
+
+impl Serialize for NodeId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// A value in an operation. Workloads write each value to a register at most once, which makes histories easy to check.
+pub type Value = u64;
+
+/// An operation of a client. Each key is an independent object, and the workload determines the kind of object (see
+/// [`crate::model::Object`]). The operations have the same names as in Jepsen.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "f", rename_all = "kebab-case")]
+pub enum Op {
+    /// Read the whole object.
+    Read {
+        /// The key of the object.
+        key: String,
+    },
+    /// Overwrite the register.
+    Write {
+        /// The key of the register.
+        key: String,
+        /// The new value.
+        value: Value,
+    },
+    /// Set the register to `to` if it holds `from`.
+    Cas {
+        /// The key of the register.
+        key: String,
+        /// The expected value.
+        from: Value,
+        /// The new value.
+        to: Value,
+    },
+    /// Remove the key. After a delete, the register behaves as if no value had ever been written.
+    Delete {
+        /// The key of the register.
+        key: String,
+    },
+    /// Add to the end of the list.
+    Append {
+        /// The key of the list.
+        key: String,
+        /// The new last element.
+        value: Value,
+    },
+    /// Add an element to the set, or an amount to the counter.
+    Add {
+        /// The key of the set or counter.
+        key: String,
+        /// The element or the amount.
+        value: Value,
+    },
+    /// Add to the end of the queue.
+    Enqueue {
+        /// The key of the queue.
+        key: String,
+        /// The new last element.
+        value: Value,
+    },
+    /// Remove the first element of the queue.
+    Dequeue {
+        /// The key of the queue.
+        key: String,
+    },
+    /// Acquire the lock for the process. If the lock is not available in time, the result is `fail`.
+    Acquire {
+        /// The key of the lock.
+        key: String,
+    },
+    /// Release the lock.
+    Release {
+        /// The key of the lock.
+        key: String,
+    },
+    /// Become a candidate in the election, and wait until the process is elected. If the process is not elected in
+    /// time, the result is `fail`, and the process remains a candidate.
+    Campaign {
+        /// The key of the election.
+        key: String,
+    },
+    /// Give up the leadership.
+    Resign {
+        /// The key of the election.
+        key: String,
+    },
+    /// A transaction over lists: all steps take effect atomically.
+    Txn {
+        /// The steps, in order. The reply contains the results of the reads.
+        ops: Vec<MicroOp>,
+    },
+    /// Receive the next events of all registers. If no event arrives in time, the result is `fail`.
+    Watch {
+        /// The first revision whose event the client wants.
+        from: Revision,
+    },
+    /// Any other operation of a history that another tool recorded. Only a checker of [`crate::judge`] interprets it.
+    Other {
+        /// The name of the operation.
+        function: String,
+        /// The value of the request, as text.
+        value: String,
+    },
+}
+
+impl Op {
+    /// Returns the key of the object. Returns `None` for a transaction or a watch, which can access several keys.
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Op::Read { key }
+            | Op::Write { key, .. }
+            | Op::Cas { key, .. }
+            | Op::Delete { key }
+            | Op::Append { key, .. }
+            | Op::Add { key, .. }
+            | Op::Enqueue { key, .. }
+            | Op::Dequeue { key }
+            | Op::Acquire { key }
+            | Op::Release { key }
+            | Op::Campaign { key }
+            | Op::Resign { key } => Some(key),
+            Op::Txn { .. } | Op::Watch { .. } | Op::Other { .. } => None,
+        }
+    }
+
+    /// Returns the kind of the operation, without its arguments.
+    pub fn kind(&self) -> OpKind {
+        match self {
+            Op::Read { .. } => OpKind::Read,
+            Op::Write { .. } => OpKind::Write,
+            Op::Cas { .. } => OpKind::Cas,
+            Op::Delete { .. } => OpKind::Delete,
+            Op::Append { .. } => OpKind::Append,
+            Op::Add { .. } => OpKind::Add,
+            Op::Enqueue { .. } => OpKind::Enqueue,
+            Op::Dequeue { .. } => OpKind::Dequeue,
+            Op::Acquire { .. } => OpKind::Acquire,
+            Op::Release { .. } => OpKind::Release,
+            Op::Campaign { .. } => OpKind::Campaign,
+            Op::Resign { .. } => OpKind::Resign,
+            Op::Txn { .. } => OpKind::Txn,
+            Op::Watch { .. } => OpKind::Watch,
+            Op::Other { .. } => OpKind::Other,
+        }
+    }
+}
+
+/// Formats the operation without its key, for example `cas 1 2`, because the surrounding text usually names the key.
+impl fmt::Display for Op {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Op::Other { function, value } = self {
+            return write!(f, "{}", format!("{function} {value}").trim_end());
+        }
+        write!(f, "{}", self.kind())?;
+        match self {
+            Op::Write { value, .. }
+            | Op::Append { value, .. }
+            | Op::Add { value, .. }
+            | Op::Enqueue { value, .. } => write!(f, " {value}"),
+            Op::Cas { from, to, .. } => write!(f, " {from} {to}"),
+            Op::Watch { from } => write!(f, " from {from}"),
+            Op::Txn { ops } => ops.iter().enumerate().try_for_each(|(i, op)| {
+                let separator = if i == 0 { " " } else { ", " };
+                write!(f, "{separator}{op}")
+            }),
+            Op::Read { .. }
+            | Op::Delete { .. }
+            | Op::Dequeue { .. }
+            | Op::Acquire { .. }
+            | Op::Release { .. }
+            | Op::Campaign { .. }
+            | Op::Resign { .. }
+            | Op::Other { .. } => Ok(()),
+        }
+    }
+}
+
+/// One step of a transaction, written as in Jepsen. An append is `["append","x",1]`. A read is `["r","x",null]` in a
+/// request and `["r","x",[1,2]]` in a reply.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(into = "RawMicroOp", try_from = "RawMicroOp")]
+pub enum MicroOp {
+    /// Add to the end of a list.
+    Append {
+        /// The key of the list.
+        key: String,
+        /// The new last element.
+        value: Value,
+    },
+    /// Read a list.
+    Read {
+        /// The key of the list.
+        key: String,
+        /// The elements; `None` in a request.
+        values: Option<Vec<Value>>,
+    },
+}
+
+impl MicroOp {
+    /// Returns the key of the list.
+    pub fn key(&self) -> &str {
+        match self {
+            MicroOp::Append { key, .. } | MicroOp::Read { key, .. } => key,
+        }
+    }
+}
+
+impl fmt::Display for MicroOp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MicroOp::Append { key, value } => write!(f, "append {key} {value}"),
+            MicroOp::Read { key, values: None } => write!(f, "r {key}"),
+            MicroOp::Read { key, values: Some(values) } => write!(f, "r {key} {}", elements(values)),
+        }
+    }
+}
+
+/// The JSON form of a [`MicroOp`]: the function, the key, and the argument or the value that was read.
+type RawMicroOp = (String, String, Option<Argument>);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected a whole number or a list of whole numbers")]
+enum Argument {
+    One(Value),
+    Many(Vec<Value>),
+}
+
+impl From<MicroOp> for RawMicroOp {
+    fn from(op: MicroOp) -> RawMicroOp {
+        match op {
+            MicroOp::Append { key, value } => ("append".to_owned(), key, Some(Argument::One(value))),
+            MicroOp::Read { key, values } => ("r".to_owned(), key, values.map(Argument::Many)),
+        }
+    }
+}
+
+impl TryFrom<RawMicroOp> for MicroOp {
+    type Error = String;
+
+    fn try_from((function, key, argument): RawMicroOp) -> Result<MicroOp, String> {
+        match (function.as_str(), argument) {
+            ("append", Some(Argument::One(value))) => Ok(MicroOp::Append { key, value }),
+            ("r", None) => Ok(MicroOp::Read { key, values: None }),
+            ("r", Some(Argument::Many(values))) => Ok(MicroOp::Read { key, values: Some(values) }),
+            ("append", _) => Err("an append in a transaction needs one value".to_owned()),
+            ("r", Some(Argument::One(_))) => {
+                Err("a read in a transaction has null or a list of values".to_owned())
+            }
+            (unknown, _) => {
+                Err(format!("`{unknown}` is not an operation of a transaction; expected append or r"))
+            }
+        }
+    }
+}
+
+/// A kind of operation, as named in the field `f` of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OpKind {
+    /// [`Op::Read`].
+    Read,
+    /// [`Op::Write`].
+    Write,
+    /// [`Op::Cas`].
+    Cas,
+    /// [`Op::Delete`].
+    Delete,
+    /// [`Op::Append`].
+    Append,
+    /// [`Op::Add`].
+    Add,
+    /// [`Op::Enqueue`].
+    Enqueue,
+    /// [`Op::Dequeue`].
+    Dequeue,
+    /// [`Op::Acquire`].
+    Acquire,
+    /// [`Op::Release`].
+    Release,
+    /// [`Op::Campaign`].
+    Campaign,
+    /// [`Op::Resign`].
+    Resign,
+    /// [`Op::Txn`].
+    Txn,
+    /// [`Op::Watch`].
+    Watch,
+    /// [`Op::Other`].
+    Other,
+}
+
+impl OpKind {
+    /// Returns the name of the kind in the field `f` of a history.
+    pub fn name(self) -> &'static str {
+        match self {
+            OpKind::Read => "read",
+            OpKind::Write => "write",
+            OpKind::Cas => "cas",
+            OpKind::Delete => "delete",
+            OpKind::Append => "append",
+            OpKind::Add => "add",
+            OpKind::Enqueue => "enqueue",
+            OpKind::Dequeue => "dequeue",
+            OpKind::Acquire => "acquire",
+            OpKind::Release => "release",
+            OpKind::Campaign => "campaign",
+            OpKind::Resign => "resign",
+            OpKind::Txn => "txn",
+            OpKind::Watch => "watch",
+            OpKind::Other => "other",
+        }
+    }
+}
+
+impl fmt::Display for OpKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// The reply to a client after a successful operation (type `ok`).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "reply", rename_all = "kebab-case")]
+pub enum Reply {
+    /// The value that was read from a register or a counter; `null` if the key does not exist.
+    Read {
+        /// The value.
+        value: Option<Value>,
+    },
+    /// The elements that were read from a list or a set. The elements of a list are in the order of the list, and the
+    /// elements of a set are in any order.
+    ReadList {
+        /// The elements; empty if the key does not exist.
+        values: Vec<Value>,
+    },
+    /// The write took effect.
+    Write,
+    /// The compare-and-set took effect.
+    Swapped,
+    /// The compare-and-set had no effect, because the register did not hold the expected value.
+    NotSwapped {
+        /// The value that the register held instead of the expected value.
+        seen: Option<Value>,
+    },
+    /// Like [`Reply::NotSwapped`], but the system did not return the value that the register held.
+    Mismatch,
+    /// The key was deleted.
+    Delete,
+    /// The element was added to the list.
+    Append,
+    /// The element was added to the set, or the amount to the counter.
+    Add,
+    /// The element was added to the queue.
+    Enqueue,
+    /// The removed element; `null` if the queue was empty.
+    Dequeue {
+        /// The element.
+        value: Option<Value>,
+    },
+    /// The process has acquired the lock.
+    Acquire,
+    /// The process has released the lock.
+    Release,
+    /// The process was elected.
+    Elected {
+        /// The fencing token: a number that increases with each new leader. Other processes use the fencing token to
+        /// reject requests of earlier leaders.
+        token: Value,
+    },
+    /// The process led until it resigned.
+    Resigned,
+    /// The process no longer led when it resigned, because its session had expired at an unknown time.
+    Deposed,
+    /// The transaction took effect.
+    Txn {
+        /// The steps of the transaction, with the results of its reads.
+        ops: Vec<MicroOp>,
+    },
+    /// All events from the requested revision up to the last event in this reply.
+    Events {
+        /// The events, in the order in which the client received them.
+        events: Vec<WatchEvent>,
+    },
+    /// The watch was refused, because a compaction has discarded the requested revision.
+    Compacted {
+        /// The oldest revision from which a watch can start.
+        revision: Revision,
+    },
+    /// The reply to an [`Op::Other`].
+    Other {
+        /// The value of the reply, as text; empty if the reply has no value.
+        value: String,
+    },
+}
+
+/// The beginning of the reason of a completion, if the node reported success, but its response contains no valid result. The
+/// data of the node may be corrupt, so the run is not valid. This text is part of the history format.
+pub const INVALID_RESPONSE: &str = "invalid response";
+
+/// The result of an operation, as far as the client knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "kebab-case")]
+pub enum Completion {
+    /// The operation took effect.
+    Ok(Reply),
+    /// The operation had no effect and never will.
+    Fail {
+        /// The reason.
+        reason: String,
+    },
+    /// The outcome is unknown: the operation may have taken effect already, may take effect later, or may never take
+    /// effect.
+    Info {
+        /// The reason why the outcome is unknown.
+        reason: String,
+    },
+}
+
+/// One event of a history. A history lists the events in the order in which they were recorded, and their times never
+/// decrease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A client is about to send a request.
+    Invoke {
+        /// The time just before the request was sent.
+        time: Time,
+        /// The client process.
+        process: ProcessId,
+        /// The node that receives the request.
+        node: Option<NodeId>,
+        /// The operation.
+        op: Op,
+    },
+    /// A client received a reply or gave up.
+    Complete {
+        /// The time just after the client received the reply or gave up.
+        time: Time,
+        /// The client process.
+        process: ProcessId,
+        /// The result.
+        completion: Completion,
+    },
+    /// The nemesis injected or healed a fault.
+    Fault {
+        /// The time when the nemesis had collected all evidence of the injection or heal.
+        time: Time,
+        /// The time when the fault or heal started to take effect. `began` is never later than `time`, because the
+        /// nemesis collects the evidence between these two times.
+        began: Time,
+        /// The number of the injection. The heal of an injection has the same number as the injection. `None` for the
+        /// final heal of all faults, and in histories of earlier versions.
+        injection: Option<usize>,
+        /// The name of the fault, as in `harness list faults`.
+        fault: String,
+        /// Whether the nemesis injected or healed the fault.
+        phase: FaultPhase,
+        /// The affected nodes.
+        nodes: Vec<NodeId>,
+        /// The outcome, with evidence.
+        receipt: Receipt,
+        /// The effect of the fault on the cluster from its injection to its heal. For a heal, the effect is empty.
+        effect: Box<FaultEffect>,
+    },
+    /// A node exited on its own.
+    Death {
+        /// The time when the harness noticed the death.
+        time: Time,
+        /// The node.
+        node: NodeId,
+        /// The exit status as text: `signal 6 (SIGABRT)`, `exit status 101`.
+        status: String,
+        /// Whether a panic or a crash of the node caused the exit. False if the node exited for another reason, for
+        /// example because the disk was full.
+        crash: bool,
+        /// The last lines of the node's log output.
+        log: Vec<String>,
+    },
+    /// A node logged an error or a panic. Of the errors, a history contains at most one per node and second.
+    NodeError {
+        /// The time when the harness recorded the line.
+        time: Time,
+        /// The node.
+        node: NodeId,
+        /// Whether a thread of the node panicked. The process may still be running.
+        panic: bool,
+        /// The line of the log; for a panic, also the next line.
+        text: String,
+    },
+    /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
+    Overload {
+        /// The end of the measurement.
+        time: Time,
+        /// The end of the previous measurement.
+        began: Time,
+        /// The real time of the computation, divided by its processor time.
+        slowdown: u32,
+    },
+    /// A phase of the run begins.
+    Phase {
+        /// The time when the phase begins.
+        time: Time,
+        /// The phase.
+        phase: Phase,
+    },
+}
+
+/// The phases of a run, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// Clients send operations while the nemesis injects faults.
+    Drive,
+    /// All faults have been healed, and clients continue to send operations. Every node must serve clients again.
+    Recovery,
+    /// Clients read every key through every node.
+    FinalReads,
+    /// The run has ended as planned. If a history does not contain the phase `End`, the run was interrupted.
+    End,
+}
+
+/// What the nemesis did with a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FaultPhase {
+    /// The nemesis injected the fault.
+    Inject,
+    /// The nemesis healed the fault.
+    Heal,
+}
+
+/// The outcome of an injection or heal, with evidence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// Whether the injection or heal worked.
+    pub outcome: Outcome,
+    /// Observations that show the outcome, from sources other than the code that injected the fault.
+    pub evidence: Vec<Evidence>,
+}
+
+/// Whether an injection or heal worked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// The evidence shows that the injection or heal worked.
+    Installed,
+    /// The injection or heal was not attempted. The evidence contains the reason (no such target, node already down,
+    /// …).
+    Skipped,
+    /// The injection or heal was attempted, but the evidence does not show that it worked.
+    Indeterminate,
+}
+
+/// One observation about the outcome of an injection or heal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evidence {
+    /// The source: `/proc/1234/stat`, `switch counters n1→n2`, `waitid`.
+    pub source: String,
+    /// The observed node, if the observation concerns only one node.
+    pub node: Option<NodeId>,
+    /// The observed value.
+    pub seen: String,
+}

@@ -1,0 +1,214 @@
+//! Excuses: the reasons why a correct cluster may fail to serve clients for a long time. An excuse applies only if the
+//! evidence of the run shows that its conditions were met.
+//!
+//! A setting that prevents a connected majority from electing a leader is not an excuse, but the cause of a violation.
+//! [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::connectivity::Period;
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
+use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
+use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Trace, TraceEvent};
+use crate::history::{FaultEffect, NodeId, Time};
+use crate::liveness::measures::candidacies;
+use crate::raft::log_view::LogView;
+
+/// A disk hangs if a sync takes at least this number of election timeouts. Followers can notice that, like a leader that has
+/// stopped.
+const HANG_TIMEOUTS: u64 = 3;
+/// The number of election timeouts that a node gets to catch up after a fault.
+const CATCH_UP_TIMEOUTS: u64 = 5;
+
+/// A reason why a correct cluster may fail to serve clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Excuse {
+    /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected (Raft paper,
+    /// section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
+    ConstrainedElection,
+    /// There is neither a connected majority nor a star (Raft paper, section 2).
+    NoMajority,
+    /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
+    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no excuse.
+    FaultyLeader,
+    /// The description of the system declares the outage.
+    Known(KnownLimit),
+}
+
+impl Excuse {
+    /// Returns the excuse as a clause.
+    pub(crate) fn reason(self, expected: &Expectations) -> String {
+        match self {
+            Self::ConstrainedElection => {
+                "only nodes whose logs may be outdated reached a majority".to_owned()
+            }
+            Self::NoMajority => "there was no connected majority".to_owned(),
+            Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
+            Self::Known(limit) => format!("a known limit of the system: {}", expected.known_limits[&limit]),
+        }
+    }
+}
+
+/// A period in which the cluster did not serve clients, with its context.
+pub(crate) struct Outage<'a> {
+    pub(crate) evidence: &'a Evidence,
+    pub(crate) period: &'a Period,
+    pub(crate) majority: Option<BTreeSet<NodeId>>,
+    pub(crate) from: Time,
+    pub(crate) until: Time,
+    /// The election timeout.
+    pub(crate) election: Time,
+}
+
+impl Outage<'_> {
+    /// Returns the first excuse that applies.
+    pub(crate) fn excuse(&self) -> Option<Excuse> {
+        let period = self.period;
+        let mut could_lead = period.could_lead().peekable();
+        if period.connected_majority().is_none()
+            && could_lead.peek().is_some()
+            && could_lead.all(|node| self.lacks_committed(node) || self.may_be_behind(node))
+        {
+            return Some(Excuse::ConstrainedElection);
+        }
+        let Some(majority) = &self.majority else { return Some(Excuse::NoMajority) };
+        let hangs =
+            |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
+        let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
+        let received = |node: NodeId| majority.iter().any(|&other| period.receives_from(other, node));
+        let faulty = period.running.intersection(&period.faulty).copied();
+        if faulty
+            .filter(|&node| received(node) && !cannot_store(node))
+            .any(|node| self.led_or_campaigned(node))
+        {
+            return Some(Excuse::FaultyLeader);
+        }
+        let applies = |limit: &&KnownLimit| match limit {
+            KnownLimit::PartialPartition => period.is_partially_partitioned(),
+            KnownLimit::FaultyDisk => !period.disks.is_empty(),
+        };
+        self.evidence.expectations.known_limits.keys().find(applies).map(|&limit| Excuse::Known(limit))
+    }
+
+    fn trace(&self, node: NodeId) -> Option<&Trace> {
+        self.evidence.traces.iter().find(|trace| trace.node() == node)
+    }
+
+    fn time(&self, at_ns: u64) -> Time {
+        at_ns.saturating_sub(self.evidence.history.header().origin_ns)
+    }
+
+    /// Returns the events of a trace until the end of the outage.
+    fn until_end<'a>(&'a self, trace: &'a Trace) -> impl Iterator<Item = (Time, &'a TraceEvent)> {
+        let events = trace.lines().iter().map(|line| (self.time(line.at_ns), &line.event));
+        events.take_while(|(at, _)| *at <= self.until)
+    }
+
+    /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote because of its
+    /// log.
+    fn lacks_committed(&self, node: NodeId) -> bool {
+        let mut log = LogView::default();
+        self.trace(node).into_iter().for_each(|trace| {
+            self.until_end(trace).for_each(|(_, event)| log.follow(event));
+        });
+        let events = || self.evidence.traces.iter().flat_map(|trace| self.until_end(trace));
+        let committed = events().filter_map(|(_, event)| match event {
+            TraceEvent::Commit { index, entry_term, .. } => Some((*index, *entry_term)),
+            _ => None,
+        });
+        let is_behind = committed.max().is_some_and(|(index, term)| {
+            log.last().is_some_and(|last| last < index) || log.term(index).is_some_and(|held| held != term)
+        });
+        let is_refused = |(at, event): (Time, &TraceEvent)| {
+            let TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { candidate, answer, .. }) = event
+            else {
+                return false;
+            };
+            at >= self.from && *candidate == node && *answer == PreVoteAnswer::LogBehind
+        };
+        is_behind || events().any(is_refused)
+    }
+
+    /// Returns whether the traces do not show the log of the node, and a fault has recently kept entries from it.
+    fn may_be_behind(&self, node: NodeId) -> bool {
+        let recently = self.period.from.saturating_sub(self.election.saturating_mul(CATCH_UP_TIMEOUTS));
+        let hinders = |effect: &FaultEffect| {
+            [&effect.down, &effect.stopped, &effect.impaired, &effect.faulty_disk]
+                .iter()
+                .any(|nodes| nodes.contains(&node))
+                || effect.cut.iter().any(|&(from, to)| from == node || to == node)
+        };
+        !self.evidence.expectations.trace_coverage.is_everything()
+            && disturbances(self.evidence)
+                .iter()
+                .any(|fault| fault.touches(recently, self.period.from) && hinders(&fault.effect))
+    }
+
+    fn leaders(&self) -> Vec<LeadershipInterval> {
+        let mut leaders = leadership_intervals(self.evidence);
+        leaders.retain(|interval| interval.from <= self.until && interval.until >= self.from);
+        leaders
+    }
+
+    /// Returns the number of campaigns of each node during the outage.
+    fn campaigns(&self) -> BTreeMap<NodeId, usize> {
+        let within = |trace: &Trace| {
+            let times = candidacies(trace).map(|at| self.time(at));
+            times.filter(|at| (self.from..=self.until).contains(at)).count()
+        };
+        let all = self.evidence.traces.iter().map(|trace| (trace.node(), within(trace)));
+        all.filter(|(_, times)| *times > 0).collect()
+    }
+
+    /// Returns whether the node led or campaigned during the outage. Also returns true if the traces do not show
+    /// leaders and campaigns.
+    fn led_or_campaigned(&self, node: NodeId) -> bool {
+        !self.evidence.expectations.trace_coverage.covers(TraceCoverage::Leadership)
+            || self.evidence.traces.is_empty()
+            || self.leaders().iter().any(|interval| interval.node == node)
+            || self.campaigns().contains_key(&node)
+    }
+
+    /// Describes what prevented the connected majority from serving clients, as far as the traces show the reason.
+    pub(crate) fn cause(&self) -> Vec<String> {
+        let mut refusals: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for trace in &self.evidence.traces {
+            let refused = self.until_end(trace).filter(|(at, event)| {
+                let TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { answer, .. }) = event else {
+                    return false;
+                };
+                *at >= self.from && *answer == PreVoteAnswer::LeaderAlive
+            });
+            refusals.insert(trace.node(), refused.count());
+        }
+        let could_lead: BTreeSet<NodeId> = self.period.could_lead().collect();
+        let mut text = Vec::new();
+        for LeadershipInterval { node: leader, term, .. } in self.leaders() {
+            if could_lead.contains(&leader) {
+                text.push(format!(
+                    "{leader} led term {term} during this time and was connected with a majority"
+                ));
+                continue;
+            }
+            let refusing = refusals.iter().filter(|(node, times)| {
+                **times > 0 && **node != leader && self.period.receives_from(**node, leader)
+            });
+            let refusing: Vec<String> =
+                refusing.map(|(node, times)| format!("{node} rejected {times} PreVotes")).collect();
+            if !refusing.is_empty() {
+                text.push(format!(
+                    "{} because of heartbeats from {leader}, which led term {term} without reaching a majority; \
+                     with CheckQuorum, such a leader steps down (Raft thesis, section 6.2)",
+                    refusing.join(", ")
+                ));
+            }
+        }
+        let campaigns: Vec<String> =
+            self.campaigns().iter().map(|(node, times)| format!("{node} {times}")).collect();
+        if !campaigns.is_empty() {
+            text.push(format!("campaigns during this time: {}", campaigns.join(", ")));
+        }
+        text
+    }
+}

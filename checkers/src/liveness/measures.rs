@@ -1,0 +1,271 @@
+//! Measures: numbers about a run that can be compared between runs, such as the rise of the term, the number of
+//! leader changes, or the longest time without a write.
+//!
+//! A measure is not a verdict. The measured time begins when the clients and the nemesis start, after the setup of the
+//! cluster.
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::lost_writes::LostWrites;
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::leadership::leadership_intervals;
+use crate::evidence::{Evidence, TraceCoverage};
+use crate::finding::{Budget, Checker};
+use crate::history::trace::{DiagnosticEvent, Role, Term, Trace, TraceEvent};
+use crate::history::{Completion, History, Phase, Time, is_write};
+
+/// One number about a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Measure {
+    /// The name of the measure in tables and JSON. If the measure has a unit, the name ends with the unit.
+    pub name: &'static str,
+    /// A one-line description.
+    pub about: &'static str,
+    /// Computes the value; `None` if the run does not contain the data.
+    of: fn(&Run<'_>) -> Option<f64>,
+}
+
+/// All measures, in the order in which tables show them.
+pub const MEASURES: &[Measure] = &[
+    Measure {
+        name: "term_rise",
+        about: "increase of the highest term of any node",
+        of: |run| run.traced(Run::term_rise),
+    },
+    Measure {
+        name: "leader_changes",
+        about: "elections won",
+        of: |run| {
+            run.traced(|run| run.count(|event| matches!(event, TraceEvent::Role { role: Role::Leader, .. })))
+        },
+    },
+    Measure {
+        name: "elections",
+        about: "campaigns: votes of nodes for themselves",
+        of: |run| run.voted(Run::elections),
+    },
+    Measure {
+        name: "votes",
+        about: "votes, including those of candidates for themselves",
+        of: |run| run.voted(|run| run.count(is_vote)),
+    },
+    Measure {
+        name: "leaderless_ms",
+        about: "time without a running node that considers itself leader, until the final heal",
+        of: |run| run.traced(Run::leaderless_ms),
+    },
+    Measure {
+        name: "two_leaders_ms",
+        about: "time with several running nodes that consider themselves leader, until the final heal",
+        of: |run| run.traced(Run::two_leaders_ms),
+    },
+    Measure {
+        name: "write_gap_ms",
+        about: "the longest time without an acknowledged write on any node",
+        of: |run| Some(run.write_gap_ms(run.began)),
+    },
+    Measure {
+        name: "outage_ms",
+        about: "like write_gap_ms, but without the gaps that ended before the first fault",
+        of: |run| {
+            let first_fault = disturbances(run.evidence).iter().map(|known| known.began).min()?;
+            Some(run.write_gap_ms(first_fault))
+        },
+    },
+    Measure {
+        name: "stable_after_ms",
+        about: "time from the last heal to the last won election; 0 if there was no election after the heal",
+        of: |run| run.traced(Run::stable_after_ms),
+    },
+    Measure { name: "ok_operations", about: "acknowledged operations", of: |run| Some(run.ok_operations()) },
+    Measure {
+        name: "checked_writes",
+        about: "acknowledged writes whose keys were read at the end",
+        of: |run| run.writes("acknowledged writes"),
+    },
+    Measure {
+        name: "lost_writes",
+        about: "checked writes that the final reads through all nodes missed",
+        of: |run| run.writes("lost writes"),
+    },
+];
+
+/// Returns the measure called `name`.
+pub fn find(name: &str) -> Option<&'static Measure> {
+    MEASURES.iter().find(|measure| measure.name == name)
+}
+
+/// A measure and its value.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Measured {
+    /// The name of the measure.
+    pub measure: String,
+    /// The value; `None` if the run does not contain the data, for example without traces.
+    pub value: Option<f64>,
+}
+
+/// Computes every measure of a run, in time linear in the size of the evidence.
+pub fn measure(evidence: &Evidence) -> Vec<Measured> {
+    let history = &evidence.history;
+    let began = history.phase_start(Phase::Drive).unwrap_or(0);
+    let ended = history.phase_start(Phase::FinalReads).unwrap_or_else(|| history.last_time());
+    let run = Run { evidence, began, ended, origin_ns: history.header().origin_ns };
+    MEASURES
+        .iter()
+        .map(|measure| Measured { measure: measure.name.to_owned(), value: (measure.of)(&run) })
+        .collect()
+}
+
+/// A run, and the period in which the run is measured.
+struct Run<'a> {
+    evidence: &'a Evidence,
+    began: Time,
+    ended: Time,
+    origin_ns: u64,
+}
+
+impl Run<'_> {
+    /// Computes a value from the traces. Without traces, the value is unknown (`None`) instead of 0.
+    fn traced(&self, of: impl Fn(&Self) -> f64) -> Option<f64> {
+        let shows_leaders = self.evidence.expectations.trace_coverage != TraceCoverage::Nothing;
+        (shows_leaders && !self.evidence.traces.is_empty()).then(|| of(self))
+    }
+
+    /// Computes a value from the votes in the traces. If the traces contain no votes, the value is unknown (`None`)
+    /// instead of 0.
+    fn voted(&self, of: impl Fn(&Self) -> f64) -> Option<f64> {
+        let shows_votes = self.evidence.expectations.trace_coverage.is_everything()
+            || self.events().any(|(_, event)| is_vote(event));
+        self.traced(of).filter(|_| shows_votes)
+    }
+
+    fn history(&self) -> &History {
+        &self.evidence.history
+    }
+
+    /// Returns all trace events with their times, on the clock of the history.
+    fn events(&self) -> impl Iterator<Item = (Time, &TraceEvent)> {
+        let origin_ns = self.origin_ns;
+        let lines = self.evidence.traces.iter().flat_map(Trace::lines);
+        lines.map(move |line| (line.at_ns.saturating_sub(origin_ns), &line.event))
+    }
+
+    fn count(&self, matches: impl Fn(&TraceEvent) -> bool) -> f64 {
+        let within = self.events().filter(|(at, _)| (self.began..=self.ended).contains(at));
+        within.filter(|(_, event)| matches(event)).count() as f64
+    }
+
+    /// Counts the campaigns. Each vote of a node for itself counts as one campaign. Role changes are not counted,
+    /// because a candidate that times out campaigns again without changing its role.
+    fn elections(&self) -> f64 {
+        let of = |trace: &Trace| {
+            let times = candidacies(trace).map(|at_ns| at_ns.saturating_sub(self.origin_ns));
+            times.filter(|at| (self.began..=self.ended).contains(at)).count()
+        };
+        self.evidence.traces.iter().map(of).sum::<usize>() as f64
+    }
+
+    fn term_rise(&self) -> f64 {
+        let highest = |until: Time| {
+            let terms = self.events().filter(|(at, _)| *at <= until).filter_map(|(_, event)| term_of(event));
+            terms.max().unwrap_or(0)
+        };
+        (highest(self.ended) - highest(self.began)) as f64
+    }
+
+    fn leaderless_ms(&self) -> f64 {
+        let until = self.history().phase_start(Phase::Recovery).unwrap_or(self.ended);
+        let intervals = leadership_intervals(self.evidence);
+        let (mut led_until, mut leaderless) = (self.began, 0);
+        for interval in intervals {
+            let (from, end) = (interval.from.min(until), interval.until.min(until));
+            leaderless += from.saturating_sub(led_until);
+            led_until = led_until.max(end);
+        }
+        millis(leaderless + until.saturating_sub(led_until))
+    }
+
+    fn two_leaders_ms(&self) -> f64 {
+        let until = self.history().phase_start(Phase::Recovery).unwrap_or(self.ended);
+        let (mut led_until, mut shared_until, mut shared) = (0, self.began, 0);
+        for interval in leadership_intervals(self.evidence) {
+            // Count the part of this interval during which an earlier leader still led, without the time that was
+            // already counted.
+            let (from, end) = (interval.from.max(shared_until), interval.until.min(led_until).min(until));
+            shared += end.saturating_sub(from);
+            shared_until = shared_until.max(end);
+            led_until = led_until.max(interval.until);
+        }
+        millis(shared)
+    }
+
+    /// Returns the longest gap between acknowledged writes that ends at `since` or later.
+    fn write_gap_ms(&self, since: Time) -> f64 {
+        let mut acknowledged = vec![self.began];
+        let writes = self.history().operations().iter().filter(|operation| is_write(operation));
+        acknowledged.extend(writes.filter_map(|operation| operation.completed_at));
+        acknowledged.retain(|at| (self.began..=self.ended).contains(at));
+        acknowledged.push(self.ended);
+        acknowledged.sort_unstable();
+        let gaps = acknowledged.windows(2).filter(|pair| pair[1] >= since);
+        millis(gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or(0))
+    }
+
+    fn stable_after_ms(&self) -> f64 {
+        let healed = disturbances(self.evidence).iter().filter_map(|known| known.ended).max();
+        let Some(healed) = healed else { return 0.0 };
+        let won = self.events().filter(|(at, event)| {
+            matches!(event, TraceEvent::Role { role: Role::Leader, .. }) && *at <= self.ended
+        });
+        let last = won.map(|(at, _)| at).max().unwrap_or(0);
+        millis(last.saturating_sub(healed))
+    }
+
+    /// Returns a count of the checker `lost-writes`, or `None` if this checker cannot judge the run.
+    fn writes(&self, kind: &str) -> Option<f64> {
+        let finding =
+            LostWrites.applies(self.evidence).then(|| LostWrites.check(self.evidence, Budget::default()))?;
+        finding.checked.get(kind).map(|&count| count as f64)
+    }
+
+    fn ok_operations(&self) -> f64 {
+        let operations = self.history().operations().iter();
+        operations.filter(|operation| matches!(operation.completion, Some(Completion::Ok(_)))).count() as f64
+    }
+}
+
+fn is_vote(event: &TraceEvent) -> bool {
+    matches!(event, TraceEvent::Vote { .. })
+}
+
+/// Returns the times when a node voted for itself, on the clock of its trace.
+pub(crate) fn candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
+    let is_own_vote = |event: &TraceEvent| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == trace.node());
+    trace.lines().iter().filter(move |line| is_own_vote(&line.event)).map(|line| line.at_ns)
+}
+
+/// Returns the times when a node requested PreVotes. If a trace contains only role changes, repeated PreVote requests
+/// in the same role count as one request.
+pub(crate) fn pre_candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
+    let is_pre_vote = |event: &TraceEvent| {
+        matches!(
+            event,
+            TraceEvent::Diagnostic(DiagnosticEvent::PreVote { .. })
+                | TraceEvent::Role { role: Role::PreCandidate, .. }
+        )
+    };
+    trace.lines().iter().filter(move |line| is_pre_vote(&line.event)).map(|line| line.at_ns)
+}
+
+fn term_of(event: &TraceEvent) -> Option<Term> {
+    match *event {
+        TraceEvent::Boot { term, .. } | TraceEvent::Term { term } | TraceEvent::Role { term, .. } => {
+            Some(term)
+        }
+        _ => None,
+    }
+}
+
+fn millis(time: Time) -> f64 {
+    time as f64 / 1e6
+}

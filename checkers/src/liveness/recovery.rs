@@ -1,0 +1,245 @@
+//! Recovery: after all faults are healed, every node serves clients again within a time limit.
+//!
+//! A cluster that does nothing violates no safety property, so this checker checks liveness separately. The time limit
+//! starts when the last fault has been healed, because a fault can prevent the cluster from serving clients.
+//!
+//! A node has recovered when it acknowledges a write and answers a read. Reads do not suffice, because a node that is cut off from its cluster
+//! for good may still answer them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::Evidence;
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::overload::counted_between;
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
+use crate::text::{count, seconds};
+
+pub(crate) struct Recovery;
+
+impl Checker for Recovery {
+    fn name(&self) -> &'static str {
+        "recovery"
+    }
+
+    fn about(&self) -> &'static str {
+        "within a time limit after the heal, every node acknowledges a write and answers a read"
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let history = &evidence.history;
+        let expected = &evidence.expectations;
+        let Some(healed_at) = history.phase_start(Phase::Recovery) else {
+            return Finding::new(self, Verdict::Unknown, "the run ended before its recovery phase");
+        };
+        if expected.nodes.is_empty() {
+            return Finding::new(self, Verdict::Unknown, "the plan contains no nodes that should recover");
+        }
+        let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
+        // The final reads begin when the harness has waited for the whole limit.
+        let cut_short = history.phase_start(Phase::FinalReads).is_none()
+            && counted_between(history, healed_at, history.last_time()) < limit;
+        let deadline = Deadline { history, healed_at, limit, cut_short };
+
+        let only_writer = only_writer(evidence, healed_at);
+        let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for &node in &expected.nodes {
+            let requests = history.operations().iter().filter(|operation| {
+                operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
+            });
+            late.extend(deadline.without_reads(node, requests.clone()));
+            let updates = requests.clone().filter(|operation| is_update(operation)).count();
+            // Workloads with locks have no updates that must succeed.
+            let must_write = updates > 0 && only_writer.is_none();
+            let (what, requests) = match must_write {
+                true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
+                false => ("request", requests.collect()),
+            };
+            let succeeded = requests
+                .iter()
+                .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
+            let first = succeeded.filter_map(|request| request.completed_at).min();
+            served.extend(first.map(|at| (node, at)));
+            let (title, line) = match deadline.judge(first) {
+                Served::InTime => continue,
+                Served::Undecided => {
+                    undecided.push(node.to_string());
+                    continue;
+                }
+                Served::Late(took) => (
+                    "node did not recover in time",
+                    format!(
+                        "{node} served its first {what} {} after the heal, the limit is {}",
+                        seconds(took),
+                        seconds(limit)
+                    ),
+                ),
+                Served::Never => (
+                    "node did not recover",
+                    format!(
+                        "{node} served 0 of {} within {} after the heal at {}",
+                        count(requests.len(), what),
+                        seconds(limit),
+                        seconds(healed_at)
+                    ),
+                ),
+            };
+            let mut anomaly = deadline.anomaly(title, line, Some(node));
+            let failed = requests.iter().rfind(|request| request.reply().is_none());
+            anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
+            late.push(anomaly);
+        }
+        let first_write = history.operations().iter().filter(|operation| is_write(operation));
+        let first_write =
+            first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
+        match deadline.judge(first_write) {
+            Served::InTime => {}
+            Served::Late(took) => late.push(deadline.anomaly(
+                "writes did not recover in time",
+                format!(
+                    "the first write succeeded {} after the heal, the limit is {}",
+                    seconds(took),
+                    seconds(limit)
+                ),
+                None,
+            )),
+            Served::Never => late.push(deadline.anomaly(
+                "writes did not recover",
+                format!("no write succeeded within {} after the heal", seconds(limit)),
+                None,
+            )),
+            Served::Undecided => undecided.push("writes".to_owned()),
+        }
+
+        let boot = history.phase_start(Phase::Drive).unwrap_or(0);
+        let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
+            let summary = format!(
+                "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
+                seconds(limit),
+                seconds(boot)
+            );
+            Finding::new(self, Verdict::Unknown, summary)
+        } else if late.is_empty() && !undecided.is_empty() {
+            let summary = format!(
+                "the run ended {} after the heal, before these nodes had recovered: {}",
+                seconds(history.last_time() - healed_at),
+                undecided.join(", ")
+            );
+            Finding::new(self, Verdict::Unknown, summary)
+        } else {
+            let slowest = served.iter().max_by_key(|(_, at)| **at);
+            let valid = slowest.map_or_else(String::new, |(node, &at)| {
+                format!(
+                    "{} served requests again, {node} last, {} after the heal",
+                    count(expected.nodes.len(), "node"),
+                    seconds(at - healed_at)
+                )
+            });
+            let found = late.len();
+            Finding::from_anomalies(self, late, found, valid)
+        };
+        let finding = match only_writer {
+            Some(node) => {
+                let missing = format!("before the first fault, only {node} accepted writes");
+                finding.without("every node accepts writes again", &missing)
+            }
+            None => finding,
+        };
+        served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
+            finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
+        })
+    }
+}
+
+/// Returns the only node that accepted writes before the first fault, if other nodes refused them. The followers of such a
+/// system do not forward writes.
+fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
+    let first_fault = disturbances(evidence).first().map_or(healed_at, |fault| fault.began);
+    let operations = evidence.history.operations().iter();
+    let early = operations.take_while(|operation| operation.invoked_at < first_fault);
+    let updates =
+        early.filter(|update| is_update(update) && update.completed_at.is_some_and(|at| at < first_fault));
+    let asked: BTreeSet<NodeId> = updates
+        .clone()
+        .filter(|update| is_write(update) || update.reply().is_none())
+        .filter_map(|update| update.node)
+        .collect();
+    let accepted = updates.filter(|update| is_write(update));
+    let writers: BTreeSet<NodeId> = accepted.filter_map(|update| update.node).collect();
+    writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
+}
+
+/// A boot that takes longer than these 30 s indicates a slow system or an overloaded machine.
+const SLOW_BOOT: Time = 30_000_000_000;
+/// After a slow boot, a late recovery is a violation only if the limit is at least so many times as long as the boot. A
+/// restart takes longer than the boot, because the node competes with the clients and the other nodes for processors.
+const BOOTS_PER_RECOVERY: u64 = 3;
+
+/// The time limit for the recovery, with the data for the check.
+struct Deadline<'a> {
+    history: &'a History,
+    healed_at: Time,
+    limit: Time,
+    /// Whether the history ends before the time limit.
+    cut_short: bool,
+}
+
+/// Whether a node or the whole cluster served clients within the time limit.
+enum Served {
+    InTime,
+    /// Clients were served only after the time limit. The value is the time between the heal and the first success.
+    Late(Time),
+    Never,
+    /// Clients were not served, but the history ends before the time limit. So there is no verdict.
+    Undecided,
+}
+
+impl Deadline<'_> {
+    fn judge(&self, at: Option<Time>) -> Served {
+        match at {
+            Some(at) if counted_between(self.history, self.healed_at, at) <= self.limit => Served::InTime,
+            Some(at) => Served::Late(at - self.healed_at),
+            None if self.cut_short => Served::Undecided,
+            None => Served::Never,
+        }
+    }
+
+    /// Reports a node that serves other requests, but has failed all reads until the end of the limit.
+    fn without_reads<'a>(
+        &self,
+        node: NodeId,
+        requests: impl Iterator<Item = &'a Operation>,
+    ) -> Option<Anomaly> {
+        let (reads, others): (Vec<_>, Vec<_>) =
+            requests.partition(|request| matches!(request.op, Op::Read { .. }));
+        let serves = |requests: &[&Operation]| requests.iter().any(|request| request.reply().is_some());
+        let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
+        (last.completed_at? - self.healed_at >= self.limit).then(|| {
+            let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
+            let line = format!("{node} served 0 of {reads} after the heal at {healed}");
+            let mut anomaly = self.anomaly("node did not recover", line, Some(node));
+            anomaly.events.push(self.history.locate(last.invoke_event));
+            anomaly
+        })
+    }
+
+    /// Creates an anomaly, and lists the deaths of nodes that may explain the missing recovery.
+    fn anomaly(&self, title: &str, line: String, node: Option<NodeId>) -> Anomaly {
+        let mut anomaly = Anomaly { title: title.to_owned(), text: vec![line], events: Vec::new() };
+        for &(index, ref event) in self.history.incidents() {
+            match event {
+                Event::Phase { phase: Phase::Recovery, .. } => {
+                    anomaly.events.push(self.history.locate(index));
+                }
+                Event::Death { time, node: dead, status, .. } if node.is_none_or(|node| node == *dead) => {
+                    anomaly
+                        .text
+                        .push(format!("{dead} had exited on its own at {} with {status}", seconds(*time)));
+                    anomaly.events.push(self.history.locate(index));
+                }
+                _ => {}
+            }
+        }
+        anomaly
+    }
+}

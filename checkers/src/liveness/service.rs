@@ -1,0 +1,228 @@
+//! Service: whether the nodes that must serve clients actually served clients. The result is derived from the requests,
+//! the connectivity of the nodes, and the excuses for missing service.
+
+use std::collections::BTreeMap;
+
+use crate::evidence::connectivity::{Connectivity, Period};
+use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::evidence::overload::{counted, counted_between};
+use crate::evidence::{Evidence, MajorityService, ServiceTimes};
+use crate::finding::Anomaly;
+use crate::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
+use crate::liveness::exemption::{Excuse, Outage};
+use crate::liveness::outage::{ClientTimes, Unserved};
+use crate::text::seconds;
+
+const MILLISECOND: Time = 1_000_000;
+
+/// The time limits for plans without time limits, based on the default timeouts of elections and clients.
+const USUAL_TIMES: ServiceTimes =
+    ServiceTimes { limit_ms: 10_000, answer_ms: 1000, operation_timeout_ms: 2000 };
+
+/// The number of steps between the loss of a leader and the next commit. The old leader steps down. Then a follower
+/// times out, requests PreVotes, requests votes, and sends its first entry. A busy machine may delay each step.
+const TIMERS: u64 = 5;
+
+/// The data and the time limits for checking the service to clients.
+pub(crate) struct Service<'a> {
+    evidence: &'a Evidence,
+    times: ClientTimes,
+    /// Requests that were not served promptly, in the order of their invocation.
+    unserved: Vec<&'a Operation>,
+    /// The outages that violate the promise.
+    pub(crate) anomalies: Vec<Anomaly>,
+    /// An outage that is within the limit only because the machine was overloaded.
+    pub(crate) overloaded: Option<String>,
+    /// The longest outage above the limit for each excuse that applied.
+    pub(crate) excused: BTreeMap<Excuse, Time>,
+}
+
+impl<'a> Service<'a> {
+    pub(crate) fn of(evidence: &'a Evidence) -> Self {
+        let times = match &evidence.expectations.majority_service {
+            MajorityService::Required(times) => *times,
+            MajorityService::Unspecified | MajorityService::NotJudged(_) => USUAL_TIMES,
+        };
+        let times = ClientTimes {
+            answer: times.answer_ms.saturating_mul(MILLISECOND),
+            timeout: times.operation_timeout_ms.saturating_mul(MILLISECOND),
+        };
+        let operations = evidence.history.operations().iter();
+        let unserved = operations.filter(|operation| !times.is_served(operation)).collect();
+        Self { evidence, times, unserved, anomalies: Vec::new(), overloaded: None, excused: BTreeMap::new() }
+    }
+
+    /// Returns the completion times of the successful operations that `counts` accepts, in order.
+    fn served(&self, counts: impl Fn(&Operation) -> bool) -> Vec<Time> {
+        let operations = self.evidence.history.operations().iter();
+        let succeeded = operations.filter(|operation| operation.reply().is_some() && counts(operation));
+        let mut served: Vec<Time> = succeeded.filter_map(|operation| operation.completed_at).collect();
+        served.sort_unstable();
+        served
+    }
+
+    /// Checks whether a connected majority served clients while faults were injected. The checker `recovery` checks the
+    /// service after the heal. Returns the number of periods in which an outage would have been a violation.
+    pub(crate) fn judge_majority(&mut self, limit: Time) -> usize {
+        let (evidence, history) = (self.evidence, &self.evidence.history);
+        let began = history.phase_start(Phase::Drive).unwrap_or(0);
+        let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
+        let (served, has_faults) = (
+            self.served(|operation| is_update(operation) && is_write(operation)),
+            !disturbances(evidence).is_empty(),
+        );
+        let driven = |period: &&Period| period.settled && period.from >= began && period.until <= healed;
+        let mut judged = 0;
+        for period in Connectivity::longer_than(evidence, limit).periods().iter().filter(driven) {
+            let limit = limit + TIMERS * self.delay(period);
+            let majority = period.connected_majority().or_else(|| period.star());
+            let must_serve = |node: NodeId| {
+                period.serves(node)
+                    && period.is_voter(node)
+                    && majority.as_ref().is_none_or(|nodes| nodes.contains(&node))
+            };
+            let is_due =
+                |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
+            let updates = self.unserved.iter().copied().filter(is_due);
+            let unserved = self.times.longest_unserved(updates, &served, (period.from, period.until));
+            let unserved = unserved.filter(|unserved| unserved.length() > limit);
+            let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
+            let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
+            let (from, until) =
+                unserved.map_or((period.from, period.until), |known| (known.from, known.until));
+            let outage = Outage { evidence, period, majority, from, until, election: self.times.answer };
+            match (outage.excuse(), unserved) {
+                (Some(excuse), Some(_)) => {
+                    let longest = self.excused.entry(excuse).or_default();
+                    *longest = (until - from).max(*longest);
+                }
+                (None, Some(unserved)) => {
+                    self.add(self.no_service(&outage, &unserved, limit), &unserved, limit);
+                }
+                // Service between the faults shows nothing about service under faults.
+                (None, None) if is_requested && until - from > limit && period.disturbed == has_faults => {
+                    judged += 1;
+                }
+                (_, None) => {}
+            }
+        }
+        judged
+    }
+
+    fn add(&mut self, anomaly: Anomaly, unserved: &Unserved, limit: Time) {
+        // A fault cannot be extended like the recovery. So a short overload must not hide an outage that is barely too long.
+        let half_overloaded = counted(unserved.length(), unserved.length() / 2);
+        if counted_between(&self.evidence.history, unserved.from, unserved.until) > limit.min(half_overloaded)
+        {
+            self.anomalies.push(anomaly);
+        } else {
+            self.overloaded = anomaly.text.into_iter().next();
+        }
+    }
+
+    /// Returns the delay that a busy machine caused: the longest time between the timeout of a request and the moment
+    /// when its client actually gave up.
+    fn delay(&self, period: &Period) -> Time {
+        let delay = self.unserved.iter().filter_map(|operation| {
+            let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));
+            let at = operation.completed_at.filter(|at| gave_up && *at >= period.from)?;
+            let took = at - operation.invoked_at;
+            (operation.invoked_at < period.until).then(|| took.saturating_sub(self.times.timeout))
+        });
+        delay.max().unwrap_or(0)
+    }
+
+    fn no_service(&self, outage: &Outage<'_>, unserved: &Unserved, limit: Time) -> Anomaly {
+        let majority = outage.majority.iter().flatten().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let nodes = match outage.period.centre().filter(|_| outage.period.connected_majority().is_none()) {
+            Some(centre) => format!("{centre} is connected with all nodes"),
+            None => format!("{majority} are a connected majority"),
+        };
+        let mut text = vec![
+            format!(
+                "{nodes}, but no update succeeded for {}, the limit is {}",
+                seconds(unserved.length()),
+                seconds(limit)
+            ),
+            format!("clients sent requests from {} to {}", seconds(unserved.from), seconds(unserved.until)),
+        ];
+        text.extend(outage.cause());
+        text.extend(self.in_force(unserved));
+        let events = vec![self.evidence.history.locate(unserved.event)];
+        Anomaly { title: "no service by a connected majority".to_owned(), text, events }
+    }
+
+    /// Describes the faults that were in force while clients were not served.
+    fn in_force(&self, unserved: &Unserved) -> Vec<String> {
+        let faults = disturbances(self.evidence).into_iter();
+        let touching = faults.filter(|fault| fault.touches(unserved.from, unserved.until)).take(5);
+        let line = |fault: Disturbance| {
+            let nodes: Vec<String> = fault.nodes.iter().map(NodeId::to_string).collect();
+            let until = fault.ended.map_or_else(|| "the end".to_owned(), seconds);
+            format!("{} of {} from {} to {until}", fault.fault, nodes.join("+"), seconds(fault.began))
+        };
+        touching.map(line).collect()
+    }
+
+    /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.
+    pub(crate) fn judge_nodes(&mut self, limit: Time) {
+        let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
+        for &operation in &self.unserved {
+            // A watch waits for the updates of other clients, so it can time out on a node that serves.
+            if let Some(node) = operation.node.filter(|_| operation.op.kind() != OpKind::Watch) {
+                groups.entry((operation.op.kind(), node)).or_default().push(operation);
+            }
+        }
+        let connectivity = Connectivity::longer_than(self.evidence, limit);
+        for ((kind, node), requests) in groups {
+            let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
+            let periods = connectivity.periods().iter().filter(|period| period.must_serve(node));
+            let longest = periods.filter_map(|period| {
+                let span = (period.from, period.until);
+                self.times.longest_unserved(requests.iter().copied(), &served, span)
+            });
+            let Some(unserved) = longest.max_by_key(Unserved::length).filter(|known| known.length() > limit)
+            else {
+                continue;
+            };
+            let mut text = vec![
+                format!(
+                    "{node} served no {kind} for {}, the limit is {}",
+                    seconds(unserved.length()),
+                    seconds(limit)
+                ),
+                format!(
+                    "clients sent requests from {} to {}",
+                    seconds(unserved.from),
+                    seconds(unserved.until)
+                ),
+            ];
+            text.extend(self.in_force(&unserved));
+            let events = vec![self.evidence.history.locate(unserved.event)];
+            self.add(
+                Anomaly { title: "unavailable for too long".to_owned(), text, events },
+                &unserved,
+                limit,
+            );
+        }
+    }
+}
+
+impl Period {
+    /// Returns whether the node runs and clients can reach it.
+    fn serves(&self, node: NodeId) -> bool {
+        self.running.contains(&node) && !self.unreachable.contains(&node)
+    }
+
+    /// Returns whether the node must serve clients: there is a connected majority, and the node is connected with every
+    /// node that could lead. A node that receives messages from a faulty node does not have to serve clients, because
+    /// the effect of these messages is unknown.
+    fn must_serve(&self, node: NodeId) -> bool {
+        let disturbs = |other: &NodeId| self.receives_from(node, *other);
+        self.settled
+            && self.serves(node)
+            && !self.running.intersection(&self.faulty).any(disturbs)
+            && self.could_lead().all(|leader| self.connected(node, leader))
+            && self.connected_majority().is_some()
+    }
+}

@@ -1,0 +1,201 @@
+//! Log matching: if two logs contain an entry with the same index and term, then the logs are identical in
+//! all entries up through that index (Figure 3).
+//!
+//! Comparing whole logs at every event would take quadratic time. Instead, this checker verifies that each pair of
+//! index and term identifies one entry *and the term of the previous entry*, on all nodes and over all restarts. If two
+//! logs contain the same entry, the previous entries then have the same index and the same term, so they are equal too.
+//! By induction, all earlier entries are equal.
+//!
+//! The terms in a log never decrease. [`removals`] checks which entries a node removes.
+
+mod removals;
+
+use std::cell::OnceCell;
+
+use self::removals::Removals;
+use super::log_view::{Attachment, LogView};
+use super::{Anomalies, entry_map, label, when, without_traces};
+use crate::evidence::{Evidence, TraceCoverage};
+use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::history::hash::FastMap;
+use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::text::count;
+
+/// The checker for Raft's log matching property.
+pub struct LogMatching;
+
+/// What the traces show about the entry with a given index and term.
+#[derive(Clone, Copy)]
+struct Known<'a> {
+    digest: Digest,
+    digest_place: Place<'a>,
+    /// The term of the previous entry, and the event that shows this term. `None` until an append event shows the term.
+    predecessor: Option<(Term, Place<'a>)>,
+}
+
+impl Checker for LogMatching {
+    fn name(&self) -> &'static str {
+        "log-matching"
+    }
+
+    fn about(&self) -> &'static str {
+        "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)"
+    }
+
+    fn promise(&self) -> &'static str {
+        "logs match"
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
+            return finding;
+        }
+        let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };
+        let lineage = OnceCell::new();
+        for trace in &evidence.traces {
+            let mut removals = Removals::new(evidence, &lineage);
+            let mut log = LogView::default();
+            for (place, event) in trace.events() {
+                check.event(&log, place, event);
+                removals.event(&log, place, event, &mut check.anomalies);
+                log.follow(event);
+            }
+            check.recoveries(trace);
+        }
+        let entries = check.entries.len();
+        if entries == 0 && check.anomalies.found == 0 {
+            return Finding::new(self, Verdict::Unknown, "not checked: no node recorded an entry");
+        }
+        let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
+        check.anomalies.finding(self, evidence, valid).with_checked("entries", entries)
+    }
+}
+
+struct Check<'a> {
+    evidence: &'a Evidence,
+    entries: FastMap<(LogIndex, Term), Known<'a>>,
+    anomalies: Anomalies,
+}
+
+impl<'a> Check<'a> {
+    fn event(&mut self, log: &LogView, place: Place<'a>, event: &TraceEvent) {
+        match event {
+            TraceEvent::Append { prev_term, first_index, entries, .. } => {
+                self.attach(log, place, *first_index, *prev_term);
+                let mut previous = *prev_term;
+                for (index, &(term, digest)) in (*first_index..).zip(entries) {
+                    self.entry(place, index, term, digest, Some(previous));
+                    if term < previous {
+                        self.decreased(place, index, term, previous);
+                    }
+                    previous = term;
+                }
+            }
+            TraceEvent::Apply { index, entry_term, digest, .. } => {
+                self.entry(place, *index, *entry_term, *digest, None);
+            }
+            TraceEvent::Boot { .. }
+            | TraceEvent::Term { .. }
+            | TraceEvent::Role { .. }
+            | TraceEvent::Vote { .. }
+            | TraceEvent::Truncate { .. }
+            | TraceEvent::Durable { .. }
+            | TraceEvent::Commit { .. }
+            | TraceEvent::Snapshot { .. }
+            | TraceEvent::Restore { .. }
+            | TraceEvent::Members { .. }
+            | TraceEvent::Diagnostic(_) => {}
+        }
+    }
+
+    /// Checks that a node does not recover a snapshot together with the log that it replaced (Raft paper, Figure 13).
+    fn recoveries(&mut self, trace: &'a Trace) {
+        let mut committed = None;
+        for (place, event) in trace.events() {
+            if let TraceEvent::Commit { index, entry_term, .. } = *event {
+                committed = Some((index, entry_term, place));
+            } else if let TraceEvent::Boot { snapshot_index, last_index, last_term, .. } = *event
+                && let Some((index, term, commit)) = committed.take()
+                && index <= snapshot_index
+                && snapshot_index < last_index
+                && last_term < term
+            {
+                self.anomalies.add_step(
+                    self.evidence,
+                    "replaced entries kept after a snapshot",
+                    (place, format!("restarted with entry {last_index} of term {last_term} after a snapshot of a later term")),
+                    [(commit, format!("committed entry {index} of term {term}, which is in the snapshot"))],
+                );
+            }
+        }
+    }
+
+    /// Checks that new entries follow the last entry of the log, and that the last entry has the term that the append
+    /// event claims (Raft paper, §5.3).
+    fn attach(&mut self, log: &LogView, place: Place<'a>, first_index: LogIndex, prev_term: Term) {
+        let problem = match log.attachment(first_index) {
+            Attachment::After(term) if term != prev_term => {
+                format!(
+                    "claims to follow an entry of term {prev_term}, but the previous entry has term {term}"
+                )
+            }
+            Attachment::After(_) | Attachment::Unknown => return,
+            Attachment::Apart { last } => format!("does not follow the last entry of its log, {last}"),
+        };
+        self.anomalies.add("entry appended at the wrong place", &[place], || {
+            vec![format!("{} appended entry {first_index}, which {problem}", when(self.evidence, place))]
+        });
+    }
+
+    fn decreased(&mut self, place: Place<'a>, index: LogIndex, term: Term, previous: Term) {
+        self.anomalies.add("terms decrease in a log", &[place], || {
+            vec![format!(
+                "{} appended entry {index} of term {term} after an entry of term {previous}",
+                when(self.evidence, place)
+            )]
+        });
+    }
+
+    fn entry(
+        &mut self,
+        place: Place<'a>,
+        index: LogIndex,
+        term: Term,
+        digest: Digest,
+        previous: Option<Term>,
+    ) {
+        let fresh = Known { digest, digest_place: place, predecessor: previous.map(|term| (term, place)) };
+        let known = self.entries.entry((index, term)).or_insert(fresh);
+        if known.digest != digest {
+            let first = known.digest_place;
+            self.anomalies.add("different entries with the same index and term", &[first, place], || {
+                vec![
+                    format!(
+                        "entry {index} of term {term} differs between {} and {}",
+                        first.node(),
+                        place.node()
+                    ),
+                    format!("{}: {}", label(self.evidence, first), known.digest),
+                    format!("{}: {digest}", label(self.evidence, place)),
+                ]
+            });
+        }
+        match (known.predecessor, previous) {
+            (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
+                self.anomalies.add("logs differ before a common entry", &[first, place], || {
+                    vec![
+                        format!(
+                            "entry {index} of term {term} is in the logs of {} and {}, which differ in the entry before it",
+                            first.node(),
+                            place.node()
+                        ),
+                        format!("{}: follows an entry of term {first_term}", label(self.evidence, first)),
+                        format!("{}: follows an entry of term {term_here}", label(self.evidence, place)),
+                    ]
+                });
+            }
+            (None, Some(term_here)) => known.predecessor = Some((term_here, place)),
+            (Some(_), Some(_)) | (_, None) => {}
+        }
+    }
+}

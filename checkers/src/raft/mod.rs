@@ -1,0 +1,182 @@
+//! Checks Raft's safety properties (Raft paper, Figure 3), and the rules that these properties depend on, in the traces
+//! of the nodes.
+//!
+//! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only between
+//! two restarts.
+
+mod at_most_once;
+mod check_quorum;
+mod conditions;
+mod durable_commit;
+mod durable_votes;
+mod election_safety;
+mod elections;
+mod leader_append_only;
+mod leader_completeness;
+mod lineage;
+mod log_matching;
+pub(crate) mod log_view;
+mod membership;
+mod message_storm;
+mod monotone;
+mod pre_vote;
+mod read_quorum;
+mod reads;
+mod replication;
+mod same_configuration;
+mod same_states;
+mod snapshot_matches_log;
+mod stable_leader;
+mod state_machine_safety;
+mod steps;
+mod wipes;
+
+pub(crate) use at_most_once::AtMostOnce;
+pub(crate) use check_quorum::CheckQuorum;
+pub(crate) use durable_commit::DurableCommit;
+pub(crate) use durable_votes::DurableVotes;
+pub use election_safety::ElectionSafety;
+pub(crate) use elections::Elections;
+pub(crate) use leader_append_only::LeaderAppendOnly;
+pub(crate) use leader_completeness::LeaderCompleteness;
+pub use log_matching::LogMatching;
+pub(crate) use membership::Membership;
+pub(crate) use message_storm::MessageStorm;
+pub use monotone::Monotone;
+pub(crate) use pre_vote::PreVote;
+pub(crate) use read_quorum::ReadQuorum;
+pub(crate) use reads::Reads;
+pub(crate) use replication::Replication;
+pub(crate) use same_configuration::SameConfiguration;
+pub(crate) use same_states::SameStates;
+pub(crate) use snapshot_matches_log::SnapshotMatchesLog;
+pub(crate) use stable_leader::StableLeader;
+pub(crate) use state_machine_safety::StateMachineSafety;
+
+use self::wipes::Wipes;
+use crate::evidence::{Evidence, TraceCoverage};
+use crate::finding::{ANOMALIES_MAX, Anomaly, Checker, Finding, Verdict};
+use crate::history::NodeId;
+use crate::history::hash::{BuildMix, FastMap};
+use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
+
+/// Returns all trace events of all nodes, grouped by node.
+fn events(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
+    evidence.traces.iter().flat_map(Trace::events)
+}
+
+/// Returns whether the event shows that the process of the node has ended. A process can end between any two events.
+fn ends_process(event: &TraceEvent) -> bool {
+    matches!(
+        event,
+        TraceEvent::Boot { .. }
+            | TraceEvent::Diagnostic(DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. })
+    )
+}
+
+/// Returns a map that holds an item for each log entry of a short run without growing.
+fn entry_map<K, V>() -> FastMap<K, V> {
+    FastMap::with_capacity_and_hasher(200, BuildMix)
+}
+
+/// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the other nodes
+/// show no violation.
+fn silent_nodes(evidence: &Evidence) -> Vec<String> {
+    let has_events =
+        |node: &NodeId| evidence.traces.iter().any(|t| t.node() == *node && !t.lines().is_empty());
+    evidence.expectations.nodes.iter().filter(|node| !has_events(node)).map(NodeId::to_string).collect()
+}
+
+const NO_TRACE: &str = "the system writes no trace of its votes and log entries";
+const NOT_SIMULATED: &str = "only a simulated run has exact times";
+
+/// Returns the finding of a checker if the traces of this system do not contain the events that it needs, or if no node left
+/// a trace. Otherwise, returns `None`.
+fn without_traces(checker: &dyn Checker, evidence: &Evidence, needed: TraceCoverage) -> Option<Finding> {
+    if !evidence.expectations.trace_coverage.covers(needed) {
+        let missing =
+            if needed.is_everything() { NO_TRACE } else { "no log patterns show leaders and terms" };
+        return Some(Finding::skipped(checker, missing));
+    }
+    let has_events = |trace: &&Trace| !trace.lines().is_empty();
+    let traced = evidence.traces.iter().filter(has_events).count();
+    (traced == 0).then(|| Finding::new(checker, Verdict::Unknown, "no node left a trace"))
+}
+
+/// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
+fn without_settings(checker: &dyn Checker, evidence: &Evidence) -> Finding {
+    let missing = match evidence.expectations.raft {
+        _ if !evidence.expectations.trace_coverage.is_everything() => NO_TRACE,
+        Some(settings) if !settings.approximate => "the run ended early",
+        Some(_) | None => "the exact timers of the system are unknown",
+    };
+    Finding::skipped(checker, missing)
+}
+
+/// Returns the time and the node of an event, as the beginning of a sentence: `at 1.204 s, n2`.
+fn when(evidence: &Evidence, place: Place<'_>) -> String {
+    format!("at {}, {}", time(evidence, place), place.node())
+}
+
+/// Returns the node and the time of an event, as the label of a line: `n1 at 3.250 s`.
+fn label(evidence: &Evidence, place: Place<'_>) -> String {
+    format!("{} at {}", place.node(), time(evidence, place))
+}
+
+fn time(evidence: &Evidence, place: Place<'_>) -> String {
+    crate::text::seconds(place.at_ns().saturating_sub(evidence.history.header().origin_ns))
+}
+
+/// The anomalies of one checker, up to the maximum number that a finding lists.
+struct Anomalies {
+    /// The earliest anomalies in order of time, each with the time of the violation.
+    listed: Vec<(u64, Anomaly)>,
+    found: usize,
+}
+
+impl Anomalies {
+    fn new() -> Self {
+        Anomalies { listed: Vec::new(), found: 0 }
+    }
+
+    /// Adds an anomaly. The time of the latest event in `places` counts as the time of the violation.
+    fn add(&mut self, title: &str, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
+        self.add_at(places.iter().map(Place::at_ns).max().unwrap_or(0), title, places, text);
+    }
+
+    /// Adds an anomaly. `at_ns` is the time of the violation. `text` is called only if the anomaly is listed, because a
+    /// broken log can have one anomaly per entry.
+    fn add_at(&mut self, at_ns: u64, title: &str, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
+        self.found += 1;
+        let position = self.listed.partition_point(|(listed, _)| *listed <= at_ns);
+        if position < ANOMALIES_MAX {
+            let events = places.iter().map(Place::locate).collect();
+            self.listed.insert(position, (at_ns, Anomaly { title: title.to_owned(), text: text(), events }));
+            self.listed.truncate(ANOMALIES_MAX);
+        }
+    }
+
+    /// Adds an anomaly with one line for the wrong step of a node, and one for each event that proves it wrong. Each
+    /// text continues a sentence that [`when`] begins.
+    fn add_step<'a>(
+        &mut self,
+        evidence: &Evidence,
+        title: &str,
+        wrong: (Place<'a>, String),
+        proof: impl IntoIterator<Item = (Place<'a>, String)>,
+    ) {
+        let line = |(place, what)| (place, format!("{} {what}", when(evidence, place)));
+        let (places, text): (Vec<_>, Vec<_>) = [wrong].into_iter().chain(proof).map(line).unzip();
+        self.add(title, &places, || text);
+    }
+
+    fn finding(self, checker: &dyn Checker, evidence: &Evidence, valid: String) -> Finding {
+        let silent = silent_nodes(evidence);
+        if self.found == 0 && !silent.is_empty() {
+            let summary = format!("{} left no trace; the other nodes: {valid}", silent.join(" and "));
+            return Finding::new(checker, Verdict::Unknown, summary);
+        }
+        let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
+        Finding::from_anomalies(checker, listed, self.found, valid)
+    }
+}

@@ -1,0 +1,100 @@
+//! Same configuration: at the end of a run, all nodes report the same members and settings.
+//!
+//! Versions of a system may store their configuration differently. So after an upgrade or a restoration, a node can
+//! use an outdated configuration, and no client notices it until a quorum is counted wrongly. The harness records the
+//! reports only when they agree or the recovery limit has passed, so a difference is not just a delay.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::evidence::{Evidence, receipts};
+use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::history::NodeId;
+use crate::history::trace::{Configuration, DiagnosticEvent, Members, Place, Trace, TraceEvent};
+use crate::text::{count, names};
+
+pub(crate) struct SameConfiguration;
+
+type Report<'a> = (Place<'a>, &'a Configuration);
+
+impl Checker for SameConfiguration {
+    fn name(&self) -> &'static str {
+        "same-configuration"
+    }
+
+    fn about(&self) -> &'static str {
+        "after a change of version or a restoration, all nodes are voters and report the same members and settings"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        reports(evidence).next().is_some()
+    }
+
+    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
+        let reports = reports(evidence).collect::<Vec<_>>();
+        let Some(&(_, first)) = reports.first() else {
+            return Finding::new(self, Verdict::Unknown, "not checked: no node reported its configuration");
+        };
+        // If a fault is still in force, a node may be cut off or removed.
+        if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event))
+        {
+            return Finding::new(self, Verdict::Unknown, format!("not checked, because {doubt}"));
+        }
+        let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
+        let mut anomalies = Vec::new();
+        let members = difference(&reports, |reported| shown(&reported.members));
+        anomalies.extend(members.map(|each| ("different members", format!("the members differ: {each}"))));
+        if anomalies.is_empty() && first.members != expected {
+            let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
+            anomalies.push(("wrong members", text));
+        }
+        let settings =
+            reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
+        for &name in &settings {
+            let value = |reported: &Configuration| {
+                reported.settings.get(name).map_or("no value", String::as_str).to_owned()
+            };
+            let text =
+                difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
+            anomalies.extend(text.map(|text| ("different settings", text)));
+        }
+        let mut silent = expected.voters;
+        silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
+        if anomalies.is_empty() && !silent.is_empty() {
+            let summary = format!("not checked: no configuration reported by {}", names(&silent));
+            return Finding::new(self, Verdict::Unknown, summary);
+        }
+        let found = anomalies.len();
+        let anomalies = anomalies.into_iter().map(|(title, text)| Anomaly {
+            title: title.to_owned(),
+            text: vec![text],
+            events: reports.iter().map(|(place, _)| place.locate()).collect(),
+        });
+        let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
+        Finding::from_anomalies(self, anomalies.collect(), found, valid)
+            .with_checked("settings", settings.len())
+    }
+}
+
+fn reports(evidence: &Evidence) -> impl Iterator<Item = Report<'_>> {
+    evidence.traces.iter().flat_map(Trace::events).filter_map(|(place, event)| match event {
+        TraceEvent::Diagnostic(DiagnosticEvent::Configuration(reported)) => Some((place, &**reported)),
+        _ => None,
+    })
+}
+
+/// Describes which nodes report which value. Returns `None` if all nodes report the same value.
+fn difference(reports: &[Report<'_>], value: impl Fn(&Configuration) -> String) -> Option<String> {
+    let mut groups: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    for (place, reported) in reports {
+        groups.entry(value(reported)).or_default().push(place.node());
+    }
+    let each = groups.iter().map(|(value, nodes)| format!("{} reported {value}", names(nodes)));
+    (groups.len() > 1).then(|| each.collect::<Vec<_>>().join("; "))
+}
+
+fn shown(Members { voters, learners }: &Members) -> String {
+    match learners.is_empty() {
+        true => format!("voters {}", names(voters)),
+        false => format!("voters {} and learners {}", names(voters), names(learners)),
+    }
+}

@@ -1,0 +1,23 @@
+//! Formats numbers, times and text from outside for people. No verdict depends on these texts.
+
+pub mod log_lines;
+pub mod plain;
+
+/// Formats nanoseconds as seconds.
+pub fn seconds(time: u64) -> String {
+    format!("{}.{:03} s", time / 1_000_000_000, time / 1_000_000 % 1_000)
+}
+
+/// Formats a number with its noun: `1 leader`, `2 leaders`, `3 entries`.
+pub fn count(number: usize, noun: &str) -> String {
+    match (number, noun.strip_suffix('y')) {
+        (1, _) => format!("1 {noun}"),
+        (_, Some(stem)) if !stem.ends_with(['a', 'e', 'o', 'u']) => format!("{number} {stem}ies"),
+        _ => format!("{number} {noun}s"),
+    }
+}
+
+/// Formats nodes for a report: `n1 n2`.
+pub(crate) fn names(nodes: &[impl ToString]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+}
