@@ -9,7 +9,7 @@ pub mod hash;
 pub mod kv;
 pub mod node;
 pub mod raft;
-pub mod rules;
+
 pub mod storage;
 pub mod trace;
 pub mod transport;

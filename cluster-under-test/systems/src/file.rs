@@ -11,6 +11,8 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use nix::unistd::geteuid;
+
 use crate::error::{Error, Result};
 
 /// The maximum size in bytes of a plan, a scenario, a description or a list of findings. Most of these files have a few
@@ -119,6 +121,35 @@ fn check_replaceable(option: &str, path: &Path, is_ours: impl Fn(&[u8]) -> bool)
             Err(error) => Err(Error::io("read", path, &error)),
         },
     }
+}
+
+/// Returns the cache directory: the value of `HARNESS_CACHE`, or `harness` in the user's cache directory.
+///
+/// # Errors
+///
+/// Fails if no cache directory is configured, or if other users can write to the configured cache directory.
+pub fn cache() -> Result<PathBuf> {
+    let named = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let cache = named("HARNESS_CACHE")
+        .or_else(|| named("XDG_CACHE_HOME").map(|cache| cache.join("harness")))
+        .or_else(|| named("HOME").map(|home| home.join(".cache/harness")))
+        .ok_or_else(|| {
+            Error::usage("no cache directory for downloaded systems: HOME is not set")
+                .help("set HARNESS_CACHE to a directory")
+        })?;
+    match fs::metadata(&cache) {
+        Ok(found) if is_writable_by_others(&found) => {
+            let message =
+                format!("other users can write to {}, which contains the programs to run", cache.display());
+            Err(Error::usage(message).help("set HARNESS_CACHE to a directory of your own"))
+        }
+        Ok(_) | Err(_) => std::path::absolute(&cache).map_err(|error| Error::io("find", &cache, &error)),
+    }
+}
+
+fn is_writable_by_others(directory: &fs::Metadata) -> bool {
+    let is_ours = [0, geteuid().as_raw()].contains(&directory.uid());
+    !is_ours || directory.mode() & 0o002 != 0
 }
 
 #[cfg(test)]

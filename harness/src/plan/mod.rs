@@ -24,22 +24,18 @@ use checkers::{
 use nemesis::draw::{DrawError, ScheduleSpec, draw, impossible};
 use nemesis::faults::Needs;
 use nemesis::net::Tcp;
-use nemesis::schedule::Schedule;
-use nemesis::schedule::Step;
-use nemesis::trigger::{Condition, Otherwise, Trigger};
-use rand::Rng;
-use rand::SeedableRng;
+use nemesis::schedule::trigger::{Condition, Otherwise, Trigger};
+use nemesis::schedule::{Schedule, Step};
+use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 use systems::error::{Error, Result};
 use systems::program::Program;
-use systems::{ClientOptions, DescriptionFile, Guard, RaftKv, Settings, StartNode, System};
-use systems::{file, names, shell};
+use systems::{ClientOptions, DescriptionFile, Guard, RaftKv, Settings, System, file, names, shell};
 
 use crate::spec::left_out::{Kind, LeftOut};
 use crate::spec::{RunConfig, RunSpec, Variety};
-use crate::workload;
-use crate::workload::Workload;
+use crate::workload::{self, Workload};
 
 /// The version of the format of plans.
 pub const FORMAT: u32 = 1;
@@ -281,7 +277,7 @@ impl Plan {
     /// The default settings of the system.
     pub fn default_settings(&self) -> Settings {
         systems::of(&self.system, self.described.as_ref())
-            .map_or_else(|_| Settings::default(), StartNode::settings)
+            .map_or_else(|_| Settings::default(), System::settings)
     }
 
     /// The options of the clients.

@@ -5,7 +5,8 @@
 //! the requested value, so that a finding does not depend on many unusual values at once. The plan records the drawn
 //! values like any other setting.
 
-use nemesis::draw::{BASIC_FAULTS, mix_size_max};
+use nemesis::draw::mix_size_max;
+use nemesis::schedule::BASIC_FAULTS;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;

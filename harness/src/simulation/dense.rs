@@ -4,11 +4,10 @@
 //! can afford schedules that are mostly useless and sometimes reach a rare state. Each run uses only a few kinds of
 //! faults, so that these kinds meet often (Groce and others, "Swarm Testing", 2012).
 
-use nemesis::faults::{self, FAULTS, Fault, Needs};
-use nemesis::params::Params;
+use nemesis::faults::{self, FAULTS, Fault, Needs, Params};
+use nemesis::schedule::trigger::{Condition, Otherwise, Since, Trigger};
 use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
-use nemesis::trigger::{Condition, Otherwise, Since, Trigger};
 use raft_kv::failpoint::FAILPOINTS;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;

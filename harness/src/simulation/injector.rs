@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checkers::history::{Evidence, FaultEffect, NodeId, Outcome, Receipt, Time};
-use nemesis::actor::{TimeSource, WaitEnd};
+use nemesis::Rng;
+use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
+use nemesis::cluster::{NodeSignals, Signals};
 use nemesis::faults::{Fault, FaultError, InjectionParams};
-use nemesis::injector::{Changes, Injector, Task, TaskState};
-use nemesis::signals::{NodeSignals, Signals};
-use nemesis::target::Rng;
 use raft_kv::raft::Raft;
 
 use super::agenda::{MILLISECOND, SECOND, nanos};

@@ -10,8 +10,8 @@ use std::time::Duration;
 use checkers::history::Time;
 use nemesis::net::Rule;
 use nemesis::net::link::{self, Fate, Passage};
+use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{Envelope, Message};
-use raft_kv::rules::Rules;
 use raft_kv::transport::frame::{Decoder, Encoder};
 use raft_kv::transport::{backoff, unacknowledged_max};
 use rand::{RngExt, SeedableRng};
@@ -41,7 +41,7 @@ pub(super) struct Network {
     unused: Vec<u32>,
     environment: Environment,
     unacknowledged_max: Time,
-    rules: &'static dyn Rules,
+    rules: &'static Rules,
     rng: Pcg64Mcg,
     /// The number of messages that the nodes have sent.
     pub(super) messages: u64,
@@ -83,7 +83,7 @@ impl Link {
 }
 
 impl Network {
-    pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static dyn Rules) -> Self {
+    pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static Rules) -> Self {
         let (nodes, mut rng) = (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.streams.packets));
         let link = |_| Link {
             rule: None,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_line};
 use checkers::{Evidence, History, Trace};
 use nemesis::actor::{self, FaultRecord};
-use nemesis::trigger::Condition;
+use nemesis::schedule::trigger::Condition;
 use raft_kv::node::Settings;
 use raft_kv::raft::Role;
 use raft_kv::transport::Membership;

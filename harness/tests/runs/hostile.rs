@@ -441,7 +441,7 @@ fn programs_of_foreign_plans_need_consent() {
     fs::write(&program, "#!/bin/sh\necho ran > ran\n").expect("a scratch file");
     plan["system"] = json!("mine");
     plan["program"] = json!({ "version": "1", "path": program, "sha256": "" });
-    plan["described"] = json!({ "path": scratch.0.join("mine.toml"), "says": {
+    plan["described"] = json!({ "path": scratch.0.join("mine.toml"), "description": {
         "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
     plan["expectations"]["trace_coverage"] = json!("nothing");
     (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
@@ -458,7 +458,7 @@ fn programs_of_foreign_plans_need_consent() {
     call(&scratch.0, &arguments(&[]), ERROR, "/nonexistent/tun").expect("it is remembered");
     fs::write(&program, "#!/bin/sh\necho rebuilt\n").expect("a scratch file");
     call(&scratch.0, &arguments(&[]), ERROR, "/nonexistent/tun").expect("a new build needs no new consent");
-    plan["described"]["says"]["node"]["command"] = json!(["./server", "--steal-more"]);
+    plan["described"]["description"]["node"]["command"] = json!(["./server", "--steal-more"]);
     fs::write(scratch.0.join("plan.json"), plan.to_string()).expect("a scratch file");
     call(&scratch.0, &arguments(&[]), USAGE, "--steal-more").expect("another command needs a new consent");
 }

@@ -11,8 +11,8 @@ use harness::results::evidence::read_evidence;
 use harness::results::findings::{Found, found};
 use harness::results::run_dir::RunDir;
 use nemesis::schedule::Step;
+use nemesis::schedule::trigger::{Condition, Since, Trigger};
 use nemesis::target::Target;
-use nemesis::trigger::{Condition, Since, Trigger};
 
 fn results() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../results")

@@ -145,7 +145,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
 #[test]
 fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_files() {
     let scratch = Scratch::new("simulated-files");
-    for (seed, bug) in (0..).zip(BUGS) {
+    for (seed, bug) in (0..).zip(&*BUGS) {
         let plan = plan(&format!("--bug {}", bug.name), seed);
         let (recording, run) =
             (simulate(&plan).expect("valid"), save_in(scratch.path(), &plan).expect("writable"));

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use super::injector::{Ended, Injector, TaskState};
+use super::record::{FaultAction, note, waited_for};
 use super::{Heal, Injection, Nemesis, NemesisError, TRIGGER_POLL, Work};
 use crate::faults::{FaultError, heal};
-use crate::injector::{Ended, Injector, TaskState};
-use crate::record::{FaultAction, note, waited_for};
-use crate::trigger::{Progress, View};
+use crate::schedule::trigger::View;
+use crate::target::Progress;
 
 impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Heals the faults whose duration is over. A fault with an `until` condition is healed when this condition holds,

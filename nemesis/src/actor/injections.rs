@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
 
+use super::injector::{Changes, Ended, Injector, TaskState};
+use super::record::{FaultAction, delayed_by, note, skipped};
 use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, Work};
+use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs};
-use crate::injector::{Changes, Ended, Injector, TaskState};
-use crate::record::{FaultAction, delayed_by, note, skipped};
-use crate::target::Rng;
+use crate::target::Progress;
 use crate::target::roles::Resolver;
-use crate::trigger::Progress;
 
 impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Retries each skipped injection whose next attempt is due.

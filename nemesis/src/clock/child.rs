@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::pidfd::Pidfd;
+use crate::os::Pidfd;
 
 /// A child process.
 #[derive(Debug)]

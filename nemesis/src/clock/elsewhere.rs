@@ -1,4 +1,4 @@
-//! Replaces `node.rs` on machines other than x86-64, where clocks cannot be skewed.
+//! Replaces `node/mod.rs` on machines other than x86-64, where clocks cannot be skewed.
 
 use std::convert::Infallible;
 use std::io;
@@ -12,7 +12,7 @@ use super::{Change, Child, Clock, Level};
 #[derive(Debug)]
 pub struct NodeClock(Infallible);
 
-#[allow(missing_docs, reason = "documented in `node.rs`")]
+#[allow(missing_docs, reason = "documented in `node/mod.rs`")]
 impl NodeClock {
     pub fn new(_level: Level) -> io::Result<Self> {
         Err(io::Error::other(super::probe::UNSUPPORTED))

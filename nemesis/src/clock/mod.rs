@@ -44,13 +44,13 @@
 //! - Clock faults do not affect direct system calls for the time, the processor's time-stamp counter, file timestamps
 //!   and 32-bit programs. Clock faults also do not affect timerfd timers that were armed before the clock was changed,
 //!   and the timers of `setitimer`, `timer_settime` and io_uring.
-//! - `node.rs` and `node/` support only x86-64; other machines use `elsewhere.rs`.
+//! - `node/` supports only x86-64; other machines use `elsewhere.rs`.
 //!
 //! # Where to start reading
 //!
 //! | to understand | read |
 //! |---|---|
-//! | what a fault does to a clock | `node.rs`, then `node/page.rs` and `mapping.rs` |
+//! | what a fault does to a clock | `node/mod.rs`, then `node/page.rs` and `mapping.rs` |
 //! | how a process gets the hook | `node/launch.rs`, then `inject.rs` (with `vdso.rs`, `tracee.rs`) and `hook.rs` |
 //! | how timeouts are adjusted | `node/tracer.rs`, then `filter.rs` and `waits.rs` |
 //! | how it is verified | `probe.rs`; for real programs `nemesis/tests/sandbox/clock/` |

@@ -19,7 +19,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Change, Child, Clock, Level, NodeClock};
-use crate::capability::{Defect, MissingCapability, TrialError};
+use crate::os::{Defect, MissingCapability, TrialError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
 pub const ARGUMENT: &str = "clock-probe";

@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use crate::target::Rng;
+use crate::Rng;
 
 pub use journal::Counts;
 pub use mount::{CAPACITY_BYTES, Disk, MountError};

@@ -31,7 +31,7 @@ use super::rules::{Operation, Pattern, Rule, RuleId};
 use super::serve::Server;
 use super::state::{DATA, PROBES, Shared, UNPOISONED};
 use super::tree::{FileId, InodeType, Kind, ROOT, Tree};
-use crate::target::Rng;
+use crate::Rng;
 
 /// The capacity of a node's disk in bytes. The harness keeps all data of the disk in memory. When the disk is full,
 /// writes fail with ENOSPC.

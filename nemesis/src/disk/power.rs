@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
 use super::tree::{FileId, Inode, Kind, Names, ROOT, Tree};
-use crate::target::Rng;
+use crate::Rng;
 
 /// Which kinds of syncs make a file name durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use rand::RngExt;
 
-use crate::target::Rng;
+use crate::Rng;
 
 /// The types of operations that rules distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

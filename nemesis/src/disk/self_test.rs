@@ -20,13 +20,12 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{ForkResult, fork, geteuid, mkdtemp, pipe2};
 
 use super::mount::Disk;
-use super::probe;
 use super::rules::Pattern;
 use super::state::DATA;
-use super::{FaultyDisk, Mode, Unsynced};
-use crate::capability::{Defect, MissingCapability, TrialError, may_fork};
+use super::{FaultyDisk, Mode, Unsynced, probe};
+use crate::Rng;
 use crate::net::become_root_of;
-use crate::target::Rng;
+use crate::os::{Defect, MissingCapability, TrialError, may_fork};
 
 /// The path of the FUSE device.
 pub const DEVICE: &str = "/dev/fuse";

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use rand::seq::IndexedRandom;
 
 use super::{DrawError, ScheduleSpec};
+use crate::Rng;
 use crate::faults::selection::Choice;
-use crate::faults::{self, Fault};
-use crate::params::Params;
+use crate::faults::{self, Fault, Params};
 use crate::schedule::Step;
-use crate::target::{Rng, Target};
-use crate::trigger::Trigger;
+use crate::schedule::trigger::Trigger;
+use crate::target::Target;
 
 /// A selected fault with its possible targets. If the user has specified a target, `targets` contains only this target.
 /// If the user has not specified a target, `targets` contains all targets of the fault that are possible in this

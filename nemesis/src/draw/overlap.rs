@@ -11,9 +11,10 @@ use rand::seq::IndexedRandom;
 
 use super::ScheduleSpec;
 use super::kinds::Kind;
+use crate::Rng;
 use crate::faults::{self, Fault, Needs};
 use crate::schedule::Step;
-use crate::target::{Rng, Target};
+use crate::target::Target;
 
 /// The probability that the new fault affects the same nodes as the first fault. This probability applies only if
 /// faults are possible both on the same nodes and on other nodes.

@@ -4,8 +4,8 @@
 //! wait in the same queue behind large transfers such as snapshots.
 
 use super::impairment::{DIRECTION, PacketFault};
+use crate::faults::{Param, Params, Range};
 use crate::net::Rule;
-use crate::params::{Param, Params, Range};
 
 /// Limits the bandwidth of links.
 pub(super) static BANDWIDTH: PacketFault = PacketFault {

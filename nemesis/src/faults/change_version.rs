@@ -11,15 +11,15 @@ use std::time::Duration;
 use checkers::history::Receipt;
 use nix::unistd::Pid;
 
-use super::active::ActiveFault;
 use super::kill::{kill, start};
 use super::process::{heal_each, running};
 use super::proof::Proof;
 use super::wait::wait_for;
 use super::{Fault, FaultError, InjectionParams, Needs, maintenance};
-use crate::cluster::Cluster;
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Kills the targets. The heal starts them as the other version.
 pub(super) struct ChangeVersion;

@@ -16,14 +16,13 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::{ActiveFault, SkewedClock};
 use super::process::running;
 use super::proof::Proof;
 use super::{FaultError, InjectionParams};
 use crate::clock::probe::{ClockReading, Probe};
 use crate::clock::{Change, Clock};
-use crate::cluster::{Clocks, Cluster};
-use crate::params::{Param, Params, Range};
+use crate::cluster::{ActiveFault, Clocks, Cluster, SkewedClock};
+use crate::faults::{Param, Params, Range};
 use crate::target::Target;
 
 /// The parameter that selects the clocks to skew.

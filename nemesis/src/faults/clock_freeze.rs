@@ -6,12 +6,12 @@
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
+use crate::Rng;
 use crate::clock::{Change, Clock};
-use crate::cluster::Cluster;
-use crate::params::Param;
-use crate::target::{Rng, Target};
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::Param;
+use crate::target::Target;
 
 /// Stops the clocks of the targets.
 pub(super) struct ClockFreeze;

@@ -6,12 +6,12 @@
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::{Fault, FaultError, InjectionParams, Model, Needs, clock};
+use crate::Rng;
 use crate::clock::{Change, Clock};
-use crate::cluster::Cluster;
-use crate::params::{Param, Range};
-use crate::target::{Rng, Target};
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::{Param, Range};
+use crate::target::Target;
 
 /// Changes the rate of the targets' clocks.
 pub(super) struct ClockRate;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use checkers::history::Receipt;
 
-use super::active::ActiveFault;
 use super::proof::Proof;
 use super::wait::answered;
 use super::{Fault, FaultError, InjectionParams, Needs, maintenance};
-use crate::cluster::Cluster;
-use crate::params::{Param, Params, Range};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::{Param, Params, Range};
+use crate::target::Target;
 
 /// Requests compactions through one node, until the heal.
 pub(super) struct Compact;

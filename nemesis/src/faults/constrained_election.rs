@@ -19,12 +19,13 @@ use std::time::Duration;
 use checkers::history::{Evidence, NodeId, Outcome, Receipt};
 use rand::seq::IndexedRandom;
 
-use super::active::{ActiveFault, Link};
 use super::shape::{Service, all_links, is_among, nodes_outside_core};
 use super::{Fault, FaultError, InjectionParams, Model, Needs, links};
-use crate::cluster::Cluster;
-use crate::params::{Param, Range};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::{Param, Range};
+use crate::net::Link;
+use crate::target::Target;
 
 /// Cuts two sets of links, one after the other.
 pub(super) struct ConstrainedElection;

@@ -5,8 +5,8 @@
 //! receive, use [`corrupt_data`](super::corrupt_data).
 
 use super::impairment::{DIRECTION, PacketFault, share};
+use crate::faults::{Param, Range};
 use crate::net::Rule;
-use crate::params::{Param, Range};
 
 /// Flips bits in packets.
 pub(super) static CORRUPT: PacketFault = PacketFault {

@@ -7,8 +7,8 @@
 //! corrupt messages.
 
 use super::impairment::{DIRECTION, PacketFault, share};
+use crate::faults::{Param, Range};
 use crate::net::Rule;
-use crate::params::{Param, Range};
 
 /// Flips bits in data, and corrects the checksums.
 pub(super) static CORRUPT_DATA: PacketFault = PacketFault {

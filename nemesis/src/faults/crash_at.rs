@@ -13,16 +13,16 @@ use std::time::Duration;
 use checkers::history::{NodeId, Receipt};
 use rand::seq::SliceRandom;
 
-use super::active::ActiveFault;
 use super::kill::start;
 use super::process::{all_running, heal_each, require_ended, running};
 use super::proof::Proof;
 use super::wait::wait_for;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Cluster, Failpoints};
-use crate::params::{Param, Params, Range};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Failpoints};
+use crate::faults::{Param, Params, Range};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Crashes each target at a failpoint. The heal restarts the targets.
 pub(super) struct CrashAt;

@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use super::impairment::{DIRECTION, PacketFault, RAMP};
+use crate::faults::{Param, Params, Range};
 use crate::net::{Rule, Spread};
-use crate::params::{Param, Params, Range};
 
 /// Delays packets.
 pub(super) static DELAY: PacketFault = PacketFault {

@@ -3,8 +3,8 @@
 //! TCP discards the copy of a packet. Programs that use UDP receive both packets.
 
 use super::impairment::{DIRECTION, PacketFault, share};
+use crate::faults::{Param, Range};
 use crate::net::Rule;
-use crate::params::{Param, Range};
 
 /// Duplicates packets at random.
 pub(super) static DUPLICATE: PacketFault = PacketFault {

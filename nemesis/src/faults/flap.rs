@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use super::impairment::{DIRECTION, PacketFault};
+use crate::faults::{Param, Params, Range};
 use crate::net::{Flap, Rule};
-use crate::params::{Param, Params, Range};
 
 /// Takes links down and up again.
 pub(super) static FLAP: PacketFault = PacketFault {

@@ -7,9 +7,6 @@ use std::collections::BTreeSet;
 
 use checkers::history::{NodeId, Receipt};
 
-use super::FaultError;
-use super::active::ActiveFault;
-use super::clock;
 use super::disk::require_sound;
 use super::kill::start;
 use super::links::require_open;
@@ -18,7 +15,8 @@ use super::pause::resume;
 use super::process::running;
 use super::proof::Proof;
 use super::shape::{all_links, client_links};
-use crate::cluster::Cluster;
+use super::{FaultError, clock};
+use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::Pattern;
 use crate::net::Rule;
 

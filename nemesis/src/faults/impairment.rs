@@ -11,16 +11,15 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::{ActiveFault, Link};
-use super::measure;
 use super::proof::Proof;
 use super::shape::{all_links, is_among};
 use super::wait::Measured;
-use super::{Fault, FaultError, InjectionParams, Model, Needs, links};
-use crate::cluster::{Cluster, Links};
-use crate::net::{LinkCounters, Rule};
-use crate::params::{Param, Params, Range};
-use crate::target::{Rng, Target};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, links, measure};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Links};
+use crate::faults::{Param, Params, Range};
+use crate::net::{Link, LinkCounters, Rule};
+use crate::target::Target;
 
 /// The maximum number of affected links that are measured. If more links are affected, only an evenly spaced sample of
 /// them is measured.

@@ -6,13 +6,13 @@
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::process::{all_running, heal_each, require_ended, running, stat_source};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Cluster, ClusterError};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, ClusterError};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Kills the targets. The heal restarts them.
 pub(super) struct Kill;

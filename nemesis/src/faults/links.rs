@@ -12,12 +12,11 @@ use std::time::{Duration, Instant};
 use checkers::history::Receipt;
 
 use super::FaultError;
-use super::active::{ActiveFault, Link};
 use super::proof::Proof;
 use super::shape::{all_links, client_links};
 use super::wait::Measured;
-use crate::cluster::{Cluster, Links};
-use crate::net::{Burst, LinkCounters, Rule};
+use crate::cluster::{ActiveFault, Cluster, Links};
+use crate::net::{Burst, Link, LinkCounters, Rule};
 
 /// The maximum number of cut links that are probed. If more links are cut, only an evenly spaced sample of them is
 /// probed.

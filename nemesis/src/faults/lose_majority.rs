@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::kill::{kill, start};
 use super::process::running;
 use super::proof::Proof;
 use super::wait::answered;
 use super::{Fault, FaultError, InjectionParams, Needs, maintenance};
-use crate::cluster::Cluster;
-use crate::params::{Param, Range};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::{Param, Range};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Takes a backup and destroys the targets. The heal restores all nodes from the backup.
 pub(super) struct LoseMajority;

@@ -5,8 +5,8 @@
 //! its packets still works, but slowly.
 
 use super::impairment::{DIRECTION, PacketFault, share};
+use crate::faults::{Param, Params, Range};
 use crate::net::Rule;
-use crate::params::{Param, Params, Range};
 
 /// Drops packets at random.
 pub(super) static LOSS: PacketFault = PacketFault {

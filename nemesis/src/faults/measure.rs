@@ -9,9 +9,8 @@
 use std::time::Duration;
 
 use super::FaultError;
-use super::active::Link;
 use crate::cluster::Links;
-use crate::net::{Arrival, Burst, BurstResult, Endpoint, LinkCounters, Rule, Spread};
+use crate::net::{Arrival, Burst, BurstResult, Endpoint, Link, LinkCounters, Rule, Spread};
 
 /// The tolerance for the number of affected packets, in standard deviations.
 const DEVIATIONS: f64 = 4.0;

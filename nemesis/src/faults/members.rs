@@ -12,10 +12,9 @@ use std::time::Duration;
 use checkers::history::NodeId;
 
 use super::FaultError;
-use super::active::ActiveFault;
 use super::proof::Proof;
 use super::wait::wait_for;
-use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
+use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError, Membership, Suffrage};
 
 /// The time limit for a membership change. This limit includes time for an election, and time for a learner to catch up
 /// with the log.

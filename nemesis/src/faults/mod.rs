@@ -13,15 +13,13 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Receipt};
 
+use crate::Rng;
 use crate::clock::{Clock, Level};
-use crate::cluster::{Cluster, ClusterError};
-use crate::maintenance::Maintenance;
+use crate::cluster::{ActiveFault, Cluster, ClusterError, Maintenance};
 use crate::net::Link;
-use crate::params::{Param, Params};
 use crate::schedule::{Schedule, Step};
-use crate::target::{Rng, Target};
+use crate::target::Target;
 
-pub mod active;
 mod bandwidth;
 mod change_version;
 mod clock;
@@ -47,6 +45,7 @@ mod loss;
 mod measure;
 mod members;
 mod model;
+mod params;
 mod partition;
 mod partition_bridge;
 mod partition_chain;
@@ -73,9 +72,9 @@ mod transfer_leadership;
 mod wait;
 mod wipe;
 
-use active::ActiveFault;
 pub use crash_at::failpoint;
 pub use model::Model;
+pub use params::{Param, Params, Range};
 
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&dyn Fault] = &[
@@ -145,6 +144,16 @@ pub trait Fault: Sync {
     /// Whether the target may be a list of links, such as `n1->n2`.
     fn takes_links(&self) -> bool {
         false
+    }
+
+    /// Checks that the target names links only if the fault accepts links.
+    fn check_target(&self, target: &Target) -> Result<(), String> {
+        if matches!(target, Target::Links(_)) && !self.takes_links() {
+            return Err(format!(
+                "target `{target}` names links; name nodes, or use a fault such as partition, delay or loss"
+            ));
+        }
+        Ok(())
     }
 
     /// The smallest cluster size at which this fault has an effect.

@@ -15,9 +15,10 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::SliceRandom;
 
-use super::active::Link;
 use super::shape::{Service, Shape, both_ways};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::net::Link;
+use crate::target::Target;
 
 /// Splits the other nodes into two halves, with the targets as a bridge between them.
 pub(super) static PARTITION_BRIDGE: Shape = Shape {

@@ -17,9 +17,10 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::IndexedRandom;
 
-use super::active::Link;
 use super::shape::{Service, Shape, both_ways};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::net::Link;
+use crate::target::Target;
 
 /// Cuts each target off from one other node.
 pub(super) static PARTITION_CHAIN: Shape = Shape {

@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::SliceRandom;
 
-use super::active::Link;
 use super::shape::{Service, Shape, both_ways};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::net::Link;
+use crate::target::Target;
 
 /// Splits the cluster into two equal halves. This fault always affects the whole cluster.
 pub(super) static PARTITION_HALVES: Shape = Shape {

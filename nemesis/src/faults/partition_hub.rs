@@ -18,9 +18,10 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::SliceRandom;
 
-use super::active::Link;
 use super::shape::{Service, Shape, all_links, both_ways};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::net::Link;
+use crate::target::Target;
 
 /// Cuts links so that a hub topology remains. This fault always affects the whole cluster.
 pub(super) static PARTITION_HUB: Shape = Shape {

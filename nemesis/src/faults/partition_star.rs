@@ -19,10 +19,10 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::IndexedRandom;
 
-use super::active::Link;
 use super::shape::{Service, Shape, all_links};
-use crate::net::Endpoint;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::net::{Endpoint, Link};
+use crate::target::Target;
 
 /// Cuts links so that a star topology remains. The target is never the center of the star.
 pub(super) static PARTITION_STAR: Shape = Shape {

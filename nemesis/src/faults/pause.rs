@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use checkers::history::{NodeId, Receipt};
 use nix::unistd::Pid;
 
-use super::active::{ActiveFault, Paused};
 use super::process::{all_running, heal_each, running, stat_source};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::Cluster;
-use crate::proc::{self, Identity, Stat};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Paused};
+use crate::os::proc::{self, Identity, Stat};
+use crate::target::Target;
 
 /// Pauses the targets. The heal resumes them.
 pub(super) struct Pause;

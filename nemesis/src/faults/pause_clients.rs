@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::{ActiveFault, Link};
 use super::proof::Proof;
 use super::wait::wait_for;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::Cluster;
-use crate::net::Endpoint;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::net::{Endpoint, Link};
+use crate::target::Target;
 
 /// Pauses the clients of the targets until the heal.
 pub(super) struct PauseClients;

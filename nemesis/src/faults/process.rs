@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use super::FaultError;
 use super::proof::Proof;
 use crate::cluster::Cluster;
-use crate::proc::{self, Identity, Stat};
+use crate::os::proc::{self, Identity, Stat};
 
 /// The main process of the node and its state in `/proc`; `None` if the main process is not alive.
 pub(super) fn running(cluster: &mut dyn Cluster, node: NodeId) -> Result<Option<(Pid, Stat)>, FaultError> {

@@ -10,13 +10,13 @@
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::members::{APPLIED_WITHIN, add_learner, is_voter, remove, restore};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::Cluster;
-use crate::params::{Param, Range};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::faults::{Param, Range};
+use crate::target::Target;
 
 /// Removes the targets from the cluster. The heal makes the targets voters again.
 pub(super) struct RemoveMember;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::impairment::{DIRECTION, PacketFault, share};
+use crate::faults::{Param, Params, Range};
 use crate::net::Rule;
-use crate::params::{Param, Params, Range};
 
 /// Reorders packets.
 pub(super) static REORDER: PacketFault = PacketFault {

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::{ActiveFault, Storm};
 use super::kill::{kill, start};
 use super::process::{heal_each, running};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Cluster, ClusterError};
-use crate::params::{Param, Params, Range};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, ClusterError, Storm};
+use crate::faults::{Param, Params, Range};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Restarts each target once per period.
 pub(super) struct RestartStorm;

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use super::{FAULTS, Fault, Unknown, find};
-use crate::params::Params;
+use crate::faults::Params;
 use crate::target::Target;
 
 /// The groups of faults and their descriptions, in the order in which `harness list` shows them.
@@ -81,11 +81,7 @@ pub fn parse(text: &str) -> Result<Vec<Choice>, SelectionError> {
 
 fn parse_item(item: &str) -> Result<Vec<Choice>, SelectionError> {
     let mut parts = item.split(':');
-    let name = match parts.next().expect("splitting gives at least one part") {
-        // In earlier versions, the group `packets` had the name `weather`.
-        "weather" => "packets",
-        name => name,
-    };
+    let name = parts.next().expect("splitting gives at least one part");
     let (settings, targets): (Vec<_>, Vec<_>) = parts.partition(|part| part.contains('='));
     if let Some(&(group, _)) = GROUPS.iter().find(|(group, _)| *group == name) {
         if settings.is_empty() && targets.is_empty() {
@@ -116,7 +112,7 @@ fn parse_item(item: &str) -> Result<Vec<Choice>, SelectionError> {
 fn read_target(fault: &dyn Fault, text: &str) -> Result<Target, SelectionError> {
     let refused = |reason| SelectionError::Target { fault: fault.name(), reason };
     let target: Target = text.parse().map_err(refused)?;
-    target.check_for(fault).map_err(refused)?;
+    fault.check_target(&target).map_err(refused)?;
     if target.ends().iter().any(|end| matches!(end, Target::Role(_))) {
         return Err(refused("roles exist only in plans and scenarios".to_owned()));
     }

@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 
 use checkers::history::{Evidence, NodeId, Receipt};
 
-use super::active::{ActiveFault, Link};
-use super::links;
-use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::Cluster;
-use crate::net::{Endpoint, Rule};
-use crate::target::{Rng, Target};
+use super::{Fault, FaultError, InjectionParams, Model, Needs, links};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
+use crate::net::{Endpoint, Link, Rule};
+use crate::target::Target;
 
 /// A fault that cuts links.
 #[derive(Debug)]

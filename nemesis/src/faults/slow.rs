@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::{ActiveFault, Slowed};
 use super::pause::resume;
 use super::process::{all_running, heal_each, running, stat_source};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Cluster, ClusterError};
-use crate::params::{Param, Range};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
-use crate::throttle::Throttle;
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, ClusterError, Slowed};
+use crate::faults::{Param, Range};
+use crate::os::Throttle;
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Stops and resumes the targets many times per second.
 pub(super) struct Slow;

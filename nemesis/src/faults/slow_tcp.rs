@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::proof::Proof;
 use super::shape::client_links;
 use super::{Fault, FaultError, InjectionParams, Needs};
-use crate::cluster::{Cluster, ClusterError, Links};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, ClusterError, Links};
+use crate::faults::{Param, Range};
 use crate::net::Tcp;
-use crate::params::{Param, Range};
-use crate::target::{Rng, Target};
+use crate::target::Target;
 
 /// The maximum time that the round trip of a handshake adds to the retransmission timeout.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);

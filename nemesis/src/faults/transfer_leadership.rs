@@ -14,13 +14,13 @@ use std::time::Duration;
 use checkers::history::{NodeId, Receipt};
 use rand::seq::SliceRandom;
 
-use super::active::ActiveFault;
 use super::members::membership;
 use super::proof::Proof;
 use super::wait::wait_for;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Answer, Cluster, ClusterError};
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError};
+use crate::target::Target;
 
 /// Transfers leadership from the leader to a random node.
 pub(super) struct TransferLeadership;

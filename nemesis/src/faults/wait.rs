@@ -6,9 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::FaultError;
-use super::active::{ActiveFault, Link};
-use crate::cluster::{Answer, Cluster, ClusterError, Links};
-use crate::net::{Burst, BurstResult, LinkCounters, Rule};
+use crate::cluster::{ActiveFault, Answer, Cluster, ClusterError, Links};
+use crate::net::{Burst, BurstResult, Link, LinkCounters, Rule};
 
 /// Calls `look` at intervals of `poll` until it returns a value. When `limit` has passed or the fault must end, calls
 /// `look` one last time.

@@ -10,15 +10,15 @@
 
 use checkers::history::{NodeId, Receipt};
 
-use super::active::ActiveFault;
 use super::kill::{kill, start};
 use super::members::{APPLIED_WITHIN, remove, restore};
 use super::process::{heal_each, running};
 use super::proof::Proof;
 use super::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::cluster::{Cluster, ClusterError};
-use crate::proc::Identity;
-use crate::target::{Rng, Target};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, ClusterError};
+use crate::os::proc::Identity;
+use crate::target::Target;
 
 /// Removes the targets from the cluster, kills them, and deletes their data. The heal adds the targets as new members.
 pub(super) struct Wipe;

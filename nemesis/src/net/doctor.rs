@@ -19,7 +19,7 @@ use super::network::NetworkOptions;
 use super::rule::Rule;
 use super::sandbox::{self, Privileges, Request, Sandbox};
 use super::{NetworkError, interface};
-use crate::capability::MissingCapability;
+use crate::os::MissingCapability;
 
 /// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
 /// short delays.

@@ -34,7 +34,7 @@ pub(crate) use namespace::become_root_of;
 pub use network::{Network, NetworkError, NetworkOptions};
 pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
-pub(crate) use sandbox::single_threaded;
+
 pub use sandbox::{Privileges, Request, Sandbox, SandboxError, enter};
 pub use step::{Step, StepError};
-pub use tcp::{Tcp, TcpState};
+pub use tcp::{Tcp, TcpStacks, TcpState};

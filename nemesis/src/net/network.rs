@@ -24,10 +24,9 @@ use super::rule::Rule;
 use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
 use super::step::{InStep, Step, StepError};
 use super::switch::{Port, Switch};
-use super::tcp::{Tcp, TcpState};
+use super::tcp::{Tcp, TcpStacks, TcpState};
 use super::{interface, namespace};
-use crate::cluster::TcpStacks;
-use crate::node_processes::NodeProcesses;
+use crate::os::NodeProcesses;
 
 /// The highest node number. The number of a node is the last byte of its address. Higher addresses are reserved for the
 /// harness.

@@ -11,7 +11,6 @@
 //! parent (`PR_SET_PDEATHSIG`). The kernel sends this signal when the *thread* that started the node ends, and an async
 //! runtime may end its threads at any time.
 
-use std::fs;
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
@@ -27,6 +26,7 @@ use nix::unistd::{ForkResult, fork, geteuid, pipe2};
 use super::network::{Network, NetworkError, NetworkOptions};
 use super::step::{InStep, Step, StepError};
 use super::{interface, namespace, supervise};
+use crate::os::thread_count;
 
 /// The options of the sandbox.
 #[derive(Clone, Debug)]
@@ -220,11 +220,11 @@ fn unshare(ways: &[Privileges]) -> Result<Privileges, StepError> {
     Err(refusal.expect("there is at least one way"))
 }
 
-pub(crate) fn single_threaded() -> Result<(), SandboxError> {
-    // If `/proc/self/task` cannot be read, assume one thread. The kernel makes a similar check: it does not create a
-    // user namespace for a process with several threads.
-    let threads = fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
-    if threads == 1 { Ok(()) } else { Err(SandboxError::Threads(threads)) }
+pub(super) fn single_threaded() -> Result<(), SandboxError> {
+    match thread_count() {
+        1 => Ok(()),
+        threads => Err(SandboxError::Threads(threads)),
+    }
 }
 
 fn listen(address: SocketAddr) -> Result<TcpListener, SandboxError> {

@@ -4,11 +4,13 @@
 //! and not on another. Most parameters are set as metrics of the route to the other endpoints, and not as sysctls: the
 //! host restricts the algorithms that the sysctl accepts, and the minimum timeout has a sysctl only since Linux 6.11.
 
+use std::fs;
+use std::io;
 use std::net::{Ipv4Addr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
-use std::{fs, io};
 
+use checkers::history::NodeId;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{getsockopt, sockopt};
@@ -123,4 +125,14 @@ impl TcpState {
             window: info.tcpi_snd_cwnd,
         })
     }
+}
+
+/// Changes and reads the TCP parameters of the nodes.
+pub trait TcpStacks {
+    /// The parameters of every node while no fault is in force.
+    fn configured(&self) -> Tcp;
+    /// Replaces the parameters of a node.
+    fn configure(&self, node: NodeId, tcp: &Tcp) -> io::Result<()>;
+    /// Opens a connection from the node to the harness, and returns its state after the handshake.
+    fn connect(&self, node: NodeId) -> io::Result<TcpState>;
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::history::NodeId;
 
-use super::{Rng, Target};
+use super::{Progress, Target};
+use crate::Rng;
 use crate::net::Link;
-use crate::trigger::Progress;
 
 /// The definitions of the roles of a schedule, by name.
 pub type Roles = BTreeMap<String, Target>;

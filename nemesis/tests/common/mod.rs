@@ -5,11 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Evidence, NodeId, Outcome, Receipt};
-use nemesis::cluster::Cluster;
-use nemesis::faults::active::ActiveFault;
+use nemesis::Rng;
+use nemesis::cluster::{ActiveFault, Cluster};
 use nemesis::faults::selection::parse;
 use nemesis::faults::{FaultError, InjectionParams, find};
-use nemesis::target::Rng;
 
 /// The time limit for a condition. 30 s are long enough even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);

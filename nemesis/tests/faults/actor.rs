@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use checkers::history::{FaultPhase, NodeId, Outcome};
 use nemesis::actor::{self, FaultRecord, NemesisError, Stop, TimeSource, WaitEnd, run_at};
-use nemesis::params::Params;
+use nemesis::faults::Params;
+use nemesis::schedule::trigger::Trigger;
 use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
-use nemesis::trigger::Trigger;
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::eventually;

@@ -13,14 +13,12 @@ use std::time::Duration;
 
 use checkers::history::NodeId;
 use nemesis::cluster::{
-    Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Membership, Processes, Suffrage,
+    ActiveFault, Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Maintenance, Membership,
+    NodeSignals, Processes, Signals, Suffrage,
 };
 use nemesis::disk::FaultyDisk;
-use nemesis::faults::active::{ActiveFault, Link};
-use nemesis::maintenance::Maintenance;
-use nemesis::net::{Arrival, Burst, BurstResult, Endpoint, LinkCounters, Rule};
-use nemesis::proc;
-use nemesis::signals::{NodeSignals, Signals};
+use nemesis::net::{Arrival, Burst, BurstResult, Endpoint, Link, LinkCounters, Rule};
+use nemesis::os::proc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

@@ -6,11 +6,11 @@ use std::io;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use nemesis::Rng;
 use nemesis::disk::{
     Action, Counts, FaultyDisk, FileId, FileLoss, FileState, Losses, Mode, Operation, Pattern, Probe, Rule,
     RuleId, Unsynced,
 };
-use nemesis::target::Rng;
 
 /// The only file on the disk.
 const FILE: &str = "data/wal";

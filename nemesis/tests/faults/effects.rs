@@ -4,7 +4,7 @@ use checkers::history::{FaultEffect, NodeId};
 use nemesis::cluster::{Cluster, Links, Processes};
 use nemesis::faults::{FAULTS, Needs};
 use nemesis::net::{Endpoint, Rule};
-use nemesis::proc;
+use nemesis::os::proc;
 
 use crate::cluster::TestCluster;
 use crate::common::{healed, in_parallel, injected};

@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
-use nemesis::cluster::{Cluster, Links};
-use nemesis::faults::active::{ActiveFault, Link};
+use nemesis::cluster::{ActiveFault, Cluster, Links};
 use nemesis::faults::{FAULTS, Fault, find, heal};
-use nemesis::net::Rule;
+use nemesis::net::{Link, Rule};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, healed_with_others, in_parallel, injected};

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use checkers::history::{Backup, NodeId, Outcome, Revision};
-use nemesis::cluster::{Answer, ClusterError, Processes};
-use nemesis::maintenance::{Maintenance, VersionChange};
+use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, VersionChange};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, injected};

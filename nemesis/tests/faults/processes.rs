@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
-use nemesis::cluster::Processes;
-use nemesis::faults::active::ActiveFault;
+use nemesis::cluster::{ActiveFault, Processes};
 use nemesis::faults::{FaultError, Needs, heal};
-use nemesis::proc;
+use nemesis::os::proc;
 use nix::sys::signal::Signal;
 
 use crate::cluster::{Flaw, Program, TestCluster};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use nemesis::draw::{DrawError, ScheduleSpec, draw};
 use nemesis::faults;
 use nemesis::faults::selection::{Choice, parse};
+use nemesis::schedule::trigger::Trigger;
 use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
-use nemesis::trigger::Trigger;
 use proptest::prelude::*;
 
 fn selection() -> impl Strategy<Value = Vec<Choice>> {

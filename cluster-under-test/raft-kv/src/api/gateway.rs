@@ -14,8 +14,8 @@ use super::answer::{self, Failure};
 use super::fields::{Fields, Invalid};
 use super::{ApiRequest, Cluster, Identity, members, request};
 use crate::kv::{Outcome, Txn};
+use crate::raft::rules::Rules;
 use crate::raft::{Change, NodeId, RejectReason, Term};
-use crate::rules::Rules;
 
 /// Translates the requests to one node.
 pub struct Gateway {
@@ -24,7 +24,7 @@ pub struct Gateway {
     /// The addresses at which the nodes listen for each other.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
     /// The rules of the node.
-    pub rules: &'static dyn Rules,
+    pub rules: &'static Rules,
 }
 
 /// The response to a client.
@@ -151,7 +151,7 @@ impl Gateway {
                 Err(_stopping) => Failure::Stopping { may_write }.into(),
             }
         });
-        (reply, Call { response, may_write: may_write && self.rules.timeouts_are_indefinite() })
+        (reply, Call { response, may_write: may_write && self.rules.timeouts_are_indefinite })
     }
 }
 

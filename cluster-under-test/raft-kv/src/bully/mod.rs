@@ -47,8 +47,8 @@ use tokio::sync::mpsc;
 
 use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Cluster, Done, Identity, Status};
 use crate::kv::Txn;
+use crate::raft::rules::PAPER;
 use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
-use crate::rules::Paper;
 use crate::trace::TraceWriter;
 use election::run_elections;
 use group::{Node, RequestResult};
@@ -80,7 +80,7 @@ pub async fn run(settings: Settings, clients: TcpListener, listener: TcpListener
     };
     let identity = Identity { cluster: 1, member: settings.id };
     let (api_sender, mut api_requests) = mpsc::channel(API_REQUESTS_MAX);
-    let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &Paper };
+    let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &PAPER };
     let server = api::serve(clients, gateway, api_sender, settings.reply_timeout * 5);
     let node = Arc::new(Node::start(settings, trace));
     tokio::select! {

@@ -45,8 +45,8 @@ impl Node {
             }
             Payload::Command { request, command } => {
                 let is_duplicate =
-                    self.retries_writes && self.rules.detects_duplicates() && !self.kv.admit(*request);
-                if !is_duplicate && (self.raft.role() == Role::Leader || self.rules.followers_apply()) {
+                    self.retries_writes && self.rules.detects_duplicates && !self.kv.admit(*request);
+                if !is_duplicate && (self.raft.role() == Role::Leader || self.rules.followers_apply) {
                     self.execute(*request, command);
                     executed = Some(Digest::of_request(*request));
                 }
@@ -71,7 +71,7 @@ impl Node {
 
     fn execute(&mut self, request: RequestId, command: &[u8]) {
         let txn = Txn::decode(command).expect("a committed command was encoded by a node of this version");
-        let outcome = self.kv.apply(&txn, self.rules.state_salt(self.raft.id()));
+        let outcome = self.kv.apply(&txn, (self.rules.state_salt)(self.raft.id()));
         // Find the client's request by its id, not by the index of the entry: another leader's entry may have replaced
         // the original entry.
         if let Some(Waiting { reply, .. }) = self.take_waiting(request) {
@@ -87,7 +87,7 @@ impl Node {
                 && let Some(waiting) = self.waiting.get_mut(&request.sequence)
             {
                 waiting.was_appended = true;
-                if !self.rules.answers_by_request_id() {
+                if !self.rules.answers_by_request_id {
                     self.appended.insert(entry.index, request);
                 }
             }
@@ -102,11 +102,11 @@ impl Node {
         if !is_due || self.is_taking_snapshot || self.raft.delays_snapshot() {
             return;
         }
-        let index = self.rules.snapshot_index(self.applied_index);
+        let index = (self.rules.snapshot_index)(self.applied_index);
         let Some(snapshot) = self.raft.snapshot_of(index, Vec::new().into()) else { return };
         (self.snapshot_index, self.is_taking_snapshot) = (self.applied_index, true);
         let mut kv = self.kv.clone();
-        if !self.rules.snapshots_contain_sessions() {
+        if !self.rules.snapshots_contain_sessions {
             kv.forget_sessions();
         }
         host.take_snapshot(SnapshotJob { snapshot, kv });

@@ -19,18 +19,19 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-pub use self::apply::SnapshotJob;
-pub use self::error::NodeError;
-pub use self::settings::{Settings, Tuning};
 use crate::api::{Cluster, Done};
 use crate::failpoint::{self, Failpoints};
 use crate::kv::{Kv, Txn};
+use crate::raft::rules::{LeaseClock, Rules};
 use crate::raft::{
     AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,
     RejectReason, RequestId, Role, Term, Write,
 };
-use crate::rules::Selected;
 use crate::trace::TraceEvent;
+
+pub use self::apply::SnapshotJob;
+pub use self::error::NodeError;
+pub use self::settings::{Settings, Tuning};
 
 /// The duration of one tick of the protocol.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -92,7 +93,7 @@ enum Effect {
 pub struct Node {
     raft: Raft,
     kv: Kv,
-    rules: Selected,
+    rules: &'static Rules,
     retries_writes: bool,
     incarnation: u64,
     last_sequence: u64,
@@ -162,7 +163,7 @@ impl Node {
             recovered_index: raft.last_index(),
             raft,
             kv: Kv::default(),
-            rules: Selected::new(settings.rules()),
+            rules: settings.rules(),
             retries_writes: settings.tuning.retry_writes,
             incarnation,
             last_sequence: 0,
@@ -224,7 +225,11 @@ impl Node {
             self.sweep_at = self.ticks + SWEEP_TICKS;
             self.retry_writes(inputs);
         }
-        self.raft.observe_clock(self.rules.lease_clock_ms(host, self.ticks));
+        self.raft.observe_clock(match self.rules.lease_clock {
+            LeaseClock::Monotonic => host.monotonic_ms(),
+            LeaseClock::Realtime => host.realtime_ms(),
+            LeaseClock::Ticks => self.ticks * u64::from(TICK.subsec_millis()),
+        });
         while !inputs.is_empty() {
             let before = self.logged;
             let mut outputs = self.raft.step_all(inputs.drain(..));
@@ -328,7 +333,7 @@ impl Node {
             Output::Rejected { request, reason } => {
                 if let Some(Waiting { reply, was_appended, .. }) = self.take_waiting(request) {
                     assert!(
-                        !was_appended || !self.rules.enforces_invariants(),
+                        !was_appended || !self.rules.enforces_invariants,
                         "a request that a log has contained may be committed, and is never rejected"
                     );
                     self.effects.push(Effect::Answer(reply, Err(reason)));

@@ -44,7 +44,7 @@ impl Node {
             }
             ApiRequest::Txn { txn, reply }
                 if self.applied_index < self.recovered_index
-                    && !self.rules.reads_wait_for_replay()
+                    && !self.rules.reads_wait_for_replay
                     && txn.is_read_only() =>
             {
                 self.accept(ApiRequest::Local { txn, reply })
@@ -120,7 +120,7 @@ impl Node {
         let due: Vec<_> = self.waiting.extract_if(.., |_, waiting| is_due(waiting)).collect();
         for (sequence, waiting) in due {
             let same = RequestId { node: self.raft.id(), incarnation: self.incarnation, sequence };
-            let request = if self.rules.retries_keep_request_id() { same } else { self.next_request() };
+            let request = if self.rules.retries_keep_request_id { same } else { self.next_request() };
             inputs.push(Input::Propose { request, command: waiting.txn.encode() });
             self.waiting.insert(request.sequence, Waiting { term, tick, is_retried: true, ..waiting });
         }

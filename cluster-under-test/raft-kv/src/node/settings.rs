@@ -9,7 +9,7 @@ use super::TICK;
 use crate::api::{Gateway, Identity};
 use crate::bugs::Bug;
 use crate::raft::Config;
-use crate::rules::{Paper, Rules};
+use crate::raft::rules::{PAPER, Rules};
 use crate::storage::SEGMENT_BYTES;
 use crate::transport::Membership;
 
@@ -88,8 +88,8 @@ impl Tuning {
 impl Settings {
     /// Returns the rules of the planted bug, or of the paper.
     #[must_use]
-    pub fn rules(&self) -> &'static dyn Rules {
-        self.bug.map_or(&Paper, |bug| bug.rules)
+    pub fn rules(&self) -> &'static Rules {
+        self.bug.map_or(&PAPER, |bug| &bug.rules)
     }
 
     /// Returns the size in bytes at which a new segment is started.

@@ -5,8 +5,8 @@
 //! the commit index with the leader's next message. A node applies the committed entries in order, and applies each
 //! entry only once until it restarts.
 
+use super::events::TraceEvent;
 use super::{Index, NodeId, Output, Raft, State};
-use crate::trace::TraceEvent;
 
 impl Raft {
     /// Commits the entries that a quorum has. Does nothing unless this node is the leader.
@@ -17,24 +17,23 @@ impl Raft {
         }
         let members = self.members();
         let counts = |node: &NodeId| {
-            members.is_voter(*node) || (members.0.contains_key(node) && self.rules.counts_learners())
+            members.is_voter(*node) || (members.0.contains_key(node) && self.rules.counts_learners)
         };
         let others = leader.progress.iter().filter(|(node, _)| counts(node));
         let others = others.map(|(_, progress)| progress.matched());
-        let own =
-            (counts(&self.id()) || self.rules.counts_itself_when_removed()).then(|| self.disk.durable());
+        let own = (counts(&self.id()) || self.rules.counts_itself_when_removed).then(|| self.disk.durable());
         let mut matched: Vec<Index> = own.into_iter().chain(others).collect();
-        if self.rules.counts_learners() {
+        if self.rules.counts_learners {
             // With the planted bug that counts learners, use only the highest match indexes, as many as there are
             // voters.
             matched.sort_unstable_by(|a, b| b.cmp(a));
             matched.truncate(members.voters().len());
         }
-        let index = self.rules.quorum_index(&matched);
+        let index = (self.rules.quorum_index)(self.rules, &matched);
         if index <= self.commit {
             return;
         }
-        if self.rules.commits_only_current_term() && self.log.term(index) != Some(self.term) {
+        if self.rules.commits_only_current_term && self.log.term(index) != Some(self.term) {
             return;
         }
         self.commit_to(index);

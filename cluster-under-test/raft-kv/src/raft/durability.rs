@@ -11,8 +11,8 @@
 
 use std::collections::VecDeque;
 
+use super::events::TraceEvent;
 use super::{Entry, Envelope, HardState, Index, NodeId, Output, Raft, Snapshot, Term, Write};
-use crate::trace::TraceEvent;
 
 /// An action that is performed when a write is durable.
 #[derive(Debug)]

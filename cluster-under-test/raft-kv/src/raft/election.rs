@@ -12,10 +12,10 @@ use rand::Rng;
 use rand_pcg::Pcg32;
 
 use super::durability::Promise;
+use super::events::TraceEvent;
 use super::replication::Leader;
+use super::rules::LogEnd;
 use super::{HardState, Members, Message, NodeId, Raft, RejectReason, State, Term};
-use crate::rules::LogEnd;
-use crate::trace::TraceEvent;
 
 /// The timer that determines when this node campaigns.
 #[derive(Debug)]
@@ -102,7 +102,7 @@ impl Raft {
             }
             // A candidate that did not win sends `PreVote` requests before it campaigns again, so its term does not
             // rise while it is cut off.
-            if self.config.pre_vote && self.rules.asks_for_pre_votes(self.role()) {
+            if self.config.pre_vote && (self.rules.asks_for_pre_votes)(self.role()) {
                 self.pre_campaign();
             } else {
                 self.campaign();
@@ -134,7 +134,7 @@ impl Raft {
 
     /// Whether this node ignores a `Vote` request of a newer term (thesis §4.2.3).
     pub(super) fn ignores_votes(&self) -> bool {
-        self.config.check_quorum && self.has_active_leader() && self.rules.sticks_to_leader()
+        self.config.check_quorum && self.has_active_leader() && self.rules.sticks_to_leader
     }
 
     /// Enters the next term and votes for itself.
@@ -203,8 +203,9 @@ impl Raft {
     pub(super) fn on_vote(&mut self, from: NodeId, end: LogEnd) {
         // If the term has a leader, the election is over. A late vote would only reset this node's timer.
         let open = self.leader.is_none();
-        let granted =
-            open && self.rules.may_vote(self.vote, from) && self.rules.is_up_to_date(end, self.log.end());
+        // With one vote per node and term, a term cannot have two leaders (§5.2). A repeated request gets the same vote.
+        let is_free = self.vote.is_none_or(|given| given == from);
+        let granted = open && is_free && (self.rules.is_up_to_date)(end, self.log.end());
         if !granted {
             self.send(from, Message::VoteReply { granted: false });
             return;
@@ -230,11 +231,11 @@ impl Raft {
     }
 
     fn count_vote(&mut self, voter: NodeId) {
-        let once = self.rules.counts_voter_once();
+        let once = self.rules.counts_voter_once;
         // A leader, or a candidate that has stepped down, ignores late votes.
         let State::Candidate(votes) = &mut self.state else { return };
         votes.add(voter, once);
-        let count = match self.rules.only_voters_elect() {
+        let count = match self.rules.only_voters_elect {
             true => votes.count(self.configurations.latest()),
             false => votes.given.len(),
         };
@@ -257,7 +258,7 @@ impl Raft {
         self.leader = Some(self.id());
         self.set_state(State::Leader(leader));
         self.begin_lease_round();
-        if self.rules.appends_noop() {
+        if self.rules.appends_noop {
             self.append_noop();
         }
         self.broadcast();
@@ -269,7 +270,7 @@ impl Raft {
         assert!(term >= self.term, "terms never decrease");
         if term > self.term {
             self.enter_term(term);
-        } else if !self.rules.keeps_vote_on_step_down() {
+        } else if !self.rules.keeps_vote_on_step_down {
             self.vote = None;
             self.save_hard_state();
         }
@@ -308,9 +309,8 @@ impl Raft {
     pub(super) fn check_quorum(&mut self) {
         let State::Leader(leader) = &mut self.state else { return };
         let active = leader.take_active();
-        if self.config.check_quorum && self.rules.leader_checks_quorum() && !self.is_quorum_with_self(&active)
-        {
-            if self.rules.keeps_unreachable_members() {
+        if self.config.check_quorum && self.rules.leader_checks_quorum && !self.is_quorum_with_self(&active) {
+            if self.rules.keeps_unreachable_members {
                 self.become_follower(self.term);
             } else {
                 self.keep_only_members(&active);
@@ -332,7 +332,7 @@ impl Raft {
     /// Adds term and vote to the write of this step. Term and vote are in one write, so that a crash cannot leave only
     /// one of them on disk.
     fn save_hard_state(&mut self) {
-        let vote = self.vote.filter(|_| self.rules.persists_vote());
+        let vote = self.vote.filter(|_| self.rules.persists_vote);
         self.disk.save(HardState { term: self.term, vote });
     }
 

@@ -67,7 +67,7 @@ impl Raft {
 
     /// Records that a follower has answered a message of this round.
     pub(super) fn extend_lease(&mut self, from: NodeId, round: u64) {
-        let from_send = self.rules.lease_begins_at_send();
+        let from_send = self.rules.lease_begins_at_send;
         let State::Leader(leader) = &mut self.state else { return };
         let started = leader.lease.started.iter().find(|(number, _)| *number == round);
         if let Some(&(_, started_ms)) = started {
@@ -88,8 +88,8 @@ impl Raft {
         // `starts` contains the start of the latest round that each voter has answered. The lease starts at the highest
         // of these times that a quorum has reached. `quorum_index` makes the same calculation for match indexes.
         let starts: Vec<u64> = self.members().voters().into_iter().map(start).collect();
-        let started_ms = self.rules.quorum_index(&starts);
+        let started_ms = (self.rules.quorum_index)(self.rules, &starts);
         let age_ms = self.clock_ms.saturating_sub(started_ms);
-        (started_ms > 0 && age_ms < self.rules.lease_ms(granted_ms)).then_some(age_ms)
+        (started_ms > 0 && age_ms < (self.rules.lease_ms)(granted_ms)).then_some(age_ms)
     }
 }

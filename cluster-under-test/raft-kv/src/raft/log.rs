@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
+use super::rules::LogEnd;
 use super::{Entry, Index, Payload, Term};
-use crate::rules::LogEnd;
 
 /// The maximum total size of the commands in one message, in bytes. An entry that is larger than this maximum is sent
 /// alone.

@@ -23,9 +23,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::events::TraceEvent;
 use super::progress::Progress;
 use super::{Index, Message, NodeId, Output, Payload, Raft, RejectReason, RequestId, State};
-use crate::trace::TraceEvent;
 
 /// Whether a member has a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,7 +210,7 @@ impl Raft {
     /// Returns all voters except this node.
     pub(super) fn other_voters(&self) -> Vec<NodeId> {
         let mut voters = self.members().voters();
-        if !self.rules.only_voters_elect() {
+        if !self.rules.only_voters_elect {
             voters.extend(self.members().learners());
         }
         voters.retain(|&voter| voter != self.id());
@@ -221,7 +221,7 @@ impl Raft {
     pub(super) fn is_quorum_with_self(&self, nodes: &[NodeId]) -> bool {
         let members = self.members();
         let voters = nodes.iter().filter(|&&node| members.is_voter(node)).count();
-        let own = usize::from(self.is_voter() || self.rules.counts_itself_when_removed());
+        let own = usize::from(self.is_voter() || self.rules.counts_itself_when_removed);
         self.is_quorum(voters + own)
     }
 
@@ -276,10 +276,10 @@ impl Raft {
         if self.is_transferring() {
             return Err(RejectReason::Transferring);
         }
-        if !self.has_committed_in_term() && self.rules.changes_wait_for_commit_of_term() {
+        if !self.has_committed_in_term() && self.rules.changes_wait_for_commit_of_term {
             return Err(RejectReason::NotReady);
         }
-        if self.configurations.latest_index() > self.commit && self.rules.changes_one_at_a_time() {
+        if self.configurations.latest_index() > self.commit && self.rules.changes_one_at_a_time {
             return Err(RejectReason::ChangePending);
         }
         let members = self.members().after(change)?;
@@ -298,7 +298,7 @@ impl Raft {
         };
         let voters = members.voters();
         let active = voters.iter().filter(|voter| is_active(voter)).count();
-        if !self.rules.is_quorum(active, voters.len()) {
+        if !(self.rules.is_quorum)(active, voters.len()) {
             return Err(RejectReason::TooFewActive);
         }
         Ok(members)
@@ -312,7 +312,7 @@ impl Raft {
 
     /// Reverts the configurations in the entries from `from` on, which were removed from the log.
     pub(super) fn roll_back_members(&mut self, from: Index) {
-        if self.rules.truncation_restores_members() && self.configurations.truncate(from) {
+        if self.rules.truncation_restores_members && self.configurations.truncate(from) {
             self.members_changed();
         }
     }
@@ -351,7 +351,7 @@ impl Raft {
         let members = self.configurations.latest();
         let State::Leader(leader) = &mut self.state else { return };
         leader.progress.retain(|node, _| members.0.contains_key(node));
-        if !self.is_voter() && !self.rules.counts_itself_when_removed() {
+        if !self.is_voter() && !self.rules.counts_itself_when_removed {
             self.become_follower(self.term);
         }
     }

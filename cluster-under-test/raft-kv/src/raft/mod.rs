@@ -43,7 +43,7 @@
 //! | `durability` | actions that wait for the disk | Figure 2 |
 //! | `log`, `progress` | the log in memory; the leader's view of a follower | §5.3, §7 |
 //!
-//! Every decision on which safety depends is a method of [`Rules`], with a reference to the section in the paper.
+//! Every decision on which safety depends is a field of [`Rules`], with a reference to the section in the paper.
 //!
 //! # What the caller must guarantee
 //!
@@ -55,6 +55,7 @@
 mod commit;
 mod durability;
 mod election;
+pub(crate) mod events;
 mod lease;
 mod log;
 mod membership;
@@ -63,6 +64,7 @@ mod progress;
 mod proposal;
 mod read;
 mod replication;
+pub mod rules;
 mod snapshot;
 mod transfer;
 mod types;
@@ -74,15 +76,15 @@ use rand_pcg::Pcg32;
 
 use self::durability::Disk;
 use self::election::{Timer, Votes};
+use self::events::{Digest, TraceEvent};
 use self::log::Log;
 use self::membership::Configurations;
 use self::read::ForwardedReads;
 use self::replication::Leader;
+use self::rules::{LogEnd, Rules};
 use self::snapshot::Incoming;
 use self::transfer::Transfer;
 use crate::hash::Hasher;
-use crate::rules::{LogEnd, Rules, Selected};
-use crate::trace::{Digest, TraceEvent};
 
 pub use self::membership::{Change, Member, Members, Suffrage};
 pub use self::types::*;
@@ -90,7 +92,7 @@ pub use self::types::*;
 /// The Raft state of one node.
 pub struct Raft {
     config: Config,
-    rules: Selected,
+    rules: &'static Rules,
     rng: Pcg32,
     /// The number of ticks since the node started.
     now: u64,
@@ -140,7 +142,7 @@ impl Raft {
     ///
     /// Panics if the configuration is invalid or the recovered state is inconsistent.
     #[must_use]
-    pub fn new(config: Config, rules: &'static dyn Rules, recovered: Recovered) -> (Self, Vec<Output>) {
+    pub fn new(config: Config, rules: &'static Rules, recovered: Recovered) -> (Self, Vec<Output>) {
         check_config(&config);
         let Recovered { hard_state, snapshot, entries } = recovered;
         let base = snapshot
@@ -151,7 +153,7 @@ impl Raft {
         let founders = || Members::founders(&config.voters);
         let members = snapshot.as_ref().map_or_else(founders, |snapshot| snapshot.members.clone());
         let mut configurations = Configurations::new(base.index, members);
-        for entry in entries.iter().filter(|_| rules.recovers_members_from_log()) {
+        for entry in entries.iter().filter(|_| rules.recovers_members_from_log) {
             if let Payload::Members { members, .. } = &entry.payload {
                 configurations.push(entry.index, members.clone());
             }
@@ -180,7 +182,7 @@ impl Raft {
             has_unsent: false,
             outputs: Vec::new(),
             config,
-            rules: Selected::new(rules),
+            rules,
         };
         if let Some(snapshot) = raft.snapshot.clone() {
             raft.outputs.push(Output::Restore(snapshot));
@@ -333,16 +335,14 @@ impl Raft {
             }
             Message::PreVoteReply { granted: true } => self.on_pre_vote_granted(from, term),
             Message::Vote { transfer: false, .. } if term > self.term && self.ignores_votes() => {}
-            Message::PreVoteReply { granted: false } if !self.rules.adopts_term_of_pre_vote_refusal() => {}
+            Message::PreVoteReply { granted: false } if !self.rules.adopts_term_of_pre_vote_refusal => {}
             Message::AppendReply { outcome, round }
-                if term > self.term && !self.rules.adopts_term_of_append_reply() =>
+                if term > self.term && !self.rules.adopts_term_of_append_reply =>
             {
                 self.on_append_reply(from, outcome, round);
             }
             Message::Append { .. }
-                if term < self.term
-                    && self.role() == Role::Follower
-                    && !self.rules.term_never_decreases() =>
+                if term < self.term && self.role() == Role::Follower && !self.rules.term_never_decreases =>
             {
                 self.term = term;
                 self.trace(TraceEvent::Term { term });
@@ -406,7 +406,7 @@ impl Raft {
     fn on_message_of_old_term(&mut self, from: NodeId, message: Message) {
         match message {
             Message::Append { prev_index, prev_term, entries, commit, round } => {
-                if self.rules.rejects_old_leader() || matches!(self.state, State::Leader(_)) {
+                if self.rules.rejects_old_leader || matches!(self.state, State::Leader(_)) {
                     self.reply_conflict(from, prev_index, round);
                 } else {
                     let prev = LogEnd { term: prev_term, index: prev_index };
@@ -418,11 +418,11 @@ impl Raft {
             }
             Message::Vote { .. } => self.send(from, Message::VoteReply { granted: false }),
             Message::VoteReply { granted } => {
-                if !self.rules.checks_term_of_votes() {
+                if !self.rules.checks_term_of_votes {
                     self.on_vote_reply(from, granted);
                 }
             }
-            Message::AppendReply { outcome, round } if !self.rules.checks_term_of_acknowledgements() => {
+            Message::AppendReply { outcome, round } if !self.rules.checks_term_of_acknowledgements => {
                 self.on_append_reply(from, outcome, round);
             }
             // Forwarded client requests and the replies to them are valid in any term.
@@ -484,7 +484,7 @@ impl Raft {
     /// Panics if `holds` is false. With a planted bug, the node continues, so that the checkers can find the effects of
     /// the bug.
     fn invariant(&self, holds: bool, rule: &str) {
-        assert!(holds || !self.rules.enforces_invariants(), "{rule}: violated by {self:?}");
+        assert!(holds || !self.rules.enforces_invariants, "{rule}: violated by {self:?}");
     }
 
     /// Returns the nodes to which this leader sends entries.
@@ -494,7 +494,7 @@ impl Raft {
     }
 
     fn is_quorum(&self, nodes: usize) -> bool {
-        self.rules.is_quorum(nodes, self.members().voter_count())
+        (self.rules.is_quorum)(nodes, self.members().voter_count())
     }
 
     fn send(&mut self, to: NodeId, message: Message) {

@@ -12,20 +12,20 @@
 //! Otherwise, a node with a longer log and a node with a newer term could refuse each other forever.
 
 use super::election::Votes;
+use super::events::{PreVoteAnswer, TraceEvent};
+use super::rules::LogEnd;
 use super::{Envelope, Message, NodeId, Output, Raft, State, Term};
-use crate::rules::LogEnd;
-use crate::trace::{PreVoteAnswer, TraceEvent};
 
 impl Raft {
     /// Sends `PreVote` requests to the other voters, without changing this node's term or vote.
     pub(super) fn pre_campaign(&mut self) {
         // Forget the leader, which has probably failed. Otherwise, this node would still forward client requests to the
         // failed leader.
-        if self.rules.pre_candidate_forgets_leader() {
+        if self.rules.pre_candidate_forgets_leader {
             self.set_leader(None);
         }
         // Discard the PreVotes that this node received for its last attempt.
-        if self.rules.discards_old_pre_votes() || !matches!(self.state, State::PreCandidate(_)) {
+        if self.rules.discards_old_pre_votes || !matches!(self.state, State::PreCandidate(_)) {
             self.set_state(State::PreCandidate(Votes::default()));
         }
         self.restart_timer();
@@ -47,24 +47,24 @@ impl Raft {
     /// `term`.
     pub(super) fn on_pre_vote(&mut self, from: NodeId, term: Term, end: LogEnd) {
         if term <= self.term {
-            if self.rules.answers_stale_pre_vote() {
+            if self.rules.answers_stale_pre_vote {
                 self.trace_answer(from, term, PreVoteAnswer::TermPassed);
                 self.send(from, Message::PreVoteReply { granted: false });
             }
             return;
         }
-        if !self.rules.pre_vote_keeps_term() {
+        if !self.rules.pre_vote_keeps_term {
             self.become_follower(term);
         }
-        let led = (self.has_active_leader() && self.rules.refuses_pre_vote_despite_leader())
-            || (self.leader == Some(from) && !self.rules.grants_pre_vote_to_former_leader());
-        if led || !self.rules.is_up_to_date(end, self.log.end()) {
+        let led = (self.has_active_leader() && self.rules.refuses_pre_vote_despite_leader)
+            || (self.leader == Some(from) && !self.rules.grants_pre_vote_to_former_leader);
+        if led || !(self.rules.is_up_to_date)(end, self.log.end()) {
             let answer = if led { PreVoteAnswer::LeaderAlive } else { PreVoteAnswer::LogBehind };
             self.trace_answer(from, term, answer);
             self.send(from, Message::PreVoteReply { granted: false });
             return;
         }
-        if !self.rules.pre_vote_keeps_timer() {
+        if !self.rules.pre_vote_keeps_timer {
             self.restart_timer();
         }
         self.trace_answer(from, term, PreVoteAnswer::Granted);
@@ -80,8 +80,7 @@ impl Raft {
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term == self.term + 1 {
             self.count_pre_vote(from);
-        } else if term == self.term && self.leader == Some(self.id()) && !self.rules.ignores_late_pre_votes()
-        {
+        } else if term == self.term && self.leader == Some(self.id()) && !self.rules.ignores_late_pre_votes {
             self.campaign();
         }
     }

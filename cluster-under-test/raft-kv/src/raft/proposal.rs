@@ -44,7 +44,7 @@ impl Raft {
             return;
         }
         self.append_as_leader(Payload::Command { request, command });
-        if !self.rules.answers_after_commit() && request.node == self.id() {
+        if !self.rules.answers_after_commit && request.node == self.id() {
             self.outputs.push(Output::AckEarly { request });
         }
         self.has_unsent = true;

@@ -17,8 +17,8 @@
 
 use std::collections::BTreeMap;
 
+use super::events::TraceEvent;
 use super::{Index, Message, NodeId, Output, Raft, RejectReason, RequestId, State};
-use crate::trace::TraceEvent;
 
 /// The maximum number of reads that wait at a leader, and also of forwarded reads that wait at a follower.
 const READS_MAX: usize = 16_384;
@@ -105,12 +105,12 @@ impl Raft {
         let lease_age_ms = self.lease_age_ms().filter(|_| ready);
         let State::Leader(leader) = &mut self.state else { return };
         let rounds = &mut leader.rounds;
-        if lease_age_ms.is_some() || (ready && !self.rules.confirms_leadership_for_reads()) {
+        if lease_age_ms.is_some() || (ready && !self.rules.confirms_leadership_for_reads) {
             self.answer_read(request, commit, lease_age_ms);
         } else if rounds.len() >= READS_MAX {
             self.reject(request, if ready { RejectReason::Busy } else { RejectReason::NotReady });
         } else if let Some(round) = &mut rounds.in_progress
-            && !self.rules.reads_begin_new_round()
+            && !self.rules.reads_begin_new_round
         {
             round.index = commit;
             round.requests.push(request);
@@ -121,7 +121,7 @@ impl Raft {
     }
 
     fn may_begin_round(&self) -> bool {
-        self.has_committed_in_term() || !self.rules.reads_wait_for_commit_of_term()
+        self.has_committed_in_term() || !self.rules.reads_wait_for_commit_of_term
     }
 
     /// Starts a round for the waiting reads, unless no read is waiting or another round is in progress.
@@ -210,7 +210,7 @@ impl Raft {
         // reply counts.
         let Some(read) = self.reads.0.get_mut(&request).filter(|read| read.index.is_none()) else { return };
         read.index = Some(index);
-        if index <= self.applied || !self.rules.reads_wait_for_apply() {
+        if index <= self.applied || !self.rules.reads_wait_for_apply {
             self.reads.0.remove(&request);
             self.serve_read(request, None);
         }

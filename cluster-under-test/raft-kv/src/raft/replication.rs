@@ -13,12 +13,12 @@
 use std::collections::BTreeMap;
 
 use super::durability::Promise;
+use super::events::TraceEvent;
 use super::lease::Lease;
 use super::progress::{Mode, Progress};
 use super::read::Rounds;
+use super::rules::LogEnd;
 use super::{AppendOutcome, Config, Entry, Index, Message, NodeId, Raft, RequestId, State};
-use crate::rules::LogEnd;
-use crate::trace::TraceEvent;
 
 /// The state that only a leader has, and that each new leader creates again (Figure 2, volatile state on leaders).
 #[derive(Debug)]
@@ -202,10 +202,10 @@ impl Raft {
                 self.invariant(index <= last_index, "a follower acknowledges only entries that it received");
                 self.advance_commit();
             }
-            AppendOutcome::Conflict { rejected_index, .. } if !self.rules.rejection_keeps_match_index() => {
+            AppendOutcome::Conflict { rejected_index, .. } if !self.rules.rejection_keeps_match_index => {
                 progress.match_to(rejected_index.min(last_index));
             }
-            AppendOutcome::Conflict { .. } if !self.rules.backs_up_after_rejection() => {
+            AppendOutcome::Conflict { .. } if !self.rules.backs_up_after_rejection => {
                 self.send_append(from, Vec::new());
             }
             AppendOutcome::Conflict { term, first_index, rejected_index } => {
@@ -252,12 +252,12 @@ impl Raft {
             entries.retain(|entry| entry.index > base.index);
             prev = base;
         }
-        if !self.rules.prev_log_matches(self.log.term(prev.index), prev.term) {
+        if !(self.rules.prev_log_matches)(self.log.term(prev.index), prev.term) {
             self.reply_conflict(from, prev.index, round);
             return;
         }
         self.append_new_entries(&entries, checked);
-        let commit = self.rules.follower_commit(leader_commit, checked, self.log.last_index());
+        let commit = (self.rules.follower_commit)(leader_commit, checked, self.log.last_index());
         self.commit_to(commit);
         self.reply_matched(from, checked, is_heartbeat, round);
     }
@@ -268,10 +268,10 @@ impl Raft {
         let first_new = entries.iter().position(|entry| self.log.term(entry.index) != Some(entry.term));
         if let Some(first_new) = first_new {
             let from = entries[first_new].index;
-            let kept = from <= self.log.last_index() && !self.rules.truncates_conflicting_entry();
+            let kept = from <= self.log.last_index() && !self.rules.truncates_conflicting_entry;
             self.truncate(from + u64::from(kept));
             self.append(&entries[first_new + usize::from(kept)..]);
-        } else if !self.rules.truncates_only_at_conflict() && !entries.is_empty() {
+        } else if !self.rules.truncates_only_at_conflict && !entries.is_empty() {
             self.truncate(checked + 1);
         }
     }
@@ -292,11 +292,11 @@ impl Raft {
     }
 
     fn reply_matched(&mut self, to: NodeId, checked: Index, is_heartbeat: bool, round: u64) {
-        let index = self.rules.match_index(checked, self.log.last_index());
+        let index = (self.rules.match_index)(checked, self.log.last_index());
         let durable = self.disk.durable();
         // The reply to a heartbeat acknowledges only durable entries, so the follower need not wait until other entries
         // are durable. But the reply to a heartbeat carries the current term, so this term must be durable.
-        let (index, seq) = if is_heartbeat && self.rules.syncs_before_ack() {
+        let (index, seq) = if is_heartbeat && self.rules.syncs_before_ack {
             (index.min(durable), self.disk.hard_state_seq())
         } else if index <= durable {
             (index, self.disk.hard_state_seq())
@@ -304,7 +304,7 @@ impl Raft {
             (index, self.disk.latest_seq())
         };
         let reply = Message::AppendReply { outcome: AppendOutcome::Matched { index }, round };
-        if self.rules.syncs_before_ack() {
+        if self.rules.syncs_before_ack {
             self.promise(seq, Promise::Send(self.envelope(to, reply)));
         } else {
             self.send(to, reply);

@@ -10,11 +10,11 @@
 //! index.
 
 use super::durability::Promise;
+use super::events::{MemberIds, SnapshotOrigin, TraceEvent};
 use super::membership::Configurations;
 use super::progress::{Mode, Progress};
+use super::rules::LogEnd;
 use super::{EncodedState, Index, Members, Message, NodeId, Output, Raft, Snapshot, State};
-use crate::rules::LogEnd;
-use crate::trace::{MemberIds, SnapshotOrigin, TraceEvent};
 
 /// The maximum number of entries by which a follower can delay the next snapshot of its leader.
 const DELAYED_ENTRIES_MAX: u64 = 100_000;
@@ -77,7 +77,7 @@ impl Raft {
     pub fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
         let term = self.log.term(index)?;
         let members =
-            self.configurations.at(self.rules.snapshot_members_index(index, self.log.last_index())).clone();
+            self.configurations.at((self.rules.snapshot_members_index)(index, self.log.last_index())).clone();
         Some(Snapshot { index, term, members, data })
     }
 
@@ -105,7 +105,7 @@ impl Raft {
 impl Raft {
     /// Starts to send a snapshot to a follower that needs compacted entries.
     pub(super) fn begin_snapshot(&mut self, to: NodeId) {
-        if !self.rules.sends_snapshots() {
+        if !self.rules.sends_snapshots {
             return;
         }
         let index = self.snapshot_index();
@@ -174,10 +174,10 @@ impl Raft {
     /// Handles a chunk of the leader's snapshot. `end` is the last entry that the snapshot includes.
     pub(super) fn on_install_snapshot(&mut self, from: NodeId, end: LogEnd, chunk: Chunk, round: u64) {
         let index = end.index;
-        if !self.rules.snapshot_keeps_later_entries() && self.log.term(index) == Some(end.term) {
+        if !self.rules.snapshot_keeps_later_entries && self.log.term(index) == Some(end.term) {
             self.truncate(index + 1);
         }
-        if index <= self.commit && self.rules.keeps_newer_state() {
+        if index <= self.commit && self.rules.keeps_newer_state {
             self.incoming = None;
             self.reply_installed(from, index, round);
             return;

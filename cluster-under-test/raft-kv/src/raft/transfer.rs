@@ -9,9 +9,9 @@
 //! transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The leader gets
 //! no new lease in this term, because `TimeoutNow` may arrive late.
 
+use super::events::{TraceEvent, TransferPhase};
 use super::progress::Progress;
 use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, State, Term};
-use crate::trace::{TraceEvent, TransferPhase};
 
 /// A transfer that is in progress and whose client still waits for the reply.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Raft {
             self.reject(request, RejectReason::Transferring);
             return;
         }
-        if self.rules.transfer_ends_lease() {
+        if self.rules.transfer_ends_lease {
             leader.lease.end();
         }
         let deadline = self.now + u64::from(self.config.election_ticks);
@@ -63,7 +63,7 @@ impl Raft {
     pub(super) fn advance_transfer(&mut self) {
         let (Some(transfer), State::Leader(leader)) = (&mut self.transfer, &self.state) else { return };
         let matched = leader.progress.get(&transfer.to).map_or(0, Progress::matched);
-        let caught_up = matched == self.log.last_index() || !self.rules.transfer_waits_for_catch_up();
+        let caught_up = matched == self.log.last_index() || !self.rules.transfer_waits_for_catch_up;
         if transfer.sent || !caught_up {
             return;
         }

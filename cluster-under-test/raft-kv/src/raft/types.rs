@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::trace::{Digest, TraceEvent};
-
+use super::events::{Digest, TraceEvent};
 use super::{Change, Members};
 
 /// The id of a node, counted from 1 and printed as `n1`, `n2`, ….

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use super::directory::{Directory, OpenFile};
 use super::error::StorageError;
 use crate::failpoint::Failpoints;
-use crate::rules::{Rules, Selected};
+use crate::raft::rules::Rules;
 
 /// The files of a node. The thread that writes the log and the thread that writes snapshots each have a clone.
 #[derive(Clone)]
 pub struct Files {
     pub(super) dir: Arc<dyn Directory>,
-    pub(super) rules: Selected,
+    pub(super) rules: &'static Rules,
     pub(super) failpoints: Failpoints,
 }
 
@@ -27,8 +27,8 @@ pub(super) struct File {
 
 impl Files {
     /// Returns the files in this directory.
-    pub fn new(dir: Arc<dyn Directory>, rules: &'static dyn Rules) -> Self {
-        Self { dir, rules: Selected::new(rules), failpoints: Failpoints::default() }
+    pub fn new(dir: Arc<dyn Directory>, rules: &'static Rules) -> Self {
+        Self { dir, rules, failpoints: Failpoints::default() }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

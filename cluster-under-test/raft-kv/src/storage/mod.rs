@@ -117,7 +117,7 @@ impl Storage {
     /// Recovers the state in a data directory, which may be empty. The returned state is durable.
     pub fn open(files: Files, segment_bytes: u64) -> Result<Opened, StorageError> {
         let plan = match recovery::read(&files) {
-            Err(StorageError::Damaged { .. }) if !files.rules.keeps_damaged_directory() => {
+            Err(StorageError::Damaged { .. }) if !files.rules.keeps_damaged_directory => {
                 files.list()?.iter().try_for_each(|name| files.remove(name))?;
                 recovery::read(&files)?
             }
@@ -192,9 +192,9 @@ impl Storage {
                 snapshot.data = Vec::new().into();
             }
             let snapshot = write.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term));
-            write.reset_log &= self.files.rules.snapshot_resets_stored_log();
+            write.reset_log &= self.files.rules.snapshot_resets_stored_log;
             if let Some(HardState { term, vote: Some(_) }) = write.hard_state
-                && !self.files.rules.writes_term_and_vote_together()
+                && !self.files.rules.writes_term_and_vote_together
             {
                 let only_term = Change::HardState(HardState { term, ..self.hard_state });
                 record::encode(self.synced_bytes, &[only_term], &mut batch);
@@ -225,9 +225,9 @@ impl Storage {
         self.fill_with_zeros(self.synced_bytes + batch.len() as u64);
         self.file.write(batch, self.synced_bytes)?;
         self.files.failpoints.hit(failpoint::BEFORE_APPEND_SYNC);
-        if self.files.rules.syncs_writes()
+        if self.files.rules.syncs_writes
             && let Err(error) = self.file.sync()
-            && self.files.rules.stops_after_failed_sync()
+            && self.files.rules.stops_after_failed_sync
         {
             return Err(error);
         }

@@ -88,7 +88,7 @@ pub(super) fn scan(files: &Files, sequence: u64, position: Position) -> Result<S
     };
     let Some(what) = damage else { return Ok(Scan { records, good_bytes: good, torn_bytes: 0 }) };
     let was_synced = position == Position::Earlier || record::damage_is_proven(&bytes, good);
-    if was_synced && files.rules.refuses_damaged_log() {
+    if was_synced && files.rules.refuses_damaged_log {
         return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: good as u64, what });
     }
     // If the header is incomplete, no zeros were written after it, so all bytes belong to the incomplete write.

@@ -62,7 +62,7 @@ fn write_beside(files: &Files, snapshot: &Snapshot, extension: &str) -> Result<(
     file.write(&[&MAGIC[..], &FORMAT.to_le_bytes(), &crc32fast::hash(&checked).to_le_bytes()].concat(), 0)?;
     file.write(&checked, CHECKED_FROM as u64)?;
     // The content of the snapshot must be durable before the file is renamed.
-    if files.rules.syncs_snapshots() {
+    if files.rules.syncs_snapshots {
         file.sync()?;
     }
     files.failpoints.hit(failpoint::BEFORE_SNAPSHOT_RENAME);

@@ -18,8 +18,8 @@ use std::io;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::raft::rules::Rules;
 use crate::raft::{Envelope, NodeId};
-use crate::rules::Rules;
 
 /// The version of the format of frames and messages.
 const FORMAT: u32 = 2;
@@ -50,9 +50,9 @@ pub struct Encoder {
 
 impl Encoder {
     /// Returns an encoder for messages from the node `from` to the node `to` of this cluster.
-    pub fn new(cluster: u64, from: NodeId, to: NodeId, rules: &dyn Rules) -> Self {
+    pub fn new(cluster: u64, from: NodeId, to: NodeId, rules: &Rules) -> Self {
         let hello = Hello { format: FORMAT, cluster, from, to };
-        Self { hello, sent: VecDeque::new(), sent_max: rules.messages_resent_after_reconnect() }
+        Self { hello, sent: VecDeque::new(), sent_max: rules.messages_resent_after_reconnect }
     }
 
     /// Appends the first bytes of a new connection to `buffer`.
@@ -96,15 +96,8 @@ pub struct Decoder {
 
 impl Decoder {
     /// Returns a decoder for a new connection to the node `to` of this cluster.
-    pub fn new(cluster: u64, to: NodeId, rules: &dyn Rules) -> Self {
-        Self {
-            cluster,
-            to,
-            from: None,
-            verifies_body: rules.verifies_frames(),
-            buffer: Vec::new(),
-            decoded: 0,
-        }
+    pub fn new(cluster: u64, to: NodeId, rules: &Rules) -> Self {
+        Self { cluster, to, from: None, verifies_body: rules.verifies_frames, buffer: Vec::new(), decoded: 0 }
     }
 
     /// Adds received bytes, which may end in the middle of a frame.
@@ -177,12 +170,12 @@ fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
 mod tests {
     use super::*;
     use crate::raft::Message;
-    use crate::rules::Paper;
+    use crate::raft::rules::PAPER;
 
     const MESSAGE: Envelope = Envelope { from: 1, to: 2, term: 3, message: Message::TimeoutNow };
 
     fn connection() -> Vec<u8> {
-        let (mut encoder, mut bytes) = (Encoder::new(7, 1, 2, &Paper), Vec::new());
+        let (mut encoder, mut bytes) = (Encoder::new(7, 1, 2, &PAPER), Vec::new());
         encoder.hello(&mut bytes);
         encoder.message(&MESSAGE, &mut bytes);
         bytes
@@ -190,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_message_may_arrive_byte_by_byte() {
-        let mut decoder = Decoder::new(7, 2, &Paper);
+        let mut decoder = Decoder::new(7, 2, &PAPER);
         let messages = connection().into_iter().filter_map(|byte| {
             decoder.push(&[byte]);
             decoder.message().expect("no byte is altered")
@@ -201,7 +194,7 @@ mod tests {
     #[test]
     fn a_frame_with_any_bit_altered_is_refused() {
         for bit in 0..connection().len() * 8 {
-            let (mut altered, mut decoder) = (connection(), Decoder::new(7, 2, &Paper));
+            let (mut altered, mut decoder) = (connection(), Decoder::new(7, 2, &PAPER));
             altered[bit / 8] ^= 1 << (bit % 8);
             decoder.push(&altered);
             let refused = decoder.message().expect_err("it was altered");

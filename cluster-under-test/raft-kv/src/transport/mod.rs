@@ -28,8 +28,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::frame::{Decoder, Encoder};
+use crate::raft::rules::Rules;
 use crate::raft::{Envelope, Members, NodeId};
-use crate::rules::Rules;
 use crate::storage::describe;
 
 /// The maximum number of messages that wait to be sent to one peer. If the queue is full, new messages are dropped,
@@ -68,7 +68,7 @@ pub struct Membership {
 
 /// The connections of one node, which are closed when this value is dropped.
 pub struct Transport {
-    rules: &'static dyn Rules,
+    rules: &'static Rules,
     membership: Membership,
     unacknowledged_max: Duration,
     rng: Pcg64,
@@ -104,7 +104,7 @@ impl Transport {
         listener: TcpListener,
         election_timeout: Duration,
         rng: Pcg64,
-        rules: &'static dyn Rules,
+        rules: &'static Rules,
     ) -> (Self, mpsc::Receiver<Envelope>) {
         let (received, receiver) = mpsc::channel(RECEIVED_MESSAGES_MAX);
         let mut transport = Self {
@@ -310,7 +310,7 @@ async fn drop_messages_until<T>(
 async fn accept(
     listener: TcpListener,
     membership: Membership,
-    rules: &'static dyn Rules,
+    rules: &'static Rules,
     received: mpsc::Sender<Envelope>,
 ) {
     // The current connection from each peer. A new connection replaces the peer's old connection, because all messages

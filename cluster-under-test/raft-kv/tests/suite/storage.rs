@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use raft_kv::raft::rules::PAPER;
 use raft_kv::raft::{Entry, HardState, Index, Members, Payload, RequestId, Snapshot, Term, Write};
-use raft_kv::rules::Paper;
 use raft_kv::storage::{
     Files, Opened, OsDirectory, SEGMENT_BYTES, Storage, StorageError, Writer, write_taken,
 };
@@ -82,7 +82,7 @@ fn log(opened: &Opened) -> Vec<(Index, Term)> {
 }
 
 fn open(dir: &std::path::Path, segment_bytes: u64) -> Result<Opened, StorageError> {
-    Storage::open(Files::new(std::sync::Arc::new(OsDirectory::lock(dir)?), &Paper), segment_bytes)
+    Storage::open(Files::new(std::sync::Arc::new(OsDirectory::lock(dir)?), &PAPER), segment_bytes)
 }
 
 #[test]

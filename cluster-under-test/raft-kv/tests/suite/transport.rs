@@ -35,7 +35,7 @@ fn start(membership: &Membership, listener: TcpListener) -> (Transport, Receiver
         listener,
         Duration::from_secs(1),
         Pcg64::seed_from_u64(membership.id),
-        &raft_kv::rules::Paper,
+        &raft_kv::raft::rules::PAPER,
     )
 }
 

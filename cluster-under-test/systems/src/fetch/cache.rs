@@ -11,17 +11,16 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
-use super::tool::{create_directory, entries, variable};
+use super::tool::{create_directory, entries};
 use super::{Package, debian, registries};
 use crate::error::{Error, Result};
-use crate::file;
-use crate::program::{Program, sha256, sha256_of};
+use crate::file::{self, cache};
+use crate::node::program::{Program, sha256, sha256_of};
 use crate::system::System;
 
 const RECORD: &str = "fetched.json";
@@ -33,35 +32,6 @@ struct Fetched {
     /// The SHA-256 of each file in `packages/`.
     packages: BTreeMap<String, String>,
     program: Program,
-}
-
-/// Returns the cache directory: the value of `HARNESS_CACHE`, or `harness` in the user's cache directory.
-///
-/// # Errors
-///
-/// Fails if no cache directory is configured, or if other users can write to the configured cache directory.
-pub fn cache() -> Result<PathBuf> {
-    let named = |name: &str| variable(name).map(PathBuf::from);
-    let cache = named("HARNESS_CACHE")
-        .or_else(|| named("XDG_CACHE_HOME").map(|cache| cache.join("harness")))
-        .or_else(|| named("HOME").map(|home| home.join(".cache/harness")))
-        .ok_or_else(|| {
-            Error::usage("no cache directory for downloaded systems: HOME is not set")
-                .help("set HARNESS_CACHE to a directory")
-        })?;
-    match fs::metadata(&cache) {
-        Ok(found) if is_writable_by_others(&found) => {
-            let message =
-                format!("other users can write to {}, which contains the programs to run", cache.display());
-            Err(Error::usage(message).help("set HARNESS_CACHE to a directory of your own"))
-        }
-        Ok(_) | Err(_) => std::path::absolute(&cache).map_err(|error| Error::io("find", &cache, &error)),
-    }
-}
-
-fn is_writable_by_others(directory: &fs::Metadata) -> bool {
-    let is_ours = [0, geteuid().as_raw()].contains(&directory.uid());
-    !is_ours || directory.mode() & 0o002 != 0
 }
 
 fn directory(system: &dyn System, package: &Package) -> Result<PathBuf> {

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::package::Debian;
+use super::Debian;
 use super::relocate::{relocate, relocate_scripts};
 use super::tool::{create_directory, entries, run, variable};
 use crate::error::{Error, Result};

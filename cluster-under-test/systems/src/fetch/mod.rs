@@ -7,16 +7,17 @@
 use std::path::Path;
 
 use crate::error::{Error, Result};
-use crate::program::Program;
+use crate::node::package::numbers;
+use crate::node::program::Program;
 use crate::system::System;
 
-pub use cache::{cache, cached};
-pub(crate) use package::numbers;
-pub use package::{Debian, Package};
+pub use crate::file::cache;
+pub use crate::node::package::{Debian, Package};
+pub use cache::cached;
 
 mod cache;
 mod debian;
-mod package;
+
 mod registries;
 mod relocate;
 mod tool;
@@ -44,10 +45,7 @@ pub fn program(system: &dyn System, version: Option<&str>) -> Result<Option<Prog
 /// Fails if the download fails, or if the program in the cache has changed since its download.
 pub fn equivalent(system: &dyn System, wanted: &Program) -> Result<Option<Program>> {
     let Ok(Some(package)) = choose(system, Some(&wanted.version)) else { return Ok(None) };
-    // In plans without the field `package`, only the path shows that the program was downloaded.
-    let old_path = format!("{}-{}/root/{}", system.name(), package.version, package.program);
-    let is_downloaded = wanted.package.is_some() || wanted.path.ends_with(old_path);
-    is_downloaded.then(|| cache::obtain(system, &package)).transpose()
+    wanted.package.is_some().then(|| cache::obtain(system, &package)).transpose()
 }
 
 /// Returns a program that the user provides, with the version that the program reports.

@@ -13,8 +13,8 @@ use checkers::Evidence;
 use checkers::history::{Completion, Event, FaultPhase, NodeId, Outcome, Phase, Time};
 use checkers::trace::{Role, Term, Trace, TraceEvent};
 use nemesis::schedule::Step;
+use nemesis::schedule::trigger::{Condition, Otherwise, Since, Trigger, Until};
 use nemesis::target::Target;
-use nemesis::trigger::{Condition, Otherwise, Since, Trigger, Until};
 
 use crate::plan::Plan;
 

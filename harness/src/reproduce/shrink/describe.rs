@@ -1,11 +1,10 @@
 //! Formats a plan as text, as a scenario file, and as options of `harness test`.
 
 use checkers::text::count;
-use nemesis::faults;
-use nemesis::faults::Needs;
+use nemesis::faults::{self, Needs};
 use nemesis::schedule::Step;
+use nemesis::schedule::trigger::Condition;
 use nemesis::target::Target;
-use nemesis::trigger::Condition;
 use systems::Reads;
 
 use crate::plan::Plan;

@@ -9,8 +9,8 @@ use checkers::ExpectedFault;
 use checkers::history::NodeId;
 use nemesis::faults;
 use nemesis::schedule::Step;
+use nemesis::schedule::trigger::Trigger;
 use nemesis::target::Target;
-use nemesis::trigger::Trigger;
 use systems::Settings;
 
 use crate::plan::Plan;

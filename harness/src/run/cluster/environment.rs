@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use checkers::history::NodeId;
 use nemesis::clock::probe::Probe;
 use nemesis::clock::{Change, Clock, Level, NodeClock};
-use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes, TcpStacks};
+use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::mutant;
-use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule};
-use nemesis::proc::{self, Stat};
+use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
+use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
 use systems::error::{Error, Result};
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use nemesis::clock::Child;
 use nemesis::disk::{Disk, FaultyDisk};
-use nemesis::node_processes::NodeProcesses;
+use nemesis::os::NodeProcesses;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Backup, NodeId, Revision};
 use checkers::trace::{Configuration, DiagnosticEvent, Members};
-use nemesis::cluster::{Answer, ClusterError, Processes, Suffrage};
-use nemesis::maintenance::{Maintenance, VersionChange};
+use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, Suffrage, VersionChange};
 use systems::program::Program;
 use systems::{Compaction, NodeSpec};
 

@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse};
 use nemesis::clock::NodeClock;
-use nemesis::cluster::{Clients, Clocks, Disks, Failpoints, Links, Membership, Processes};
+use nemesis::cluster::{
+    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Signals,
+};
 use nemesis::disk::Disk;
 use nemesis::faults::Needs;
-use nemesis::maintenance::Maintenance;
 use nemesis::net::Network;
-use nemesis::signals::Signals;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::error::{Error, Result};
@@ -26,6 +26,14 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;
 use crate::run::observer::{Observed, Observer};
+use clients::PausedClients;
+use deaths::UnreportedDeath;
+use errors::Errors;
+use failpoints::ArmedFailpoints;
+use machine::Machine;
+use maintenance::Maintained;
+use members::{Changes, RemovedNodes};
+use restarts::Restarts;
 
 mod audit;
 mod clients;
@@ -39,15 +47,7 @@ mod members;
 mod processes;
 mod restarts;
 
-use clients::PausedClients;
-use deaths::UnreportedDeath;
 pub use deaths::{Death, Supervisor};
-use errors::Errors;
-use failpoints::ArmedFailpoints;
-use machine::Machine;
-use maintenance::Maintained;
-use members::{Changes, RemovedNodes};
-use restarts::Restarts;
 
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]

@@ -10,7 +10,7 @@ use std::sync::MutexGuard;
 use checkers::history::NodeId;
 use nemesis::clock::Child;
 use nemesis::cluster::{ClusterError, Processes};
-use nemesis::throttle::ListPids;
+use nemesis::os::ListPids;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use systems::NodeSpec;

@@ -17,7 +17,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use checkers::history::NodeId;
-use nemesis::signals::{NodeSignals, Signals};
+use nemesis::cluster::{NodeSignals, Signals};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use systems::Observe;

@@ -4,8 +4,8 @@
 
 use nemesis::faults::selection;
 use nemesis::schedule::Step;
+use nemesis::schedule::trigger::Trigger;
 use nemesis::target::Target;
-use nemesis::trigger::Trigger;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;

@@ -19,14 +19,13 @@ use nix::sys::ptrace;
 use nix::sys::signal::Signal;
 use nix::sys::wait::WaitStatus;
 
-use super::filter;
-use super::inject;
 use super::page::Page;
 use super::tracee::Tracee;
 use super::tracer::{self, Tracer};
+use super::{filter, inject};
 use crate::clock::Level;
 use crate::clock::child::{Child, Nudger, SharedExitStatus, pid_of};
-use crate::pidfd::Pidfd;
+use crate::os::Pidfd;
 
 /// Starts a program whose clocks are controlled by the control page `page`.
 pub(super) fn launch(mut command: Command, level: Level, page: &Arc<Page>) -> io::Result<Child> {

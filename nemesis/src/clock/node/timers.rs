@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use super::mapping::TimeMapping;
 use super::page::Page;
 use crate::clock::now_ns;
-use crate::pidfd::Pidfd;
+use crate::os::Pidfd;
 
 /// A process, and the descriptor of a timer in this process.
 pub(super) type TimerId = (Pid, RawFd);

@@ -18,7 +18,7 @@ use super::page::Page;
 use super::timers::{Timer, TimerId};
 use super::tracee::Tracee;
 use crate::clock::now_ns;
-use crate::proc;
+use crate::os::proc;
 
 /// The traced system calls, each with the condition under which it is traced. `futex` is also traced, but is not in
 /// this list, because only some of its commands wait.

@@ -13,15 +13,14 @@ use checkers::history::{NodeId, Receipt};
 use rand::RngExt;
 
 use super::{MODE, PATH, TARGETS, View, changes, disk, kill, look, mode, power, start};
-use crate::cluster::Cluster;
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Flip};
 use crate::disk::{Action, Operation, Pattern, Rule, Unsynced};
-use crate::faults::active::{ActiveFault, Flip};
 use crate::faults::process::running;
 use crate::faults::proof::Proof;
 use crate::faults::wait::wait_for;
-use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::params::{Param, Range};
-use crate::target::{Rng, Target};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs, Param, Range};
+use crate::target::Target;
 
 /// The time limit within which the nodes must make the required number of syncs.
 const SYNCS_WITHIN: Duration = Duration::from_secs(3);

@@ -25,14 +25,13 @@ use std::sync::Arc;
 use checkers::history::{NodeId, Receipt};
 
 use super::FaultError;
-use super::active::ActiveFault;
 use super::kill::start;
 use super::process::running;
 use super::proof::Proof;
-use crate::cluster::Cluster;
+use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::{FaultyDisk, FileState, Mode};
-use crate::params::{Param, Params, Range};
-use crate::proc::Identity;
+use crate::faults::{Param, Params, Range};
+use crate::os::proc::Identity;
 use crate::target::Target;
 
 pub(super) use rules::require_sound;

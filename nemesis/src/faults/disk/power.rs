@@ -15,14 +15,13 @@ use std::time::Duration;
 use checkers::history::{NodeId, Receipt};
 
 use super::{MODE, NTH, PATH, View, changes, disk, kill, look, mode, skip};
-use crate::cluster::Cluster;
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::{Action, Losses, Mode, Operation, Pattern, Rule, Unsynced};
-use crate::faults::active::ActiveFault;
 use crate::faults::proof::Proof;
 use crate::faults::wait::wait_for;
-use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::params::{Param, Params, Range};
-use crate::target::{Rng, Target};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs, Param, Params, Range};
+use crate::target::Target;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
 /// files are renamed only with snapshots, which are several seconds apart.

@@ -13,14 +13,13 @@ use nix::errno::Errno;
 use rand::RngExt;
 
 use super::{NTH, PATH, TARGETS, disk, skip};
-use crate::cluster::Cluster;
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::{Action, FaultyDisk, Operation, Pattern, Probe, Rule};
-use crate::faults::active::ActiveFault;
 use crate::faults::proof::Proof;
 use crate::faults::wait::on_own_thread;
-use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs};
-use crate::params::{Param, Params, Range};
-use crate::target::{Rng, Target};
+use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs, Param, Params, Range};
+use crate::target::Target;
 
 /// The minimum of the parameter `delay_ms`.
 const DELAY_MIN: Duration = Duration::from_millis(10);

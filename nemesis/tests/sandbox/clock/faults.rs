@@ -11,7 +11,7 @@ use nemesis::clock::probe::Probe;
 use nemesis::clock::{Change, Child, Clock, Level, NodeClock};
 use nemesis::cluster::{Clocks, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::{self, FAULTS, FaultError, Needs};
-use nemesis::proc::{self, Stat};
+use nemesis::os::proc::{self, Stat};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 

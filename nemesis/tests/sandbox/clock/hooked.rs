@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nemesis::clock::probe::Probe;
 use nemesis::clock::{Change, Clock, Level, NodeClock, test};
-use nemesis::proc;
+use nemesis::os::proc;
 use nix::sys::signal::Signal;
 
 use super::waiter::{self, FAST, LENGTH, WAYS, Waiter};

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nemesis::clock::{Change, Child, NodeClock};
-use nemesis::proc;
+use nemesis::os::proc;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
 use crate::common::eventually;

@@ -11,16 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
-use nemesis::cluster::{Cluster, ClusterError, Disks, Links, Processes};
+use nemesis::Rng;
+use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{
     Action, Counts, FaultyDisk, FileId, FileState, Losses, Mode, Operation, Pattern, Probe, Rule, RuleId,
     Unsynced,
 };
-use nemesis::faults::active::ActiveFault;
 use nemesis::faults::{FAULTS, FaultError, Needs, heal};
 use nemesis::net::Sandbox;
-use nemesis::proc;
-use nemesis::target::Rng;
+use nemesis::os::proc;
 use nix::unistd::Pid;
 
 use super::program::{HOUR, Mounted, program, rule};

@@ -7,9 +7,9 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use nemesis::Rng;
 use nemesis::disk::{Action, FaultyDisk, Mode, Operation, Pattern, Rule, Unsynced};
 use nemesis::net::Sandbox;
-use nemesis::target::Rng;
 use nix::errno::Errno;
 
 use super::program::{HOUR, KILLED_HARNESS, Mounted, rule};

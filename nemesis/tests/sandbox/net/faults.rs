@@ -10,11 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
-use nemesis::cluster::{Cluster, ClusterError, Links, Processes, TcpStacks};
+use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::FAULTS;
-use nemesis::faults::active::ActiveFault;
 use nemesis::net::{
-    Burst, BurstResult, Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpState,
+    Burst, BurstResult, Endpoint, Link, LinkCounters, Network, NetworkOptions, Rule, Sandbox, Tcp, TcpStacks,
+    TcpState,
 };
 
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use checkers::history::NodeId;
 use nemesis::net::{NetworkOptions, Request, Sandbox, doctor, enter};
-use nemesis::node_processes::{NodeProcess, NodeProcesses};
-use nemesis::proc;
+use nemesis::os::{NodeProcess, NodeProcesses, proc};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigHandler, Signal, kill};
 use nix::unistd::Pid;

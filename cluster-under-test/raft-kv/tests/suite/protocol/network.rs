@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{
     Change, Config, Envelope, Input, NodeId, Output, Payload, Raft, Recovered, RequestId, Term, Write,
 };
-use raft_kv::rules::Rules;
 
 use super::judge::Judge;
 
@@ -49,7 +49,7 @@ pub(crate) struct Node {
 /// The cluster, including all messages in flight.
 pub(crate) struct Network {
     config: Config,
-    rules: &'static dyn Rules,
+    rules: &'static Rules,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) in_flight: Vec<Envelope>,
     /// Copies of delivered messages that will be delivered again.
@@ -66,7 +66,7 @@ pub(crate) struct Network {
 impl Network {
     /// Starts nodes with empty disks: the voters and `spares` further nodes, which can be added later. `config.id` is
     /// ignored.
-    pub(crate) fn new(config: Config, spares: u64, rules: &'static dyn Rules) -> Self {
+    pub(crate) fn new(config: Config, spares: u64, rules: &'static Rules) -> Self {
         let mut network = Self {
             nodes: BTreeMap::new(),
             in_flight: Vec::new(),

@@ -22,16 +22,16 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::fmt::Write as _;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
 use raft_kv::bugs;
+use raft_kv::raft::rules::{PAPER, Rules};
 use raft_kv::raft::{Change, Config, Envelope, Input, Member, Message, NodeId, Suffrage};
-use raft_kv::rules::{Paper, Rules};
 
 use super::judge::name;
 use super::network::{Event, Network, Node, TICK_MS};
 use super::print::{Printer, role_name};
+use std::fmt::Write as _;
 
 /// The number of delivery rounds after which `settle` fails if messages are still in flight.
 const SETTLE_ROUNDS_MAX: usize = 200;
@@ -195,9 +195,9 @@ fn cluster(args: &mut ArgumentConsumer<'_>) -> Result<Network, Box<dyn Error>> {
         entries_kept: number(args, "kept", 0)? as u64,
         seed: 1,
     };
-    let rules: &dyn Rules = match args.take_key("bug") {
-        Some(name) => bugs::find(name).ok_or_else(|| format!("there is no bug {name}"))?.rules,
-        None => &Paper,
+    let rules: &Rules = match args.take_key("bug") {
+        Some(name) => &bugs::find(name).ok_or_else(|| format!("there is no bug {name}"))?.rules,
+        None => &PAPER,
     };
     Ok(Network::new(config, spares as u64, rules))
 }

@@ -1,0 +1,97 @@
+//! The adapter for clusters that elect their leader with the Bully algorithm. These clusters show what happens without
+//! the rules of Raft. Each node of such a cluster runs a hidden subcommand of the harness.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use checkers::TraceCoverage;
+use checkers::history::OpKind;
+
+use crate::error::{Error, Result};
+use crate::node::program::Program;
+use crate::node::settings::{Reads, Settings};
+use crate::protocol::etcd::{self as gateway, EtcdGateway};
+use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, System};
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+
+/// The adapter for clusters that use the Bully algorithm.
+pub struct Bully;
+
+impl System for Bully {
+    fn name(&self) -> &'static str {
+        "bully"
+    }
+
+    fn facts(&self) -> Facts {
+        Facts {
+            about: "the running node with the highest ID leads (Garcia-Molina 1982); a partition causes two leaders",
+            // The Bully algorithm has no votes and no log. A node reports the number of its group as the term.
+            trace_coverage: TraceCoverage::Roles,
+            client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
+            ..Facts::default()
+        }
+    }
+
+    fn settings(&self) -> Settings {
+        Settings { pre_vote: Some(false), check_quorum: Some(false), ..Settings::default() }
+    }
+
+    fn adapt(&self, settings: &mut Settings) {
+        (settings.pre_vote, settings.check_quorum) = (Some(false), Some(false));
+    }
+
+    fn check(&self, _nodes: u16, _program: Option<&Program>, settings: &Settings) -> Result<()> {
+        let refuse = |option: &str, reason: &str| Err(Error::usage(format!("{option}: {reason}")));
+        if settings.has_pre_vote() {
+            return refuse("--pre-vote on", "the Bully algorithm has no votes");
+        }
+        if settings.has_check_quorum() {
+            return refuse("--check-quorum on", "the Bully algorithm has no quorum");
+        }
+        if settings.reads == Reads::Lease {
+            return refuse(
+                "--reads lease",
+                "the Bully algorithm has no leases; each leader assumes that it is the only one",
+            );
+        }
+        if settings.bug.is_some() {
+            return refuse("--bug", "Bully nodes have no planted bugs; only raft-kv has them");
+        }
+        if settings.unsafe_no_fsync {
+            return refuse("--unsafe-no-fsync", "Bully nodes do not write to disk");
+        }
+        Ok(())
+    }
+
+    fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
+        let peers = node.members.iter().map(|(id, address)| format!("{}={address}:{PEER_PORT}", id.0));
+        // `/proc/self/exe` is the binary of the running process, even if a build has replaced the file in the meantime.
+        let mut command = Command::new("/proc/self/exe");
+        command
+            .arg0("harness")
+            .arg("bully")
+            .args(["--id", &node.id.0.to_string(), "--peers", &peers.collect::<Vec<_>>().join(",")])
+            .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.address)])
+            .arg("--trace")
+            .arg(&node.trace)
+            .args(["--period-ms", &settings.heartbeat_ms.to_string()])
+            .args(["--patience-ms", &settings.election_ms.to_string()]);
+        Ok(vec![command])
+    }
+
+    fn client(&self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {
+        Box::new(EtcdGateway::new((node.address, CLIENT_PORT).into(), options))
+    }
+
+    fn supports(&self, kind: OpKind) -> bool {
+        gateway::supports(kind)
+    }
+
+    fn examples(&self, address: SocketAddr, _program: Option<&Program>) -> Vec<String> {
+        gateway::examples(address)
+    }
+}

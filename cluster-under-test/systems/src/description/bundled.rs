@@ -1,0 +1,76 @@
+//! The descriptions in `examples/` that are part of the harness program, so that `--system NAME` selects them.
+//!
+//! The path of a bundled description is relative to `examples/`, and is the same on every machine. Before a run, the
+//! harness writes all files of `examples/` into its cache, where nodes and client programs read them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use super::DescriptionFile;
+use crate::error::{Error, Result};
+use crate::file;
+use crate::node::program::sha256_of;
+
+/// The paths of the bundled descriptions. The name of each file is the name of its system.
+const BUNDLED: &[&str] = &[
+    // The order is that of `harness list`.
+    "nats/nats.toml",
+    "ovsdb/ovsdb.toml",
+    "pysyncobj/pysyncobj.toml",
+    "dqlite/dqlite.toml",
+    "rabbitmq/rabbitmq.toml",
+    "replication/mariadb.toml",
+    "replication/galera.toml",
+    "replication/quorum.toml",
+    "replication/isr.toml",
+];
+
+/// The path and the contents of each file in `examples/`.
+const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/examples.rs"));
+
+/// The bundled descriptions.
+pub(crate) static DESCRIPTIONS: LazyLock<Vec<DescriptionFile>> = LazyLock::new(|| {
+    let parse = |path: &&str| {
+        let (_, text) = FILES.iter().find(|(name, _)| name == path).expect("a bundled description exists");
+        DescriptionFile::parse(Path::new(path), text).expect("a bundled description is valid")
+    };
+    BUNDLED.iter().map(parse).collect()
+});
+
+/// Returns the directory of the files in the cache. Its name depends on their contents, so that different builds of the
+/// harness can share the cache.
+pub(crate) fn directory() -> Result<PathBuf> {
+    static HASH: LazyLock<String> = LazyLock::new(|| sha256_of(format!("{FILES:?}").as_bytes()));
+    Ok(file::cache()?.join(format!("examples-{}", &HASH[..8])))
+}
+
+/// Writes the files that are missing in the cache or were changed there.
+pub(crate) fn write() -> Result<()> {
+    let directory = directory()?;
+    for (name, text) in FILES {
+        let path = directory.join(name);
+        if !fs::read(&path).is_ok_and(|found| found == text.as_bytes()) {
+            fs::create_dir_all(path.parent().expect("the file is in the cache"))
+                .and_then(|()| file::replace(&path, text.as_bytes()))
+                .map_err(|error| Error::io("write", &path, &error))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_description_in_the_examples_is_valid() {
+        let is_description = |name: &str, text: &str| name.ends_with(".toml") && text.contains("\n[node]");
+        for (name, text) in FILES.iter().filter(|(name, text)| is_description(name, text)) {
+            DescriptionFile::parse(Path::new(name), text).expect("the example is valid");
+        }
+        for (path, file) in BUNDLED.iter().zip(DESCRIPTIONS.iter()) {
+            assert!(path.ends_with(&format!("/{}.toml", file.description.name)), "{path}");
+        }
+    }
+}

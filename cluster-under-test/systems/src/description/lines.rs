@@ -1,0 +1,373 @@
+//! A client that runs a program that the user provides. The client program reads each operation as one line of JSON
+//! from its standard input. It writes the completion of each operation as one line of JSON to its standard output.
+//! Operations and completions have the same format as in a recorded history. Before the first operation, the client
+//! program writes that it is ready. So the start time of an interpreter does not count as latency of the system under
+//! test.
+//!
+//! ```text
+//!                                                            ←  {"type":"ready"}
+//! {"object":"register","f":"write","key":"r1","value":7}     →
+//!                                                            ←  {"type":"ok","reply":"write"}
+//! ```
+//!
+//! Each running client program is one logical process. If the outcome of an operation is unknown, the harness kills the
+//! client program and starts a new one for the next operation. So a late response is never mistaken for the response to
+//! another operation.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::future::Future;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind};
+use checkers::model::Object;
+use checkers::trace::SecondResponse;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::time::timeout;
+
+use super::Argument;
+use crate::protocol::{Client, ClientOptions};
+use serde_json::Value as Json;
+
+/// The time within which a client program must report that it is ready.
+const START_LIMIT: Duration = Duration::from_secs(30);
+
+/// The client program and the operations that it supports.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "the table [client.lines]")]
+pub struct LinesOptions {
+    /// The program and its arguments.
+    pub command: Vec<Argument>,
+    /// The operations that the client program supports. By default, all operations are allowed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operations: Option<Vec<OpKind>>,
+    /// The environment variables of the client program, in addition to those of the harness.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub env: BTreeMap<String, String>,
+    /// The client port of each node, to which `harness up` forwards connections.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The shell commands that `harness up` suggests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub examples: Vec<String>,
+}
+
+/// How a client program is started for one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Start {
+    pub(crate) program: PathBuf,
+    pub(crate) arguments: Vec<String>,
+    pub(crate) env: Vec<(String, String)>,
+    pub(crate) directory: PathBuf,
+    /// The file that receives the standard error of the program.
+    pub(crate) log: PathBuf,
+}
+
+/// A client that runs the user's client program for one node.
+pub(crate) struct LinesClient {
+    start: Start,
+    options: ClientOptions,
+    running: Option<Running>,
+    second_responses: Vec<SecondResponse>,
+}
+
+struct Running {
+    child: Child,
+    input: Sender,
+    output: Lines<BufReader<Receiver>>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Kill the whole process group. If the client program is a script, its child processes must not send requests
+        // after the script was killed. `killpg` fails only if all processes of the group have already exited. So the
+        // client program has ended in any case, and `wait` reaps it without delay.
+        let _ = killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL);
+        let _ = self.child.wait();
+    }
+}
+
+/// The first line that a client program must write, to report that it is ready.
+const READY: &str = r#"{"type":"ready"}"#;
+
+/// The line that the client program reads for each operation.
+#[derive(Serialize)]
+struct Request<'a> {
+    /// The type of the object, on which the reply to a read depends.
+    object: &'static str,
+    #[serde(flatten)]
+    op: &'a Op,
+}
+
+/// A line that the client program may write before any completion.
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "kebab-case")]
+enum Notice {
+    SecondResponse(SecondResponse),
+}
+
+impl LinesClient {
+    pub(crate) fn new(start: Start, options: ClientOptions) -> Self {
+        Self { start, options, running: None, second_responses: Vec::new() }
+    }
+
+    /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
+    async fn start_until_ready(&self) -> Result<Running, String> {
+        let program = self.start.program.display();
+        let mut running =
+            self.start().map_err(|error| format!("cannot start the client program {program}: {error}"))?;
+        let first_line = timeout(START_LIMIT, running.output.next_line()).await.map_err(|_| {
+            format!("the client program {program} did not write {READY} within {} s", START_LIMIT.as_secs())
+        })?;
+        match first_line.ok().flatten() {
+            Some(line) if serde_json::from_str::<Json>(&line).is_ok_and(|json| json["type"] == "ready") => {
+                Ok(running)
+            }
+            Some(line) => Err(format!(
+                "the client program {program} wrote `{line}`, but its first line must be {READY}"
+            )),
+            None => Err(format!(
+                "the client program {program} exited before it wrote {READY}; see its standard error in client.log"
+            )),
+        }
+    }
+
+    fn start(&self) -> io::Result<Running> {
+        let log = File::options().append(true).create(true).open(&self.start.log)?;
+        let mut command = Command::new(&self.start.program);
+        command.args(&self.start.arguments).current_dir(&self.start.directory).process_group(0);
+        command.envs(self.start.env.iter().cloned());
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;
+        let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
+        let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
+        let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
+        Ok(Running { child, input: Sender::from_owned_fd(input)?, output })
+    }
+
+    async fn perform(&mut self, op: &Op) -> Completion {
+        let mut running = match self.running.take().and_then(Running::if_alive) {
+            Some(running) => running,
+            None => match self.start_until_ready().await {
+                Ok(running) => running,
+                Err(reason) => return Completion::Fail { reason },
+            },
+        };
+        let completion = match timeout(
+            self.options.timeout,
+            running.ask(self.options.object, op, &mut self.second_responses),
+        )
+        .await
+        {
+            Ok(Ok(completion)) => completion,
+            Ok(Err(reason)) => return uncertain(op, reason),
+            Err(_) => return uncertain(op, "timeout".to_owned()),
+        };
+        if !matches!(completion, Completion::Info { .. }) {
+            self.running = Some(running);
+        }
+        completion
+    }
+}
+
+impl Running {
+    /// Returns `None` if the client program has exited since its last operation. The caller must then start a new
+    /// client program for the next operation.
+    fn if_alive(mut self) -> Option<Self> {
+        matches!(self.child.try_wait(), Ok(None)).then_some(self)
+    }
+
+    /// Sends the operation to the client program and reads the completion. If the outcome of the operation is unknown,
+    /// the error explains why.
+    async fn ask(
+        &mut self,
+        object: Object,
+        op: &Op,
+        second_responses: &mut Vec<SecondResponse>,
+    ) -> Result<Completion, String> {
+        let request = Request { object: object.name(), op };
+        let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
+        let failed = |error: io::Error| format!("cannot exchange data with the client program: {error}");
+        self.input.write_all(line.as_bytes()).await.map_err(failed)?;
+        let response = loop {
+            let Some(line) = self.output.next_line().await.map_err(failed)? else {
+                return Err(
+                    "the client program exited without a response; see its standard error in client.log"
+                        .into(),
+                );
+            };
+            match serde_json::from_str(&line) {
+                Ok(Notice::SecondResponse(responses)) => second_responses.push(responses),
+                Err(_) => break line,
+            }
+        };
+        let completion = serde_json::from_str::<Completion>(&response).map_err(|error| {
+            format!(
+                "{INVALID_RESPONSE}: cannot parse the response `{response}` of the client program: {error}"
+            )
+        })?;
+        let reply = match &completion {
+            Completion::Ok(reply) => Some(reply),
+            Completion::Fail { .. } | Completion::Info { .. } => None,
+        };
+        if !op.can_end(&completion) || !object.supports(op, reply) {
+            return Err(format!(
+                "{INVALID_RESPONSE}: the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
+                op.kind(),
+                object.name()
+            ));
+        }
+        Ok(completion)
+    }
+}
+
+/// Returns the completion of an operation without a valid response. The completion is `fail` for a read, because a read
+/// never has an effect, and `info` for any other operation.
+fn uncertain(op: &Op, reason: String) -> Completion {
+    let only_reads = match op {
+        Op::Read { .. } | Op::Watch { .. } => true,
+        Op::Txn { ops } => ops.iter().all(|op| matches!(op, MicroOp::Read { .. })),
+        _ => false,
+    };
+    if only_reads { Completion::Fail { reason } } else { Completion::Info { reason } }
+}
+
+impl Client for LinesClient {
+    fn take_second_responses(&mut self) -> Vec<SecondResponse> {
+        std::mem::take(&mut self.second_responses)
+    }
+
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+        Box::pin(self.perform(op))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use checkers::history::Reply;
+
+    use super::*;
+    use crate::node::settings::Reads;
+
+    /// Returns a client whose client program is this shell script.
+    fn client(script: &str, timeout: Duration) -> LinesClient {
+        let start = Start {
+            env: Vec::new(),
+            program: "/bin/sh".into(),
+            arguments: vec!["-c".to_owned(), script.to_owned()],
+            directory: std::env::temp_dir(),
+            log: "/dev/null".into(),
+        };
+        LinesClient::new(
+            start,
+            ClientOptions {
+                timeout,
+                reads: Reads::ReadIndex,
+                object: Object::Register,
+                guard: crate::Guard::Revision,
+                lease: None,
+                wait_replicas: 0,
+            },
+        )
+    }
+
+    fn write() -> Op {
+        Op::Write { key: "k".to_owned(), value: 7 }
+    }
+
+    fn read() -> Op {
+        Op::Read { key: "k".to_owned() }
+    }
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn each_operation_and_each_completion_is_one_line() {
+        // The script responds only to requests in the documented format.
+        let script = r#"
+            echo '{"type":"ready"}'
+            while read -r line; do
+                case $line in
+                    '{"object":"register","f":"write","key":"k","value":7}') echo '{"type":"ok","reply":"write"}' ;;
+                    '{"object":"register","f":"read","key":"k"}') echo '{"type":"ok","reply":"read","value":7}' ;;
+                esac
+            done"#;
+        let mut client = client(script, MINUTE);
+        assert_eq!(client.invoke(&write()).await, Completion::Ok(Reply::Write));
+        assert_eq!(client.invoke(&read()).await, Completion::Ok(Reply::Read { value: Some(7) }));
+    }
+
+    #[tokio::test]
+    async fn children_of_a_client_program_are_killed_with_it() {
+        let path = std::env::temp_dir().join(format!("lines-children-{}", std::process::id()));
+        let script = format!("sleep 60 & echo $! > {}; echo '{READY}'; wait", path.display());
+        let mut client = client(&script, Duration::from_millis(10));
+        assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
+        let pid = std::fs::read_to_string(&path).expect("the script has written the file");
+        let pid = Pid::from_raw(pid.trim().parse().expect("a pid"));
+        let deadline = std::time::Instant::now() + MINUTE;
+        while nemesis::os::proc::stat(pid)
+            .expect("/proc is readable")
+            .is_some_and(nemesis::os::proc::Stat::is_alive)
+        {
+            assert!(std::time::Instant::now() < deadline, "the child still runs");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        std::fs::remove_file(path).expect("the test created the file");
+    }
+
+    #[tokio::test]
+    async fn an_invalid_response_is_info_for_a_write_and_fail_for_a_read() {
+        let scripts = [
+            ("read line; exit 1", "exited without a response"),
+            ("read line; echo hello; sleep 60", "cannot parse the response `hello`"),
+            (r#"read line; echo '{"type":"ok","reply":"delete"}'; sleep 60"#, "not a valid response"),
+            (
+                r#"read line; echo '{"type":"ok","reply":"read-list","values":[]}'; sleep 60"#,
+                "not a valid response",
+            ),
+        ];
+        for (script, expected) in scripts {
+            let mut client = client(&format!("echo '{READY}'; {script}"), MINUTE);
+            let write = client.invoke(&write()).await;
+            assert!(matches!(&write, Completion::Info { reason } if reason.contains(expected)), "{write:?}");
+            let read = client.invoke(&read()).await;
+            assert!(matches!(&read, Completion::Fail { reason } if reason.contains(expected)), "{read:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_operation_fails_if_the_program_is_never_ready() {
+        for (script, expected) in [("exit 1", "exited before it wrote"), ("echo hello", "wrote `hello`")] {
+            let write = client(script, MINUTE).invoke(&write()).await;
+            assert!(matches!(&write, Completion::Fail { reason } if reason.contains(expected)), "{write:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_new_program_is_started_after_a_timeout() {
+        // Each client program appends a line to the same file when it starts. If the file then contains only one line,
+        // the client program is the first one, and never responds.
+        let starts = std::env::temp_dir().join(format!("lines-{}", std::process::id()));
+        let script = format!(
+            r#"echo '{READY}'; echo >> {0}; [ "$(wc -l < {0})" = 1 ] && exec sleep 60
+               read -r line; echo '{{"type":"ok","reply":"write"}}'; sleep 60"#,
+            starts.display()
+        );
+        let mut client = client(&script, Duration::from_secs(2));
+        assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
+        assert_eq!(client.invoke(&write()).await, Completion::Ok(Reply::Write));
+        std::fs::remove_file(starts).expect("the test created the file");
+    }
+}

@@ -1,0 +1,73 @@
+//! Commands that create the data of a node before the node starts.
+//!
+//! A shell runs these commands and then replaces itself by the program of the node. So they are processes of the node:
+//! they use its network and its logs, faults affect them, and if one of them fails, the node has exited.
+
+use std::io;
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+use super::Argument;
+use super::values::Values;
+
+/// A command that runs before a start of a node, if its result does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table [[node.prepare]]")]
+pub struct Prepare {
+    /// The program and its arguments.
+    pub command: Vec<Argument>,
+    /// A file or directory that the command creates.
+    pub creates: String,
+    /// The nodes that run the command.
+    #[serde(default)]
+    pub nodes: Nodes,
+}
+
+/// A selection of nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Nodes {
+    /// Every node.
+    #[default]
+    All,
+    /// Only n1.
+    First,
+    /// Every node except n1.
+    Others,
+}
+
+impl Values<'_> {
+    /// Returns a command that runs the necessary preparations, and then `start`.
+    pub(crate) fn prepared(&self, start: Command) -> io::Result<Command> {
+        let mut script = Vec::new();
+        for Prepare { command, creates, nodes } in &self.file.description.node.prepare {
+            let applies = match nodes {
+                Nodes::All => true,
+                Nodes::First => self.node.id.0 == 1,
+                Nodes::Others => self.node.id.0 != 1,
+            };
+            // After an error of a faulty disk, the data may still exist, and must not be replaced.
+            if applies && matches!(self.node.files().join(self.fill(creates)).try_exists(), Ok(false)) {
+                script.push(words(&self.command("node.prepare.command", command)?));
+            }
+        }
+        if script.is_empty() {
+            return Ok(start);
+        }
+        std::fs::create_dir_all(&self.node.data_dir)?;
+        script.push(format!("exec {}", words(&start)));
+        let mut shell = self.command("node.prepare", &[Argument::One("/bin/sh".to_owned())])?;
+        shell.arg("-c").arg(script.join(" && "));
+        Ok(shell)
+    }
+}
+
+fn words(command: &Command) -> String {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    // `shell::quoted` writes line breaks in a notation that not every `sh` supports.
+    words
+        .map(|word| format!("'{}'", word.to_string_lossy().replace('\'', r"'\''")))
+        .collect::<Vec<_>>()
+        .join(" ")
+}

@@ -1,0 +1,153 @@
+//! Finds the programs that a description names, and creates the commands that run them.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::values::Values;
+use super::{Argument, DescriptionFile};
+use crate::error::{Error, Result};
+use crate::node::program::{Program, sha256};
+
+/// The directories with programs in downloaded packages.
+const PROGRAM_DIRECTORIES: [&str; 5] = ["usr/bin", "usr/sbin", "bin", "sbin", "node_modules/.bin"];
+
+impl DescriptionFile {
+    /// Returns a program that is not downloaded, with its current SHA-256. If `given` is `None`, the description
+    /// specifies the path of the program. Otherwise, `given` is this path.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program does not exist or cannot be read.
+    pub(crate) fn program(&self, given: Option<&Path>) -> Result<Program> {
+        let path = match given {
+            Some(path) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
+            None => self.find("node.command", &self.description.node.command, None)?,
+        };
+        // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
+        let sha256 = sha256(&path)?;
+        let version = self.description.version.clone().unwrap_or_else(|| sha256[..8].to_owned());
+        Ok(Program { version, path, sha256, package: None })
+    }
+
+    /// Returns the program of the nodes as the description writes it.
+    pub fn first_word(&self) -> PathBuf {
+        self.description
+            .node
+            .command
+            .iter()
+            .flat_map(Argument::texts)
+            .next()
+            .map(PathBuf::from)
+            .unwrap_or_default()
+    }
+
+    /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and those that the
+    /// command of a node names by an absolute path.
+    pub fn own_files(&self) -> Vec<PathBuf> {
+        let text = serde_json::to_string(&self.description).expect("a description has only string keys");
+        let Ok(directory) = self.directory() else { return Vec::new() };
+        let words = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
+        let names = words.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
+        let arguments = self
+            .description
+            .node
+            .command
+            .iter()
+            .flat_map(Argument::texts)
+            .flat_map(|text| text.split([' ', '=', ':']));
+        let names =
+            names.chain(arguments.filter(|word| word.starts_with('/') && !word.starts_with("/proc/")));
+        names.map(|name| directory.join(name)).filter(|path| path.is_file()).collect()
+    }
+
+    /// Returns the value of a placeholder that is the same for all nodes with this program.
+    pub(crate) fn value(&self, name: &str, program: Option<&Program>) -> Option<String> {
+        match name {
+            "here" => Some(self.directory().ok()?.display().to_string()),
+            "program" => Some(program?.path.display().to_string()),
+            "root" => Some(self.root(program?).or(program?.path.parent())?.display().to_string()),
+            "version" => Some(program?.version.clone()),
+            _ => None,
+        }
+    }
+
+    fn root<'a>(&self, program: &'a Program) -> Option<&'a Path> {
+        // If both `bin/server` and `usr/bin/server` match, the longer path is the right one.
+        self.description.download.iter().filter_map(|package| package.root_of(&program.path)).min()
+    }
+
+    /// Returns the `PATH` of a node: the downloaded programs, the `PATH` of the harness, and the directory of the harness
+    /// program, so that a script can run `harness raft-kv`.
+    fn search_path(&self, program: Option<&Program>) -> OsString {
+        let root = program.and_then(|program| self.root(program));
+        let downloaded = root.into_iter().flat_map(|root| PROGRAM_DIRECTORIES.map(|name| root.join(name)));
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let own = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
+        std::env::join_paths(downloaded.chain(std::env::split_paths(&path)).chain(own)).unwrap_or(path)
+    }
+
+    /// Finds the program of a command. A program name without a slash is searched for on the `PATH` of the nodes. A path
+    /// with a slash is relative to the directory of the description file. `program` is the program of the nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program does not exist.
+    pub(crate) fn find(
+        &self,
+        field: &str,
+        command: &[Argument],
+        program: Option<&Program>,
+    ) -> Result<PathBuf> {
+        let Some(Argument::One(name)) = command.first() else {
+            unreachable!("check() rejects a command without a program")
+        };
+        let name = super::fill(name, |placeholder| self.value(placeholder, program));
+        let missing = format!("{}: {field}: program `{name}` not found", self.path.display());
+        if name.contains('/') {
+            let path = self.directory()?.join(name);
+            if path.is_file() {
+                return Ok(path);
+            }
+            return Err(Error::usage(format!("{missing}: there is no file {}", path.display())).help(
+                "a relative path such as ./bin/server is relative to the directory of the description file",
+            ));
+        }
+        let path = self.search_path(program);
+        let found =
+            std::env::split_paths(&path).map(|directory| directory.join(&name)).find(|path| path.is_file());
+        found.ok_or_else(|| {
+            Error::usage(format!("{missing} on PATH")).help(format!(
+                "install it, or write its path; for a program next to the description file: ./{name}"
+            ))
+        })
+    }
+}
+
+impl Values<'_> {
+    /// Creates the command that starts the node.
+    pub(crate) fn node_command(&self) -> io::Result<Command> {
+        let description = &self.file.description;
+        let mut command = description.node.command.clone();
+        if description.download.is_empty() {
+            // The plan contains the path of the first element, which `--binary` may have replaced.
+            command[0] = Argument::One("{program}".to_owned());
+        }
+        self.command("node.command", &command)
+    }
+
+    /// Creates a command with the working directory and the environment of the node.
+    pub(crate) fn command(&self, field: &str, arguments: &[Argument]) -> io::Result<Command> {
+        let program = self.node.program.as_ref();
+        let path =
+            self.file.find(field, arguments, program).map_err(|error| io::Error::other(error.message))?;
+        let mut command = Command::new(path);
+        command.args(self.arguments(&arguments[1..])).current_dir(self.node.files());
+        // The nodes get only `PATH` and the environment variables in the description file. Other variables could be
+        // missing when the run is replayed on another machine.
+        command.env_clear().env("PATH", self.file.search_path(program));
+        command.envs(self.file.description.node.env.iter().map(|(name, text)| (name, self.fill(text))));
+        Ok(command)
+    }
+}

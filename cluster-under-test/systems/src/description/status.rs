@@ -1,0 +1,113 @@
+//! Polls the status endpoint of a node whose log does not show the leader. Each response of the endpoint is appended to
+//! a file as one line. The lines of this file are then parsed like the lines of a log.
+//!
+//! Polling misses changes between two requests. A response may also combine values from two moments, for example the
+//! role in one term with the number of the next term. So the responses are used only to target faults, and no checker
+//! uses them.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The status endpoint of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table such as { port = 8080, path = \"/status\" }")]
+pub struct Status {
+    /// The HTTP port.
+    pub port: u16,
+    /// The path of the GET request.
+    pub path: String,
+}
+
+/// The time between two requests to a status endpoint.
+const PERIOD: Duration = Duration::from_millis(100);
+/// The timeout of a request. A node that needs more time to respond is probably paused or partitioned.
+const TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum size of a response in bytes. The rest of a longer response is ignored.
+const BYTES_MAX: u64 = 1 << 16;
+
+/// A thread that polls a node until this value is dropped.
+pub(crate) struct StatusPoller {
+    stop: Arc<AtomicBool>,
+}
+
+impl StatusPoller {
+    /// Starts a thread that polls the node and appends each response to the log.
+    pub(crate) fn start(address: SocketAddr, path: String, log: PathBuf) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        thread::spawn(move || {
+            while !stopped.load(Ordering::Relaxed) {
+                // Ignore a failed request, because the node may be down. The thread sends the next request after
+                // `PERIOD`.
+                if let Ok(response) = request_status(address, &path) {
+                    let line = response.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
+                    let file = File::options().append(true).create(true).open(&log);
+                    if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+                        let log = log.display();
+                        tracing::warn!(%log, %error, "cannot save the status of a node; faults can no longer target the leader");
+                        return;
+                    }
+                }
+                thread::sleep(PERIOD);
+            }
+        });
+        Self { stop }
+    }
+}
+
+impl Drop for StatusPoller {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Requests the status of a node. Returns the body of the response, whatever the HTTP status is.
+fn request_status(address: SocketAddr, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes())?;
+    let mut response = Vec::new();
+    stream.take(BYTES_MAX).read_to_end(&mut response)?;
+    let response = String::from_utf8_lossy(&response).into_owned();
+    Ok(response.split_once("\r\n\r\n").map_or(String::new(), |(_, body)| body.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn a_response_is_appended_to_the_log_as_one_line() {
+        let node = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = node.local_addr().expect("its address");
+        let log = std::env::temp_dir().join(format!("status-{}.log", std::process::id()));
+        let poller = StatusPoller::start(address, "/status".to_owned(), log.clone());
+        let (mut connection, _) = node.accept().expect("the poller connects");
+        let request = BufReader::new(&connection).lines().map(|line| line.expect("a request"));
+        let request = request.take_while(|line| !line.is_empty()).collect::<Vec<_>>();
+        assert_eq!(request[0], "GET /status HTTP/1.0");
+        connection
+            .write_all(b"HTTP/1.1 200 OK\r\na: b\r\n\r\n{\n  \"role\": \"leader\"\n}")
+            .expect("the poller reads");
+        drop(connection);
+        let deadline = Instant::now() + Duration::from_secs(20);
+        while std::fs::read_to_string(&log).unwrap_or_default() != "{ \"role\": \"leader\" }\n" {
+            assert!(Instant::now() < deadline, "the response is not in the log");
+            thread::sleep(Duration::from_millis(10));
+        }
+        drop(poller);
+        std::fs::remove_file(log).expect("the test created the file");
+    }
+}

@@ -1,0 +1,421 @@
+//! A client for etcd's v3 JSON gateway, which raft-kv also implements.
+//!
+//! The client uses one connection, sends one request at a time, and has one timeout for the whole operation. The client
+//! neither follows redirects nor retries requests. The completion of an operation depends on the response of the
+//! gateway:
+//!
+//! | result | completion |
+//! |---|---|
+//! | no connection, or the request was not written | `fail`: nothing was sent |
+//! | 200 | `ok` |
+//! | 200, but the condition of a transaction was false | `fail`: nothing was written |
+//! | 400, 404, 405, 413, an error with `"effect":"none"`, or an error from a learner | `fail`: nothing was executed |
+//! | any other result of a read | `fail`: a read has no effect |
+//! | any other result of an update | `info` |
+//!
+//! The objects of a workload are stored in keys as follows:
+//!
+//! | object | key and value | update |
+//! |---|---|---|
+//! | register | a decimal number | put; a compare-and-set is a transaction that also returns the current value |
+//! | list, queue | decimal numbers, separated by commas | read, then a transaction if the revision has not changed |
+//! | counter | a decimal number | as for lists |
+//! | set | one key per element, under the key of the set | put |
+//! | lock | the token of its owner, while it is held | a transaction: acquiring requires that the key does not exist, and releasing that it contains the token |
+//!
+//! For locks with leases, see [`lease`]. For lists and counters whose updates have no condition, see [`unguarded`].
+//! For watches, see [`watch`].
+//!
+//! With [`Guard::Range`], the client writes a register in a transaction whose condition is that all *guard keys*
+//! exist. The client creates the guard keys before the first operation.
+//!
+//! A transaction over lists reads all of its lists in one request. If the transaction appends to a list, a second
+//! request writes the new lists. The second request has an effect only if *none* of the lists has changed since the
+//! first request. So either the whole transaction takes effect at its second request, or no part of the transaction
+//! does. If an update reads a key before it writes, this read is always linearizable.
+
+use std::collections::{BTreeSet, HashMap};
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+
+use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind, Reply, Value};
+use checkers::model::Object;
+use serde_json::{Value as Json, json};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::node::settings::Reads;
+use crate::protocol::{Client, ClientOptions, Guard, Lease, http};
+pub use connection::Posted;
+use connection::{Connection, post};
+use lease::HeldLock;
+use wire::StoredValue;
+pub(crate) use wire::revision;
+
+mod connection;
+mod lease;
+mod unguarded;
+mod watch;
+mod wire;
+
+const RANGE: &str = "/v3/kv/range";
+const PUT: &str = "/v3/kv/put";
+const TXN: &str = "/v3/kv/txn";
+const DELETE: &str = "/v3/kv/deleterange";
+
+/// Returns whether every implementation of the gateway supports this kind of operation.
+pub(crate) fn supports(kind: OpKind) -> bool {
+    !matches!(kind, OpKind::Campaign | OpKind::Resign | OpKind::Watch | OpKind::Other)
+}
+
+/// Returns `curl` commands with which a user can try out the node at this address.
+pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
+    let requests = [
+        ("/v3/maintenance/status", "{}"),
+        (PUT, r#"{"key":"aGk=","value":"dGhlcmU="}"#),
+        (RANGE, r#"{"key":"aGk="}"#),
+    ];
+    requests.map(|(path, body)| format!("curl -s http://{address}{path} -d '{body}'")).to_vec()
+}
+
+/// A client that sends all requests to the gateway of one node.
+pub(crate) struct EtcdGateway {
+    connection: Connection,
+    options: ClientOptions,
+    deadline: Instant,
+    /// The token of each lock that this client holds.
+    tokens: HashMap<String, u64>,
+    /// The lock that this client holds with a lease.
+    held_lock: Option<HeldLock>,
+    /// The open watch of this client.
+    stream: Option<watch::Stream>,
+}
+
+/// The reply of a successful operation, or the completion of a failed operation.
+type OpResult<T> = Result<T, Completion>;
+
+fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
+    Err(Completion::Fail { reason: reason.into() })
+}
+
+fn invalid_response(body: &Json) -> String {
+    format!("{INVALID_RESPONSE}: {body}")
+}
+
+/// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs no async
+/// runtime. `number` must be unique in the run.
+pub fn simulated_client(
+    number: u32,
+    requests: mpsc::UnboundedSender<Posted>,
+    options: ClientOptions,
+) -> Box<dyn Client> {
+    Box::new(EtcdGateway::over(
+        Connection::Simulated { requests, last_token: u64::from(number) << 32 },
+        options,
+    ))
+}
+
+impl EtcdGateway {
+    pub(crate) fn new(address: SocketAddr, options: ClientOptions) -> Self {
+        Self::over(Connection::Http(http::Connection::new(address)), options)
+    }
+
+    fn over(connection: Connection, options: ClientOptions) -> Self {
+        Self {
+            connection,
+            options,
+            deadline: Instant::now(),
+            tokens: HashMap::new(),
+            held_lock: None,
+            stream: None,
+        }
+    }
+
+    async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
+        self.deadline = Instant::now() + self.options.timeout;
+        let is_unguarded = self.options.guard == Guard::Unguarded;
+        match op {
+            Op::Read { key } if is_unguarded => self.read_unguarded(key).await,
+            Op::Append { key, value } if is_unguarded => self.append_unguarded(key, *value).await,
+            Op::Add { key, value } if is_unguarded => self.add_unguarded(key, *value).await,
+            Op::Read { key } => self.read_object(key).await,
+            Op::Write { key, value } if self.options.guard == Guard::Range => {
+                self.write_guarded(key, *value).await
+            }
+            Op::Write { key, value } => {
+                self.update(PUT, wire::put(key, &value.to_string()), |_| Some(Reply::Write)).await
+            }
+            Op::Cas { key, from, to } => self.swap(key, *from, *to).await,
+            Op::Delete { key } => self.update(DELETE, wire::range(key), |_| Some(Reply::Delete)).await,
+            Op::Append { key, value } if let Some(lease) = self.options.lease => {
+                self.append_locked(key, *value, lease == Lease::Fenced).await
+            }
+            Op::Append { key, value } => {
+                self.change_list(key, |list| list.push(*value)).await?;
+                Ok(Reply::Append)
+            }
+            Op::Add { key, value } => self.add(key, *value).await,
+            Op::Enqueue { key, value } => {
+                self.change_list(key, |list| list.push(*value)).await?;
+                Ok(Reply::Enqueue)
+            }
+            Op::Dequeue { key } => self.dequeue(key).await,
+            Op::Acquire { key } if self.options.lease.is_some() => self.acquire_leased(key).await,
+            Op::Release { key } if self.options.lease.is_some() => self.release_leased(key).await,
+            Op::Acquire { key } => self.acquire(key).await,
+            Op::Release { key } => self.release(key).await,
+            Op::Txn { ops } => self.transact(ops).await,
+            Op::Watch { from } => self.watch(*from).await,
+            // The harness rejects workloads with other operations before a run, because `supports` excludes them.
+            Op::Campaign { .. } | Op::Resign { .. } | Op::Other { .. } => {
+                fail("the etcd gateway client does not support this operation")
+            }
+        }
+    }
+
+    /// Sends a request that does not change any key, so every error is a `fail`.
+    async fn ask<T>(
+        &mut self,
+        path: &'static str,
+        body: Json,
+        read: impl FnOnce(&Json) -> Option<T>,
+    ) -> OpResult<T> {
+        match post(&mut self.connection, path, body, self.deadline).await {
+            Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
+                Some(seen) => Ok(seen),
+                None => fail(invalid_response(&answer)),
+            },
+            Err(error) => fail(error.reason),
+        }
+    }
+
+    /// Sends a request that may change a key, so an error may be an `info`.
+    async fn update<T>(
+        &mut self,
+        path: &'static str,
+        body: Json,
+        read: impl FnOnce(&Json) -> Option<T>,
+    ) -> OpResult<T> {
+        let reason = match post(&mut self.connection, path, body, self.deadline).await {
+            Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
+                Some(seen) => return Ok(seen),
+                None => invalid_response(&answer),
+            },
+            Err(error) if !error.may_have_effect => return fail(error.reason),
+            Err(error) => error.reason,
+        };
+        Err(Completion::Info { reason })
+    }
+
+    /// Sends a transaction that has an effect only if its condition is true. Returns whether the condition was true.
+    async fn guarded(&mut self, compare: Vec<Json>, success: Vec<Json>) -> OpResult<bool> {
+        let body = json!({ "compare": compare, "success": success });
+        self.update(TXN, body, |answer| Some(answer["succeeded"] == true)).await
+    }
+
+    /// Makes a range request serializable if this run uses serializable reads.
+    fn with_consistency(&self, range: Json) -> Json {
+        match self.options.reads {
+            Reads::ReadIndex | Reads::Lease => range,
+            Reads::Serializable => wire::serializable(range),
+        }
+    }
+
+    async fn read_object(&mut self, key: &str) -> OpResult<Reply> {
+        let range = match self.options.object {
+            Object::Set => wire::range_of_set(key),
+            Object::Register
+            | Object::List
+            | Object::Counter
+            | Object::Queue
+            | Object::Lock
+            | Object::Election => wire::range(key),
+        };
+        let (range, object) = (self.with_consistency(range), self.options.object);
+        self.ask(RANGE, range, |answer| {
+            Some(match object {
+                Object::Register | Object::Counter | Object::Lock | Object::Election => {
+                    Reply::Read { value: wire::held(answer)?.number()? }
+                }
+                Object::List | Object::Queue => Reply::ReadList { values: wire::held(answer)?.list()? },
+                Object::Set => Reply::ReadList { values: wire::elements(answer)? },
+            })
+        })
+        .await
+    }
+
+    async fn swap(&mut self, key: &str, from: Value, to: Value) -> OpResult<Reply> {
+        let body = json!({
+            "compare": [wire::holds(key, &from.to_string())],
+            "success": [wire::step("request_put", wire::put(key, &to.to_string()))],
+            "failure": [wire::step("request_range", wire::range(key))],
+        });
+        self.update(TXN, body, |answer| {
+            if answer["succeeded"] == true {
+                return Some(Reply::Swapped);
+            }
+            let seen = wire::held(wire::ranges(answer)?.first()?)?.number()?;
+            Some(Reply::NotSwapped { seen })
+        })
+        .await
+    }
+
+    async fn write_guarded(&mut self, key: &str, value: Value) -> OpResult<Reply> {
+        let write = wire::step("request_put", wire::put(key, &value.to_string()));
+        if self.guarded(vec![wire::guards_exist()], vec![write]).await? {
+            return Ok(Reply::Write);
+        }
+        fail("a guard key is missing")
+    }
+
+    async fn add(&mut self, key: &str, value: Value) -> OpResult<Reply> {
+        if self.options.object == Object::Set {
+            let body = wire::put(&wire::element(key, value), &value.to_string());
+            return self.update(PUT, body, |_| Some(Reply::Add)).await;
+        }
+        let held = self.fetch(key).await?;
+        let Some(total) = held.number() else { return fail(format!("{key} does not contain a number")) };
+        let total = total.unwrap_or(0).saturating_add(value);
+        self.replace(key, &held, &total.to_string()).await?;
+        Ok(Reply::Add)
+    }
+
+    /// Reads the value and the revision of a key, before the client changes this key.
+    async fn fetch(&mut self, key: &str) -> OpResult<StoredValue> {
+        self.ask(RANGE, wire::range(key), wire::held).await
+    }
+
+    /// Writes a key if the key has not changed since the client read it.
+    async fn replace(&mut self, key: &str, held: &StoredValue, text: &str) -> OpResult<()> {
+        let write = wire::step("request_put", wire::put(key, text));
+        if self.guarded(vec![wire::unchanged(key, held.revision)], vec![write]).await? {
+            return Ok(());
+        }
+        fail(format!("another client has changed {key} in the meantime"))
+    }
+
+    async fn change_list<T>(&mut self, key: &str, change: impl FnOnce(&mut Vec<Value>) -> T) -> OpResult<T> {
+        let held = self.fetch(key).await?;
+        let Some(mut list) = held.list() else { return fail(format!("{key} does not contain a list")) };
+        let changed = change(&mut list);
+        self.replace(key, &held, &wire::list(&list)).await?;
+        Ok(changed)
+    }
+
+    async fn dequeue(&mut self, key: &str) -> OpResult<Reply> {
+        let held = self.fetch(key).await?;
+        let Some(waiting) = held.list() else { return fail(format!("{key} does not contain a list")) };
+        let Some((&first, rest)) = waiting.split_first() else {
+            // The queue is empty, so the read is the complete operation.
+            return Ok(Reply::Dequeue { value: None });
+        };
+        self.replace(key, &held, &wire::list(rest)).await?;
+        Ok(Reply::Dequeue { value: Some(first) })
+    }
+
+    async fn acquire(&mut self, key: &str) -> OpResult<Reply> {
+        let token = self.connection.fresh_token();
+        let write = wire::step("request_put", wire::put(key, &token.to_string()));
+        if !self.guarded(vec![wire::created_at(key, 0)], vec![write]).await? {
+            return fail("another client holds the lock");
+        }
+        self.tokens.insert(key.to_owned(), token);
+        Ok(Reply::Acquire)
+    }
+
+    async fn release(&mut self, key: &str) -> OpResult<Reply> {
+        let Some(token) = self.tokens.remove(key) else { return fail("this client does not hold the lock") };
+        let remove = wire::step("request_delete_range", wire::range(key));
+        match self.guarded(vec![wire::holds(key, &token.to_string())], vec![remove]).await {
+            Ok(true) => Ok(Reply::Release),
+            Ok(false) => fail("the lock does not contain the token of this client"),
+            Err(completion) => {
+                // A `fail` means that the lock was not released. Keep the token, so that the client can release the
+                // lock later.
+                if matches!(completion, Completion::Fail { .. }) {
+                    self.tokens.insert(key.to_owned(), token);
+                }
+                Err(completion)
+            }
+        }
+    }
+
+    async fn transact(&mut self, ops: &[MicroOp]) -> OpResult<Reply> {
+        let keys: Vec<&str> = ops.iter().map(MicroOp::key).collect::<BTreeSet<_>>().into_iter().collect();
+        let appends = ops.iter().any(|op| matches!(op, MicroOp::Append { .. }));
+        let range = |key: &&str| {
+            let range = wire::range(key);
+            wire::step("request_range", if appends { range } else { self.with_consistency(range) })
+        };
+        let body = json!({ "success": keys.iter().map(range).collect::<Vec<_>>() });
+        let read = |answer: &Json| {
+            let ranges = wire::ranges(answer)?;
+            let held = ranges.into_iter().map(wire::held).collect::<Option<Vec<_>>>()?;
+            (held.len() == keys.len()).then_some(held)
+        };
+        let held = self.ask(TXN, body, read).await?;
+        let lists = keys.iter().zip(&held).map(|(&key, held)| Some((key, held.list()?)));
+        let Some(mut lists) = lists.collect::<Option<HashMap<_, _>>>() else {
+            return fail(format!("one of {} does not contain a list", keys.join(", ")));
+        };
+        let done = ops.iter().map(|op| apply(op, &mut lists)).collect();
+        if appends {
+            let compare = keys.iter().zip(&held).map(|(key, held)| wire::unchanged(key, held.revision));
+            let written: BTreeSet<&str> =
+                ops.iter().filter(|op| matches!(op, MicroOp::Append { .. })).map(MicroOp::key).collect();
+            let write = |key: &str| wire::step("request_put", wire::put(key, &wire::list(&lists[key])));
+            let success = written.into_iter().map(write).collect();
+            if !self.guarded(compare.collect(), success).await? {
+                return fail("another client has changed a list in the meantime");
+            }
+        }
+        Ok(Reply::Txn { ops: done })
+    }
+}
+
+/// Applies one operation of a transaction to the lists that the transaction has read.
+pub(crate) fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
+    let list = lists.get_mut(op.key()).expect("every key of the transaction was read");
+    match op {
+        MicroOp::Append { value, .. } => {
+            list.push(*value);
+            op.clone()
+        }
+        MicroOp::Read { key, .. } => MicroOp::Read { key: key.clone(), values: Some(list.clone()) },
+    }
+}
+
+impl Client for EtcdGateway {
+    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
+        Box::pin(async move {
+            let is_guarded = self.options.guard == Guard::Range;
+            for guards in wire::guards().filter(|_| is_guarded) {
+                self.deadline = Instant::now() + self.options.timeout;
+                let made = self.guarded(Vec::new(), guards).await;
+                made.map_err(|completion| format!("failed to create the guard keys: {completion:?}"))?;
+            }
+            Ok(())
+        })
+    }
+
+    fn idle(&mut self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(self.keep_alive())
+    }
+
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+        Box::pin(async move {
+            let completion = self.perform(op).await.map_or_else(|completion| completion, Completion::Ok);
+            if matches!(completion, Completion::Info { .. }) {
+                // After an `info`, a new logical process replaces the process of this client. Forget the locks, because
+                // the new process holds none.
+                self.tokens.clear();
+                self.held_lock = None;
+            }
+            completion
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,89 @@
+//! The interface of the clients that send operations to a system under test, and a client for each protocol.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::time::Duration;
+
+use checkers::history::{Completion, Op};
+use checkers::model::Object;
+use checkers::trace::SecondResponse;
+
+use crate::node::settings::Reads;
+
+pub(crate) mod etcd;
+pub(crate) mod http;
+pub(crate) mod redis;
+pub(crate) mod zookeeper;
+
+/// The session timeout of a client that takes part in an election: the session expires after this time without a
+/// request.
+pub const SESSION: Duration = Duration::from_secs(2);
+
+/// A logical client that performs one operation at a time. The client reports a failed operation as a completion, never
+/// as a Rust error.
+///
+/// The completion `fail` guarantees that the operation had no effect and never will. If the outcome of an operation is
+/// unknown, the client must return `info`. A client must not retry an operation, because the operation could then take
+/// effect twice.
+pub trait Client: Send {
+    /// Creates the data that the workload needs, before the first operation.
+    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = std::result::Result<(), String>> + Send + '_>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Does the work of the client between two operations, such as keeping a lease alive. The caller drops the future
+    /// of `idle` when the next operation is due. This future completes only if the process must react immediately, for
+    /// example because the client has lost its lease.
+    fn idle(&mut self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Returns the second responses to earlier requests that the client has received since the last call. Most protocols
+    /// cannot deliver a second response.
+    fn take_second_responses(&mut self) -> Vec<SecondResponse> {
+        Vec::new()
+    }
+
+    /// Performs the operation and returns its completion.
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>>;
+}
+
+/// The options of a client, in addition to the address of its node.
+#[derive(Clone, Copy, Debug)]
+pub struct ClientOptions {
+    /// The timeout of an operation, which includes all requests of the operation.
+    pub timeout: Duration,
+    /// The consistency of the client's reads.
+    pub reads: Reads,
+    /// The type of the objects that the client accesses. For example, an `add` to a set needs a different request than
+    /// an `add` to a counter.
+    pub object: Object,
+    /// The condition of updates. Only the client for etcd's gateway uses this option.
+    pub guard: Guard,
+    /// How updates depend on a lease. `None` if the client uses no leases.
+    pub lease: Option<Lease>,
+    /// The number of replicas that must have received a write before the client reports success. Only the client for
+    /// Redis uses this option.
+    pub wait_replicas: u16,
+}
+
+/// The condition under which an update takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Guard {
+    /// An update of a list or a counter requires that the key still has the revision that the client has read.
+    Revision,
+    /// Each write of a register is a transaction whose condition applies to a range of keys.
+    Range,
+    /// An update of a list or a counter has no condition. If the system applies it twice, it takes effect twice.
+    Unguarded,
+}
+
+/// How updates depend on a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lease {
+    /// The client holds a lock that expires with the lease. Writes do not check the lock.
+    Bare,
+    /// The client holds a lock as with `Bare`, and each write contains the fencing token of the lock. So a write takes
+    /// effect only while the client still holds the lock.
+    Fenced,
+}

@@ -1,0 +1,447 @@
+//! A client for Redis that finds the master through the sentinels, as the Redis documentation requires.
+//!
+//! Each client belongs to one node. The client gets the address of the master from the sentinel of its node, and checks
+//! with the command `ROLE` that the server at this address is a master. The client looks for the master again after an
+//! error, and when the sentinel reports a new master or closes the connection. The client sends one command at a time,
+//! has one timeout for the whole operation, and does not retry commands. The completion of an operation depends on the
+//! response of the server:
+//!
+//! | result | completion |
+//! |---|---|
+//! | the master is unknown or unreachable, or the command was not written completely | `fail`: nothing was executed |
+//! | a reply | `ok` |
+//! | an error with which a server rejects a command without executing it (`READONLY`, `LOADING`, …) | `fail` |
+//! | any other result of a read | `fail`: a read has no effect |
+//! | any other result of an update | `info` |
+//! | with `wait_replicas`, fewer replicas than requested acknowledge the update in time | `info`: the master has applied it |
+//!
+//! The client reads and updates the objects of a workload with these commands:
+//!
+//! | object | read | update |
+//! |---|---|---|
+//! | register | `GET` | `SET`, `DEL`; a compare-and-set is a script |
+//! | counter | `GET` | `INCRBY` |
+//! | set | `SMEMBERS` | `SADD` |
+//! | list, queue | `LRANGE` | `RPUSH`, `LPOP` |
+//!
+//! A partition separates nodes from each other, but not from clients. So a client can reach the master even if the node
+//! of the client cannot.
+//!
+//! For other systems that implement Redis's protocol, the client uses no sentinels and connects directly to the server
+//! of its node.
+
+use std::future::Future;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::Pin;
+use std::time::Duration;
+
+use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply, Value};
+use checkers::model::Object;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::node::settings::Reads;
+use crate::protocol::{Client, ClientOptions};
+use connection::{Answer, Connection};
+
+mod connection;
+
+/// The name under which the sentinels monitor the master.
+pub(crate) const MASTER_NAME: &str = "mymaster";
+/// The port of the Redis servers.
+pub(crate) const SERVER_PORT: u16 = 6379;
+/// The port of the sentinels.
+pub(crate) const SENTINEL_PORT: u16 = 26379;
+
+/// The time within which all replicas of a new cluster must have synchronized with the master.
+const COPY_MAX: Duration = Duration::from_secs(20);
+
+/// The command-line client of Redis.
+pub(crate) const COMMAND_LINE: &str = "redis-cli";
+
+/// Returns commands with which a user can try out the server at this address. `client` is the command that starts
+/// `redis-cli`.
+pub(crate) fn examples(address: SocketAddr, client: &str) -> Vec<String> {
+    let (host, port) = (address.ip(), address.port());
+    ["role", "set hi there", "get hi"].map(|words| format!("{client} -h {host} -p {port} {words}")).to_vec()
+}
+
+/// The operations that the Redis client supports.
+pub(crate) const OPERATIONS: &[OpKind] = &[
+    OpKind::Read,
+    OpKind::Write,
+    OpKind::Cas,
+    OpKind::Delete,
+    OpKind::Append,
+    OpKind::Add,
+    OpKind::Enqueue,
+    OpKind::Dequeue,
+];
+
+/// The errors with which a server rejects a command without executing it.
+const REJECTIONS: &[&str] = &[
+    "READONLY",
+    "LOADING",
+    "MASTERDOWN",
+    "CLUSTERDOWN",
+    "MOVED",
+    "NOREPLICAS",
+    "MISCONF",
+    "OOM",
+    "BUSY",
+    "NOAUTH",
+    "NOPERM",
+    "WRONGTYPE",
+];
+
+/// A Lua script that sets the key to the second argument if the current value equals the first argument. Otherwise, the
+/// script returns the current value.
+const SWAP: &str = "local held = redis.call('GET', KEYS[1]) \
+    if held == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) return {'swapped'} end return {'holds', held}";
+
+/// Options for a server without sentinels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "the table [client.redis]")]
+pub struct RedisOptions {
+    /// The client port of each node.
+    pub port: u16,
+    /// The operations that the server supports. By default, the server must support all operations of the Redis client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operations: Option<Vec<OpKind>>,
+}
+
+/// The server that a client connects to.
+pub(crate) enum Server {
+    /// The master that the sentinel of the client's node reports.
+    Master,
+    /// The server at this port of the client's node.
+    Own(u16),
+}
+
+/// A Redis client that belongs to one node.
+pub(crate) struct RedisClient {
+    node: Ipv4Addr,
+    server: Server,
+    options: ClientOptions,
+    deadline: Instant,
+    /// The connection to the server that was the master when the client last checked.
+    master: Option<Connection>,
+    /// The connection on which the sentinel reports a new master.
+    master_changes: Option<Connection>,
+    /// The connection to the server of the node, for serializable reads.
+    local: Option<Connection>,
+}
+
+/// The reply of a successful operation, or the completion of a failed operation.
+type OpResult<T> = Result<T, Completion>;
+
+fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
+    Err(Completion::Fail { reason: reason.into() })
+}
+
+fn info<T>(reason: impl Into<String>) -> OpResult<T> {
+    Err(Completion::Info { reason: reason.into() })
+}
+
+impl RedisClient {
+    pub(crate) fn new(node: Ipv4Addr, server: Server, options: ClientOptions) -> Self {
+        Self {
+            node,
+            server,
+            options,
+            deadline: Instant::now(),
+            master: None,
+            master_changes: None,
+            local: None,
+        }
+    }
+
+    async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
+        self.deadline = Instant::now() + self.options.timeout;
+        match op {
+            Op::Read { key } => self.read(key).await,
+            Op::Write { key, value } => {
+                self.update(&["SET", key, &value.to_string()], |_| Some(Reply::Write)).await
+            }
+            Op::Delete { key } => self.update(&["DEL", key], |_| Some(Reply::Delete)).await,
+            Op::Cas { key, from, to } => {
+                let words = ["EVAL", SWAP, "1", key, &from.to_string(), &to.to_string()];
+                self.update(&words, swapped).await
+            }
+            Op::Add { key, value } => {
+                let command = if self.options.object == Object::Set { "SADD" } else { "INCRBY" };
+                self.update(&[command, key, &value.to_string()], |_| Some(Reply::Add)).await
+            }
+            Op::Append { key, value } => {
+                self.update(&["RPUSH", key, &value.to_string()], |_| Some(Reply::Append)).await
+            }
+            Op::Enqueue { key, value } => {
+                self.update(&["RPUSH", key, &value.to_string()], |_| Some(Reply::Enqueue)).await
+            }
+            Op::Dequeue { key } => {
+                self.update(&["LPOP", key], |answer| Some(Reply::Dequeue { value: number(answer)? })).await
+            }
+            // The harness rejects workloads with these operations before a run, because `OPERATIONS` does not contain
+            // them.
+            Op::Acquire { .. }
+            | Op::Release { .. }
+            | Op::Campaign { .. }
+            | Op::Resign { .. }
+            | Op::Watch { .. }
+            | Op::Txn { .. }
+            | Op::Other { .. } => fail("the Redis client does not support this operation"),
+        }
+    }
+
+    async fn read(&mut self, key: &str) -> OpResult<Reply> {
+        let answer = match self.options.object {
+            Object::Register | Object::Counter | Object::Lock | Object::Election => {
+                self.ask(&["GET", key]).await?
+            }
+            Object::Set => self.ask(&["SMEMBERS", key]).await?,
+            Object::List | Object::Queue => self.ask(&["LRANGE", key, "0", "-1"]).await?,
+        };
+        let reply = match &answer {
+            Answer::List(items) => {
+                let values = items.iter().map(|item| number(item).flatten()).collect::<Option<_>>();
+                values.map(|values| Reply::ReadList { values })
+            }
+            single => number(single).map(|value| Reply::Read { value }),
+        };
+        reply.map_or_else(|| fail(format!("{INVALID_RESPONSE}: {answer:?}")), Ok)
+    }
+
+    /// Sends a command that does not change any key.
+    async fn ask(&mut self, words: &[&str]) -> OpResult<Answer> {
+        let mut connection = match self.options.reads {
+            Reads::Serializable => match self.local.take().filter(Connection::is_quiet) {
+                Some(local) => local,
+                None => self.connect(SERVER_PORT).await?,
+            },
+            Reads::ReadIndex | Reads::Lease => self.master().await?,
+        };
+        match connection.ask(words, self.deadline).await {
+            Ok(Answer::Refused(reason)) => fail(reason),
+            Ok(answer) => {
+                let kept = if self.options.reads == Reads::Serializable {
+                    &mut self.local
+                } else {
+                    &mut self.master
+                };
+                *kept = Some(connection);
+                Ok(answer)
+            }
+            Err(error) => fail(error.reason),
+        }
+    }
+
+    /// Sends the master a command that changes a key. After an error, the next operation asks the sentinel for the
+    /// master again.
+    async fn update(
+        &mut self,
+        words: &[&str],
+        read: impl FnOnce(&Answer) -> Option<Reply>,
+    ) -> OpResult<Reply> {
+        let mut connection = self.master().await?;
+        let reply = match connection.ask(words, self.deadline).await {
+            Ok(Answer::Refused(reason)) => {
+                let was_rejected = REJECTIONS.contains(&reason.split(' ').next().unwrap_or_default());
+                return if was_rejected { fail(reason) } else { info(reason) };
+            }
+            Ok(answer) => match read(&answer) {
+                Some(reply) => reply,
+                None => return info(format!("{INVALID_RESPONSE}: {answer:?}")),
+            },
+            Err(error) if error.may_have_effect => return info(error.reason),
+            Err(error) => return fail(error.reason),
+        };
+        let had_effect = !matches!(reply, Reply::NotSwapped { .. } | Reply::Dequeue { value: None });
+        if had_effect && self.options.wait_replicas > 0 {
+            wait(&mut connection, self.options.wait_replicas.into(), self.deadline).await?;
+        }
+        self.master = Some(connection);
+        Ok(reply)
+    }
+
+    /// Removes the connection to the master from the client and returns it, or opens a new connection. If the system
+    /// has no sentinels, returns a connection to the server of the client's node. After a successful command, the
+    /// caller stores the connection in the client again.
+    async fn master(&mut self) -> OpResult<Connection> {
+        let known = self.master.take().filter(Connection::is_quiet);
+        if let Server::Own(port) = self.server {
+            return match known {
+                Some(server) => Ok(server),
+                None => self.connect(port).await,
+            };
+        }
+        if let Some(master) = known.filter(|_| self.master_changes.as_ref().is_some_and(Connection::is_quiet))
+        {
+            return Ok(master);
+        }
+        // Subscribe to changes of the master before requesting the address of the master. In the opposite order, the
+        // client could miss a change between the two requests.
+        let mut master_changes = self.connect(SENTINEL_PORT).await?;
+        if let Err(error) = master_changes.ask(&["SUBSCRIBE", "+switch-master"], self.deadline).await {
+            return fail(format!("request to the sentinel failed: {}", error.reason));
+        }
+        self.master_changes = Some(master_changes);
+        let mut sentinel = self.connect(SENTINEL_PORT).await?;
+        let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME];
+        let address = match sentinel.ask(&words, self.deadline).await {
+            Ok(answer) => address(&answer),
+            Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason)),
+        };
+        let Some(address) = address else { return fail("the sentinel does not report a master") };
+        let mut master = Connection::open(address, self.deadline).await.or_else(fail)?;
+        match master.ask(&["ROLE"], self.deadline).await {
+            Ok(Answer::List(role)) if role.first() == Some(&Answer::Text("master".to_owned())) => Ok(master),
+            Ok(_) => fail(format!("{address} is not a master")),
+            Err(error) => fail(error.reason),
+        }
+    }
+
+    /// Gets the replicas from the sentinel, and waits until all of them have synchronized with the master.
+    async fn wait_for_all_replicas(&mut self) -> OpResult<()> {
+        let mut sentinel = self.connect(SENTINEL_PORT).await?;
+        let replicas = match sentinel.ask(&["SENTINEL", "REPLICAS", MASTER_NAME], self.deadline).await {
+            Ok(Answer::List(replicas)) => replicas.len(),
+            other => return fail(format!("request to the sentinel failed: {other:?}")),
+        };
+        let mut master = self.master().await?;
+        wait(&mut master, replicas as i64, self.deadline).await
+    }
+
+    /// Opens a connection to this port of the client's node.
+    async fn connect(&self, port: u16) -> OpResult<Connection> {
+        Connection::open((self.node, port).into(), self.deadline).await.or_else(fail)
+    }
+}
+
+/// Waits until at least `replicas` replicas have acknowledged all writes that were sent on this connection.
+async fn wait(connection: &mut Connection, replicas: i64, deadline: Instant) -> OpResult<()> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    // A timeout of 0 ms would mean that `WAIT` never times out.
+    let left_ms = left.as_millis().max(1).to_string();
+    match connection.ask(&["WAIT", &replicas.to_string(), &left_ms], deadline).await {
+        Ok(Answer::Number(acknowledged)) if acknowledged >= replicas => Ok(()),
+        Ok(Answer::Number(acknowledged)) => {
+            info(format!("{acknowledged} of {replicas} replicas acknowledged the write in time"))
+        }
+        Ok(other) => info(format!("unexpected reply to WAIT: {other:?}")),
+        Err(error) => info(format!("WAIT failed: {}", error.reason)),
+    }
+}
+
+/// Parses the value of a key. Returns `None` if the value is not a number, and `Some(None)` if the key does not exist.
+fn number(answer: &Answer) -> Option<Option<Value>> {
+    match answer {
+        Answer::Nil => Some(None),
+        Answer::Text(text) => text.parse().ok().map(Some),
+        Answer::Number(_) | Answer::List(_) | Answer::Refused(_) => None,
+    }
+}
+
+fn swapped(answer: &Answer) -> Option<Reply> {
+    let Answer::List(items) = answer else { return None };
+    match &items[..] {
+        [_] => Some(Reply::Swapped),
+        [_, seen] => Some(Reply::NotSwapped { seen: number(seen)? }),
+        _ => None,
+    }
+}
+
+fn address(answer: &Answer) -> Option<SocketAddr> {
+    let Answer::List(items) = answer else { return None };
+    match &items[..] {
+        [Answer::Text(ip), Answer::Text(port)] => {
+            Some((ip.parse::<Ipv4Addr>().ok()?, port.parse().ok()?).into())
+        }
+        _ => None,
+    }
+}
+
+impl Client for RedisClient {
+    /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster is not
+    /// ready for operations.
+    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
+        Box::pin(async move {
+            if matches!(self.server, Server::Own(_)) {
+                return Ok(());
+            }
+            self.deadline = Instant::now() + COPY_MAX;
+            self.wait_for_all_replicas().await.map_err(|completion| {
+                format!("the replicas have not synchronised with the master: {completion:?}")
+            })
+        })
+    }
+
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+        Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// Performs an operation on a server without sentinels, which replies with `answer`. Returns the command that the
+    /// client sent, and the completion of the operation.
+    async fn command_and_completion(object: Object, op: Op, answer: &'static str) -> (String, Completion) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let port = listener.local_addr().expect("its address").port();
+        let server = tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.expect("the client connects");
+            let mut command = vec![0; 4096];
+            let length = stream.read(&mut command).await.expect("the client sends a command");
+            stream.write_all(answer.as_bytes()).await.expect("the client reads the reply");
+            command.truncate(length);
+            String::from_utf8(command).expect("commands are text")
+        });
+        let timeout = Duration::from_secs(60);
+        let options = ClientOptions {
+            timeout,
+            reads: Reads::ReadIndex,
+            object,
+            guard: crate::Guard::Revision,
+            lease: None,
+            wait_replicas: 0,
+        };
+        let mut client = RedisClient::new(Ipv4Addr::LOCALHOST, Server::Own(port), options);
+        client.prepare().await.expect("there are no replicas to wait for");
+        let completion = client.invoke(&op).await;
+        let command = server.await.expect("the server has replied");
+        // In the encoded command, every word has its own line, after a line with the length of the word.
+        let words = command.lines().skip(2).step_by(2).collect::<Vec<_>>();
+        (words.join(" "), completion)
+    }
+
+    #[tokio::test]
+    async fn commands_go_directly_to_a_server_without_sentinels() {
+        let key = || "k".to_owned();
+        let add = || Op::Add { key: key(), value: 7 };
+        let read = || Op::Read { key: key() };
+        let ok = |words: &str, reply| (words.to_owned(), Completion::Ok(reply));
+        let (register, set, counter) = (Object::Register, Object::Set, Object::Counter);
+        let write = Op::Write { key: key(), value: 7 };
+        assert_eq!(
+            command_and_completion(register, write.clone(), "+OK\r\n").await,
+            ok("SET k 7", Reply::Write)
+        );
+        assert_eq!(
+            command_and_completion(register, read(), "$-1\r\n").await,
+            ok("GET k", Reply::Read { value: None })
+        );
+        assert_eq!(command_and_completion(set, add(), ":1\r\n").await, ok("SADD k 7", Reply::Add));
+        let members = Reply::ReadList { values: vec![7] };
+        assert_eq!(command_and_completion(set, read(), "*1\r\n$1\r\n7\r\n").await, ok("SMEMBERS k", members));
+        assert_eq!(command_and_completion(counter, add(), ":7\r\n").await, ok("INCRBY k 7", Reply::Add));
+
+        let (_, refused) =
+            command_and_completion(register, write.clone(), "-MOVED 1 10.77.0.2:6379\r\n").await;
+        assert!(matches!(refused, Completion::Fail { .. }), "{refused:?}");
+        let (_, unknown) = command_and_completion(register, write, "-ERR lost the leader\r\n").await;
+        assert!(matches!(unknown, Completion::Info { .. }), "{unknown:?}");
+    }
+}

@@ -1,0 +1,83 @@
+//! The interface between the schedule and the environment in which faults take effect.
+//!
+//! The [actor](crate::actor) decides when a fault begins and ends, and on which nodes. An [`Injector`] applies the fault:
+//! to real processes, or to a simulated cluster. So a plan has the same meaning in both environments.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checkers::history::{FaultEffect, NodeId, Receipt};
+
+use crate::Rng;
+use crate::cluster::Signals;
+use crate::faults::{Fault, FaultError, InjectionParams};
+
+/// Injects and heals faults. A method that starts or resumes a task returns as soon as the task waits or has ended.
+pub trait Injector: Sized {
+    /// The changes of one injection.
+    type Changes: Changes;
+    /// What is necessary to continue a task.
+    type Suspended;
+
+    /// All nodes, in ascending order.
+    fn nodes(&mut self) -> Vec<NodeId>;
+    /// The leader of the highest known term; `None` if this leader is down or not known.
+    fn leader(&mut self) -> Option<NodeId>;
+    /// Whether the node has no running process.
+    fn is_down(&mut self, node: NodeId) -> bool;
+    /// The observed state of the cluster, for triggers.
+    fn signals(&mut self) -> Signals;
+    /// Starts an injection.
+    fn inject(
+        &mut self,
+        fault: &'static dyn Fault,
+        injection: InjectionParams<'_>,
+        rng: Rng,
+    ) -> TaskState<Self>;
+    /// Repeats the action of a periodic fault.
+    ///
+    /// # Errors
+    ///
+    /// The cluster refused the action.
+    fn pulse(&mut self, fault: &dyn Fault, changes: &mut Self::Changes) -> Result<(), FaultError>;
+    /// Starts to undo those `changes` that none of the `others` has also made.
+    fn heal(
+        &mut self,
+        fault: &'static dyn Fault,
+        changes: Self::Changes,
+        others: &[&Self::Changes],
+    ) -> TaskState<Self>;
+    /// Starts the final heal, which repairs all remaining effects and adds the `removed` members again.
+    fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self>;
+    /// Resumes a task. If `may_continue` is false, the task must end without another wait.
+    fn resume(&mut self, task: Self::Suspended, may_continue: bool) -> TaskState<Self>;
+}
+
+/// The changes that one injection has made to a cluster.
+pub trait Changes: Default {
+    /// Whether there is nothing to heal.
+    fn is_empty(&self) -> bool;
+    /// The effect on the cluster, as recorded in the history.
+    fn effect(&self) -> FaultEffect;
+    /// The time at which the fault began to act; `None` if this was the start of the injection.
+    fn began(&self) -> Option<Duration>;
+}
+
+/// The result of an injection or a heal, and the changes of the fault that are still in force.
+pub type Ended<C> = (Result<Receipt, FaultError>, C);
+
+/// The state of an injection or a heal.
+pub enum TaskState<I: Injector> {
+    /// The task waits. The changes that the task has made so far stay in force.
+    Waiting(Task<I>, Box<I::Changes>),
+    /// The task has ended.
+    Ended(Box<Ended<I::Changes>>),
+}
+
+/// An injection or a heal that waits.
+pub struct Task<I: Injector> {
+    /// When to resume the task.
+    pub wakes_at: Duration,
+    /// The argument for [`Injector::resume`].
+    pub suspended: I::Suspended,
+}

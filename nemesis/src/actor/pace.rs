@@ -1,0 +1,77 @@
+//! The time source of the nemesis, and the request that stops the nemesis.
+
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The time source of the nemesis. Tests and the simulation use virtual time instead of real time.
+pub trait TimeSource {
+    /// The time since the nemesis was started.
+    fn now(&self) -> Duration;
+    /// Waits until `due`, or until the run is stopped.
+    fn wait_until(&self, due: Duration) -> WaitEnd;
+    /// Waits until `due`, even if the run is stopped, so that a heal can be completed.
+    fn sleep_until(&self, due: Duration);
+}
+
+/// Why a wait ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitEnd {
+    /// The requested time was reached.
+    Due,
+    /// The run was stopped.
+    Stopped,
+}
+
+/// A request to stop the nemesis.
+#[derive(Debug, Default)]
+pub struct Stop {
+    requested: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Stop {
+    /// Stops the nemesis. The nemesis ends its current wait, heals all faults and returns.
+    pub fn request(&self) {
+        *self.requested.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.changed.notify_all();
+    }
+}
+
+/// The time source for real runs. A [`Stop`] request ends [`wait_until`](TimeSource::wait_until).
+pub(crate) struct RealTime<'a> {
+    began: Instant,
+    stop: &'a Stop,
+}
+
+impl<'a> RealTime<'a> {
+    /// Returns a time source whose current time is zero.
+    pub(crate) fn new(stop: &'a Stop) -> Self {
+        Self { began: Instant::now(), stop }
+    }
+}
+
+impl TimeSource for RealTime<'_> {
+    fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    fn wait_until(&self, due: Duration) -> WaitEnd {
+        let mut requested = self.stop.requested.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            if *requested {
+                return WaitEnd::Stopped;
+            }
+            let left = due.saturating_sub(self.now());
+            if left.is_zero() {
+                return WaitEnd::Due;
+            }
+            let waited = self.stop.changed.wait_timeout(requested, left);
+            requested = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    fn sleep_until(&self, due: Duration) {
+        thread::sleep(due.saturating_sub(self.now()));
+    }
+}

@@ -1,0 +1,149 @@
+//! Creates the records of the nemesis: one for each injection and one for each heal.
+
+use std::time::Duration;
+
+use checkers::history::{Event, Evidence, FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Time};
+
+use super::pace::TimeSource;
+use crate::faults::FaultError;
+use crate::schedule::Step;
+use crate::schedule::trigger::Condition;
+
+/// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the evidence is
+/// complete, and the recorder adds the timestamp.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FaultRecord {
+    /// The index of the step in the schedule. The injection and the heal of a step have the same index. `None` for the
+    /// final heal.
+    pub injection: Option<usize>,
+    /// The fault's name, or [`FINAL_HEAL`](crate::faults::heal::FINAL_HEAL).
+    pub fault: String,
+    /// Whether the record describes an injection or a heal.
+    pub phase: FaultPhase,
+    /// The target nodes.
+    pub nodes: Vec<NodeId>,
+    /// The outcome and its evidence.
+    pub receipt: Receipt,
+    /// The time from the start of the injection or heal until its evidence was complete.
+    pub took: Duration,
+    /// The effect of the fault on the cluster until the heal. The record of a heal contains an empty effect.
+    pub effect: FaultEffect,
+}
+
+impl FaultRecord {
+    /// The event of the history for a record that is complete at this time.
+    pub fn into_event(self, time: Time) -> Event {
+        let Self { injection, fault, phase, nodes, receipt, took, effect } = self;
+        let began = time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect: Box::new(effect) }
+    }
+}
+
+/// An injection or a heal, without its receipt.
+pub(crate) struct FaultAction<'a> {
+    /// The index of the step in the schedule.
+    injection: Option<usize>,
+    fault: &'a str,
+    phase: FaultPhase,
+    nodes: &'a [NodeId],
+    /// When the fault began to act, or when the heal began.
+    began: Duration,
+    effect: FaultEffect,
+}
+
+impl<'a> FaultAction<'a> {
+    pub(crate) fn inject(
+        injection: usize,
+        fault: &'a str,
+        nodes: &'a [NodeId],
+        began: Duration,
+        effect: FaultEffect,
+    ) -> Self {
+        Self { injection: Some(injection), fault, phase: FaultPhase::Inject, nodes, began, effect }
+    }
+
+    pub(crate) fn heal(
+        injection: Option<usize>,
+        fault: &'a str,
+        nodes: &'a [NodeId],
+        began: Duration,
+    ) -> Self {
+        Self { injection, fault, phase: FaultPhase::Heal, nodes, began, effect: FaultEffect::default() }
+    }
+}
+
+/// Creates records of injections and heals, and passes them to the recorder.
+pub(crate) struct Records<'a> {
+    pub(crate) pace: &'a dyn TimeSource,
+    pub(crate) write: &'a mut dyn FnMut(FaultRecord),
+}
+
+impl Records<'_> {
+    /// Records an injection or a heal. If `result` is an error, the outcome is indeterminate, because the injection or
+    /// heal may have been partly executed. Returns the error in `result`, if there is one.
+    pub(crate) fn add(
+        &mut self,
+        action: FaultAction<'_>,
+        result: Result<Receipt, FaultError>,
+        step: Option<&Step>,
+    ) -> Option<FaultError> {
+        let FaultAction { injection, fault, phase, nodes, began, effect } = action;
+        let (mut receipt, error) = match result {
+            Ok(receipt) => (receipt, None),
+            Err(error) => {
+                let evidence = vec![note("error", error.to_string())];
+                (Receipt { outcome: Outcome::Indeterminate, evidence }, Some(error))
+            }
+        };
+        let is_observed =
+            receipt.evidence.iter().any(|seen| !matches!(seen.source.as_str(), "params" | "trigger"));
+        if phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
+            receipt.outcome = Outcome::Indeterminate;
+            receipt.evidence.push(note("receipt", "success was reported without evidence".to_owned()));
+        }
+        if let Some(step) = step {
+            let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
+            receipt.evidence.insert(0, note(&format!("target {}", step.target), seen));
+        }
+        let took = self.pace.now().saturating_sub(began);
+        let (fault, nodes) = (fault.to_owned(), nodes.to_vec());
+        (self.write)(FaultRecord { injection, fault, phase, nodes, receipt, took, effect });
+        error
+    }
+}
+
+/// The receipt of an injection that was skipped.
+pub(crate) fn skipped(reason: String) -> Receipt {
+    Receipt { outcome: Outcome::Skipped, evidence: vec![note("nemesis", reason)] }
+}
+
+pub(crate) fn note(source: &str, seen: String) -> Evidence {
+    Evidence { source: source.to_owned(), node: None, seen }
+}
+
+fn join(nodes: &[NodeId]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("+")
+}
+
+/// Returns evidence that an injection was delayed by `delay`, with the reason. `receipt` is the receipt of the previous
+/// attempt, which had no effect.
+pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Evidence {
+    let delay_ms = delay.as_millis();
+    // Evidence that an earlier call of this function has added is skipped, because it describes only an earlier delay.
+    let own = receipt.evidence.iter().rfind(|evidence| !evidence.seen.starts_with(RETRIED));
+    let reason = own.map_or(String::new(), |own| match own.node {
+        Some(node) => format!("{node} {}", own.seen),
+        None => own.seen.clone(),
+    });
+    note("nemesis", format!("{RETRIED} {delay_ms} ms: {reason}"))
+}
+
+const RETRIED: &str = "retried for";
+
+/// Describes how a wait for a condition ended.
+pub(crate) fn waited_for(condition: &Condition, holds: bool, waited: Duration, within_ms: u64) -> String {
+    if holds {
+        return format!("{condition}, after {} ms", waited.as_millis());
+    }
+    format!("did not hold within {within_ms} ms: {condition}")
+}

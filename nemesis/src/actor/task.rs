@@ -1,0 +1,264 @@
+//! Runs each injection and each heal as a task that can wait without blocking the schedule.
+//!
+//! A fault is a plain function that may wait, for instance for a commit, an answer or a sync. Each fault runs on its
+//! own thread, but never at the same time as another fault or the schedule. The threads pass a single reference to the
+//! cluster to each other. A thread without this reference is blocked.
+//!
+//! ```text
+//! schedule   start ─┐          ┌ other steps begin and end ┐          ┌ record the receipt
+//! fault             └ request ─┘ waits                     └ applied ─┘
+//! ```
+//!
+//! So no other fault changes the cluster between two waits of a fault, and faults need no locks. Events occur in the
+//! same order as in a single-threaded program, even in tests with virtual time. When a fault waits, it returns the
+//! reference to the cluster and a list of its changes, which other faults do not undo.
+
+use std::collections::BTreeSet;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::Scope;
+use std::time::Duration;
+
+use checkers::history::{FaultEffect, NodeId};
+
+use super::injector::{self, Changes, Injector, Task, TaskState};
+use super::pace::TimeSource;
+use crate::Rng;
+use crate::cluster::{
+    ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
+    Signals,
+};
+use crate::faults::{Fault, FaultError, InjectionParams, heal};
+
+/// The exclusive reference to the cluster. At any time, either the schedule or one fault has this reference.
+type ClusterRef<'e> = &'e mut (dyn Cluster + Send + 'e);
+
+type Ended = injector::Ended<ActiveFault>;
+
+/// Starts and resumes tasks. The runner has the reference to the cluster as long as no task runs.
+pub(crate) struct TaskRunner<'s, 'e> {
+    scope: &'s Scope<'s, 'e>,
+    pace: &'e (dyn TimeSource + Sync),
+    cluster: Option<ClusterRef<'e>>,
+}
+
+/// The channels to the thread of a task that waits.
+pub(crate) struct Thread<'e> {
+    resume: Sender<(ClusterRef<'e>, bool)>,
+    returned: Receiver<Returned<'e>>,
+}
+
+/// The message with which a task returns the reference to the cluster.
+struct Returned<'e> {
+    cluster: ClusterRef<'e>,
+    reason: Reason,
+}
+
+enum Reason {
+    Waiting { until: Duration, active: Box<ActiveFault> },
+    Ended(Box<Ended>),
+}
+
+const RETURNED: &str = "a fault returns the cluster, unless it panics";
+
+impl<'s, 'e> TaskRunner<'s, 'e> {
+    pub(crate) fn new(
+        scope: &'s Scope<'s, 'e>,
+        pace: &'e (dyn TimeSource + Sync),
+        cluster: ClusterRef<'e>,
+    ) -> Self {
+        Self { scope, pace, cluster: Some(cluster) }
+    }
+
+    /// The cluster, for use by the schedule itself.
+    fn cluster(&mut self) -> &mut (dyn Cluster + Send + 'e) {
+        self.cluster.as_deref_mut().expect(RETURNED)
+    }
+
+    /// Starts an injection or a heal. Returns as soon as this task waits or has ended.
+    fn start(&mut self, work: impl FnOnce(&mut dyn Cluster) -> Ended + Send + 's) -> TaskState<Self>
+    where
+        'e: 's,
+    {
+        let (resume, resumed) = channel();
+        let (return_to, returned) = channel();
+        let pace = self.pace;
+        self.scope.spawn(move || {
+            let (cluster, may_continue) = resumed.recv().expect("`start` resumes the new task at once");
+            let mut borrowed = Borrowed { cluster: Some(cluster), pace, may_continue, resumed, return_to };
+            let ended = Box::new(work(&mut borrowed));
+            borrowed.return_cluster(Reason::Ended(ended));
+        });
+        self.resume(Thread { resume, returned }, true)
+    }
+}
+
+impl<'e> Injector for TaskRunner<'_, 'e> {
+    type Changes = ActiveFault;
+    type Suspended = Thread<'e>;
+
+    fn nodes(&mut self) -> Vec<NodeId> {
+        self.cluster().nodes()
+    }
+
+    fn leader(&mut self) -> Option<NodeId> {
+        self.cluster().leader()
+    }
+
+    fn is_down(&mut self, node: NodeId) -> bool {
+        self.cluster().processes().pid(node).is_none()
+    }
+
+    fn signals(&mut self) -> Signals {
+        self.cluster().signals()
+    }
+
+    fn inject(
+        &mut self,
+        fault: &'static dyn Fault,
+        injection: InjectionParams<'_>,
+        mut rng: Rng,
+    ) -> TaskState<Self> {
+        let (targets, params) = (injection.targets.to_vec(), injection.params.clone());
+        let links = injection.links.cloned();
+        self.start(move |cluster| {
+            let (injection, mut active) = (
+                InjectionParams { targets: &targets, links: links.as_ref(), params: &params },
+                ActiveFault::default(),
+            );
+            (fault.inject(cluster, &injection, &mut rng, &mut active), active)
+        })
+    }
+
+    fn pulse(&mut self, fault: &dyn Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
+        fault.pulse(self.cluster(), active)
+    }
+
+    fn heal(
+        &mut self,
+        fault: &'static dyn Fault,
+        mut active: ActiveFault,
+        others: &[&ActiveFault],
+    ) -> TaskState<Self> {
+        let others = ActiveFault::union(others.iter().copied());
+        self.start(move |cluster| (fault.heal(cluster, &mut active, &others), active))
+    }
+
+    fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self> {
+        self.start(move |cluster| (heal::everything_and_members(cluster, &removed), ActiveFault::default()))
+    }
+
+    fn resume(&mut self, task: Thread<'e>, may_continue: bool) -> TaskState<Self> {
+        let cluster = self.cluster.take().expect(RETURNED);
+        // Sending fails only if the fault has panicked, and then the next line panics as well.
+        let _ = task.resume.send((cluster, may_continue));
+        let Returned { cluster, reason } = task.returned.recv().expect(RETURNED);
+        self.cluster = Some(cluster);
+        match reason {
+            Reason::Waiting { until, active } => {
+                TaskState::Waiting(Task { wakes_at: until, suspended: task }, active)
+            }
+            Reason::Ended(ended) => TaskState::Ended(ended),
+        }
+    }
+}
+
+impl Changes for ActiveFault {
+    fn is_empty(&self) -> bool {
+        ActiveFault::is_empty(self)
+    }
+
+    fn effect(&self) -> FaultEffect {
+        ActiveFault::effect(self)
+    }
+
+    fn began(&self) -> Option<Duration> {
+        self.acts_from
+    }
+}
+
+/// The cluster that a running fault uses. When the fault calls `wait`, the schedule gets the cluster back until the
+/// wait is over.
+struct Borrowed<'e> {
+    cluster: Option<ClusterRef<'e>>,
+    pace: &'e (dyn TimeSource + Sync),
+    may_continue: bool,
+    resumed: Receiver<(ClusterRef<'e>, bool)>,
+    return_to: Sender<Returned<'e>>,
+}
+
+const RUNNING: &str = "a fault has the cluster except while it waits";
+
+impl<'e> Borrowed<'e> {
+    fn return_cluster(&mut self, reason: Reason) {
+        let cluster = self.cluster.take().expect(RUNNING);
+        assert!(self.return_to.send(Returned { cluster, reason }).is_ok(), "the schedule has panicked");
+    }
+
+    fn get(&self) -> &(dyn Cluster + Send + 'e) {
+        self.cluster.as_deref().expect(RUNNING)
+    }
+
+    fn get_mut(&mut self) -> &mut (dyn Cluster + Send + 'e) {
+        self.cluster.as_deref_mut().expect(RUNNING)
+    }
+}
+
+impl Cluster for Borrowed<'_> {
+    fn nodes(&self) -> Vec<NodeId> {
+        self.get().nodes()
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.get().leader()
+    }
+
+    fn processes(&mut self) -> &mut dyn Processes {
+        self.get_mut().processes()
+    }
+
+    fn links(&mut self) -> Option<&mut dyn Links> {
+        self.get_mut().links()
+    }
+
+    fn clocks(&mut self) -> Option<&mut dyn Clocks> {
+        self.get_mut().clocks()
+    }
+
+    fn disks(&mut self) -> Option<&mut dyn Disks> {
+        self.get_mut().disks()
+    }
+
+    fn failpoints(&mut self) -> Option<&mut dyn Failpoints> {
+        self.get_mut().failpoints()
+    }
+
+    fn membership(&mut self) -> Option<&mut dyn Membership> {
+        self.get_mut().membership()
+    }
+
+    fn maintenance(&mut self) -> Option<&mut dyn Maintenance> {
+        self.get_mut().maintenance()
+    }
+
+    fn clients(&mut self) -> Option<&mut dyn Clients> {
+        self.get_mut().clients()
+    }
+
+    fn signals(&self) -> Signals {
+        self.get().signals()
+    }
+
+    fn now(&self) -> Duration {
+        self.pace.now()
+    }
+
+    fn wait(&mut self, time: Duration, active: &ActiveFault) -> bool {
+        if self.may_continue {
+            let until = self.pace.now() + time;
+            self.return_cluster(Reason::Waiting { until, active: Box::new(active.clone()) });
+            let (cluster, may_continue) = self.resumed.recv().expect("the schedule ends after its last task");
+            (self.cluster, self.may_continue) = (Some(cluster), may_continue);
+        }
+        self.may_continue
+    }
+}

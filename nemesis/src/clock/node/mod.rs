@@ -1,0 +1,246 @@
+//! The clocks of one node. All processes of the node share a control page, which stores the state of the clocks. After
+//! a restart, the new processes use the same control page.
+//!
+//! When REALTIME is restored, the clock jumps back to the real time, like the clock of a real machine that is set.
+//! MONOTONIC must never go backward, because programs rely on this property. When MONOTONIC is restored, its rate
+//! returns to normal, but the running process keeps the accumulated offset. The next process of the node starts without
+//! this offset.
+
+mod filter;
+mod hook;
+mod inject;
+mod launch;
+mod mapping;
+mod page;
+mod timers;
+mod tracee;
+mod tracer;
+mod vdso;
+mod waits;
+
+use std::io;
+use std::process::Command;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use nix::unistd::Pid;
+
+use super::child::{Child, Nudger};
+use super::{Change, Clock, Level};
+use crate::os::proc;
+use launch::launch;
+use mapping::{RATE_ONE, rate_of_percent};
+use page::Page;
+
+/// Skews the clocks of a node.
+#[derive(Debug)]
+pub struct NodeClock {
+    level: Level,
+    page: Arc<Page>,
+    active: Mutex<ActiveChanges>,
+    nudger: Mutex<Option<Nudger>>,
+}
+
+/// The current change of each clock; `None` if the clock is not skewed.
+#[derive(Debug, Default)]
+struct ActiveChanges {
+    realtime: Option<ActiveChange>,
+    monotonic: Option<ActiveChange>,
+}
+
+#[derive(Debug)]
+enum ActiveChange {
+    Static,
+    Strobe(#[expect(dead_code, reason = "dropping it stops it")] Strobe),
+}
+
+impl NodeClock {
+    /// Creates clocks that initially show the real time. `level` determines which clocks can be skewed, and whether a
+    /// skew also affects waits.
+    ///
+    /// # Errors
+    ///
+    /// The control page cannot be created.
+    pub fn new(level: Level) -> io::Result<Self> {
+        Ok(Self { level, page: Arc::new(Page::new()?), active: Mutex::default(), nudger: Mutex::default() })
+    }
+
+    /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed clock.
+    ///
+    /// # Errors
+    ///
+    /// The program cannot be started or hooked.
+    pub fn spawn(&self, command: Command) -> io::Result<Child> {
+        let active = self.active();
+        // Remove the offset of MONOTONIC. The new process has not read the clock yet, so it cannot observe that the
+        // clock goes backward.
+        if active.monotonic.is_none() {
+            self.page.clear(Clock::Monotonic);
+        }
+        let child = self.spawn_with_same_clocks(command)?;
+        *self.nudger() = child.nudger();
+        Ok(child)
+    }
+
+    /// Starts another program with the clocks of the node.
+    ///
+    /// # Errors
+    ///
+    /// The same errors as [`spawn`](Self::spawn).
+    pub fn spawn_with_same_clocks(&self, command: Command) -> io::Result<Child> {
+        launch(command, self.level, &self.page)
+    }
+
+    /// Skews a clock. The previous change of the same clock ends, but the clock keeps its accumulated offset. If the
+    /// waits of the node are traced, the tracer also adjusts the current waits.
+    ///
+    /// # Errors
+    ///
+    /// The [`Level`] of the node is too low for this clock, or a system call fails.
+    ///
+    /// # Panics
+    ///
+    /// The change would make MONOTONIC go backward.
+    pub fn skew(&self, clock: Clock, change: Change) -> io::Result<()> {
+        if self.level < Level::needed_by(clock) {
+            let text = format!(
+                "cannot skew the {clock} clock: the node was started with support for {} only",
+                self.level
+            );
+            return Err(io::Error::other(text));
+        }
+        let mut active = self.active();
+        let active_change = active.of(clock);
+        *active_change = None;
+        *active_change = Some(match change {
+            Change::Step { offset_ns } => {
+                assert!(clock == Clock::Realtime || offset_ns >= 0, "a monotonic clock never goes back");
+                self.page.change(clock, offset_ns, RATE_ONE);
+                ActiveChange::Static
+            }
+            Change::Rate { percent } => {
+                self.page.change(clock, 0, rate_of_percent(percent));
+                ActiveChange::Static
+            }
+            Change::Strobe { offset_ns, period } => {
+                assert!(clock == Clock::Realtime, "a monotonic clock never goes back");
+                ActiveChange::Strobe(Strobe::start(Arc::clone(&self.page), offset_ns, period)?)
+            }
+        });
+        self.nudge()
+    }
+
+    /// Restores a clock.
+    ///
+    /// # Errors
+    ///
+    /// The clock was restored, but current waits could not be adjusted.
+    pub fn restore(&self, clock: Clock) -> io::Result<()> {
+        let mut active = self.active();
+        // Stop an active strobe first. Otherwise the strobe could skew the clock again after the restore.
+        *active.of(clock) = None;
+        match clock {
+            Clock::Realtime => self.page.clear(clock),
+            Clock::Monotonic if self.page.mapping(clock.id()).is_some() => self.page.keep_offset(clock),
+            Clock::Monotonic => {}
+        }
+        self.nudge()
+    }
+
+    fn nudge(&self) -> io::Result<()> {
+        self.nudger().as_ref().map_or(Ok(()), Nudger::nudge)
+    }
+
+    fn nudger(&self) -> MutexGuard<'_, Option<Nudger>> {
+        self.nudger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since then. To
+    /// check the time that programs really read, use the [probe](super::probe).
+    pub fn is_skewed(&self, clock: Clock) -> bool {
+        self.active().of(clock).is_some()
+    }
+
+    /// Whether a process has mapped the control page, according to `/proc`. Only a process with a clock hook maps the
+    /// control page. With [`Level::Reads`], the node's program has a hook, but the programs that it executes have none.
+    ///
+    /// # Errors
+    ///
+    /// `/proc` cannot be read.
+    pub fn is_mapped_by(&self, pid: Pid) -> io::Result<bool> {
+        let inode = self.page.inode()?.to_string();
+        let maps = proc::text(pid, "maps")?.unwrap_or_default();
+        // In each line of `/proc/PID/maps`, the fifth field is the inode, and the sixth field is the path: see
+        // proc_pid_maps(5).
+        Ok(maps.lines().any(|line| {
+            let fields = line.split_ascii_whitespace().collect::<Vec<_>>();
+            fields.get(4) == Some(&inode.as_str())
+                && fields.get(5).is_some_and(|path| path.starts_with("/memfd:clock"))
+        }))
+    }
+
+    fn active(&self) -> MutexGuard<'_, ActiveChanges> {
+        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ActiveChanges {
+    fn of(&mut self, clock: Clock) -> &mut Option<ActiveChange> {
+        match clock {
+            Clock::Realtime => &mut self.realtime,
+            Clock::Monotonic => &mut self.monotonic,
+        }
+    }
+}
+
+/// A thread that makes REALTIME jump by an offset and back until the `Strobe` is dropped.
+#[derive(Debug)]
+struct Strobe {
+    stop: Arc<StopRequest>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug, Default)]
+struct StopRequest {
+    is_stopping: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Strobe {
+    fn start(page: Arc<Page>, offset_ns: i64, period: Duration) -> io::Result<Self> {
+        let stop = Arc::new(StopRequest::default());
+        let thread = std::thread::Builder::new().name("clock strobe".into()).spawn({
+            let stop = Arc::clone(&stop);
+            move || {
+                let mut has_jumped = false;
+                loop {
+                    if has_jumped {
+                        page.clear(Clock::Realtime);
+                    } else {
+                        page.change(Clock::Realtime, offset_ns, RATE_ONE);
+                    }
+                    has_jumped = !has_jumped;
+                    let is_stopping = stop.is_stopping.lock().unwrap_or_else(PoisonError::into_inner);
+                    let waited =
+                        stop.changed.wait_timeout_while(is_stopping, period, |is_stopping| !*is_stopping);
+                    if *waited.unwrap_or_else(PoisonError::into_inner).0 {
+                        return;
+                    }
+                }
+            }
+        })?;
+        Ok(Self { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for Strobe {
+    fn drop(&mut self) {
+        *self.stop.is_stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.stop.changed.notify_all();
+        if let Some(thread) = self.thread.take() {
+            // `join` fails only if the strobe thread panicked, and this thread does not panic.
+            let _ = thread.join();
+        }
+    }
+}

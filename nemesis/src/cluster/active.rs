@@ -1,0 +1,209 @@
+//! The changes that a fault in force has made to the cluster.
+//!
+//! Faults may overlap, and the heal of one fault must not undo the effect of another fault. For instance, if two
+//! partitions have cut the same link, the link is opened only when both partitions are healed. So each injection has
+//! its own [`ActiveFault`], and a heal undoes only those changes that no other fault in force has made as well.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use checkers::history::{Backup, FaultEffect, NodeId};
+
+use crate::clock::probe::ClockReading;
+use crate::clock::{Change, Clock};
+use crate::cluster::VersionChange;
+use crate::disk::{FileId, Pattern, RuleId};
+use crate::net::{Endpoint, Link, LinkCounters, Rule, Tcp};
+use crate::os::Throttle;
+use crate::os::proc::Identity;
+
+/// The changes of one injection, and the data with which the heal verifies that the fault stayed in force.
+#[derive(Clone, Debug, Default)]
+pub struct ActiveFault {
+    /// Nodes that were killed, each with its former main process.
+    pub killed: BTreeMap<NodeId, Identity>,
+    /// Nodes that are paused.
+    pub paused: BTreeMap<NodeId, Paused>,
+    /// Nodes that are restarted repeatedly.
+    pub(crate) storms: BTreeMap<NodeId, Storm>,
+    /// Nodes whose CPU time is limited.
+    pub slowed: BTreeMap<NodeId, Slowed>,
+    /// Nodes on which a failpoint may be armed.
+    pub(crate) armed: BTreeSet<NodeId>,
+    /// Nodes that were removed from the cluster.
+    pub removed: BTreeSet<NodeId>,
+    /// Nodes whose clients are paused.
+    pub(crate) clients: BTreeSet<NodeId>,
+    /// Links that are cut, each with its switch counters immediately after the cut.
+    pub cut: BTreeMap<Link, LinkCounters>,
+    /// The fault rules that are armed on the nodes' disks, each with its pattern for the paths of the affected files.
+    pub disk_rules: BTreeMap<(NodeId, RuleId), Pattern>,
+    /// The time by which these rules delay each sync, in milliseconds.
+    pub(crate) sync_delay_ms: Option<u64>,
+    /// Bits that were flipped on the nodes' disks.
+    pub flips: BTreeSet<Flip>,
+    /// Links that are impaired, each with the rule that this injection has added. After a [`union`](Self::union), each
+    /// link has the rules of all combined injections.
+    pub impairment: BTreeMap<Link, Vec<Rule>>,
+    /// Nodes whose TCP parameters were replaced, each with its new parameters.
+    pub(crate) tcp: BTreeMap<NodeId, Tcp>,
+    /// Clocks that are skewed.
+    pub(crate) skewed: BTreeMap<(NodeId, Clock), SkewedClock>,
+    /// Nodes that lost data that they had written but not synced.
+    pub(crate) lost_unsynced: BTreeSet<NodeId>,
+    /// Nodes that lost file names only because of the setting `mode=strict`.
+    pub(crate) lost_by_strict_mode: BTreeSet<NodeId>,
+    /// Nodes whose data was deleted.
+    pub(crate) wiped: BTreeSet<NodeId>,
+    /// Nodes that receive requests for compactions.
+    pub(crate) compacting: BTreeSet<NodeId>,
+    /// Killed nodes that will start as another version.
+    pub(crate) versions: BTreeMap<NodeId, VersionChange>,
+    /// The backup from which the cluster must be restored.
+    pub(crate) backup: Option<Backup>,
+    /// The time at which the fault began to act; `None` if this was the start of the injection.
+    pub(crate) acts_from: Option<Duration>,
+}
+
+/// A skewed clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SkewedClock {
+    /// How the clock was changed.
+    pub(crate) change: Change,
+    /// What a probe read from the clock after the change; `None` if the injection failed before this reading.
+    pub(crate) seen: Option<ClockReading>,
+}
+
+/// A paused node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Paused {
+    /// The main process of the node.
+    pub identity: Identity,
+    /// The total CPU time of all processes of the node when they were stopped, in clock ticks.
+    pub cpu_ticks: u64,
+}
+
+/// A bit that was flipped.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Flip {
+    /// The node whose disk contains the bit.
+    pub node: NodeId,
+    /// The file that contains the bit.
+    pub file: FileId,
+    /// The path of the file when the bit was flipped, relative to the root of the disk.
+    pub path: String,
+    /// The offset of the byte in the file.
+    pub offset: u64,
+    /// The number of the bit in the byte, from 0 for the least significant bit.
+    pub bit: u8,
+    /// The value of the byte after the flip.
+    pub turned: u8,
+}
+
+/// A node that is restarted repeatedly.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Storm {
+    /// The main processes that the node has had since the start of the injection, the current one last.
+    pub(crate) processes: Vec<Identity>,
+    /// The number of restarts that `/proc` and the wait status did not confirm.
+    pub(crate) unconfirmed: u64,
+}
+
+/// A slowed node.
+#[derive(Clone, Debug)]
+pub struct Slowed {
+    /// The main process of the node.
+    pub identity: Identity,
+    /// The percentage of the time for which the node may run.
+    pub percent: u32,
+    /// The throttle that limits the time for which the node runs.
+    pub throttle: Arc<Throttle>,
+}
+
+impl ActiveFault {
+    /// Records that the fault begins to act now, after its preparations. Only the first call has an effect.
+    pub(crate) fn acts_from(&mut self, now: Duration) {
+        self.acts_from.get_or_insert(now);
+    }
+
+    /// True if the fault has made no changes that must be healed. Lost and deleted data cannot be healed, so it is
+    /// ignored here.
+    pub fn is_empty(&self) -> bool {
+        self.killed.is_empty()
+            && self.paused.is_empty()
+            && self.storms.is_empty()
+            && self.slowed.is_empty()
+            && self.armed.is_empty()
+            && self.removed.is_empty()
+            && self.clients.is_empty()
+            && self.cut.is_empty()
+            && self.impairment.is_empty()
+            && self.tcp.is_empty()
+            && self.skewed.is_empty()
+            && self.disk_rules.is_empty()
+            && self.flips.is_empty()
+            && self.compacting.is_empty()
+            && self.backup.is_none()
+    }
+
+    /// The effect of the fault on the cluster, as recorded in the history.
+    pub fn effect(&self) -> FaultEffect {
+        let mut effect = FaultEffect {
+            down: self.killed.keys().copied().collect(),
+            stopped: self.paused.keys().copied().collect(),
+            unreachable: self.clients.clone(),
+            skewed: self.skewed.keys().map(|&(node, _)| node).collect(),
+            faulty_disk: self.disk_rules.keys().map(|&(node, _)| node).collect(),
+            sync_delay_ms: self.sync_delay_ms.filter(|_| !self.disk_rules.is_empty()),
+            lost_unsynced: self.lost_unsynced.clone(),
+            lost_by_strict_mode: self.lost_by_strict_mode.clone(),
+            wiped: self.wiped.clone(),
+            compacting: self.compacting.clone(),
+            backup: self.backup,
+            removed: self.removed.clone(),
+            impaired: self.storms.keys().chain(self.slowed.keys()).chain(&self.armed).copied().collect(),
+            ..FaultEffect::default()
+        };
+        effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
+        effect.impaired.extend(self.tcp.keys());
+        for link in self.cut.keys() {
+            match (link.from, link.to) {
+                (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),
+                (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {
+                    effect.unreachable.insert(node);
+                }
+                (Endpoint::Harness, Endpoint::Harness) => (),
+            }
+        }
+        let ends = self.impairment.keys().flat_map(|link| [link.from, link.to]);
+        effect.impaired.extend(ends.filter_map(|end| match end {
+            Endpoint::Node(node) => Some(node),
+            Endpoint::Harness => None,
+        }));
+        effect
+    }
+
+    /// Combines the changes of these faults.
+    pub fn union<'a>(faults: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut union = Self::default();
+        for active in faults {
+            union.killed.extend(&active.killed);
+            union.paused.extend(&active.paused);
+            union.storms.extend(active.storms.clone());
+            union.slowed.extend(active.slowed.clone());
+            union.armed.extend(&active.armed);
+            union.removed.extend(&active.removed);
+            union.clients.extend(&active.clients);
+            union.cut.extend(&active.cut);
+            union.tcp.extend(active.tcp.clone());
+            union.disk_rules.extend(active.disk_rules.clone());
+            union.flips.extend(active.flips.iter().cloned());
+            for (&link, rules) in &active.impairment {
+                union.impairment.entry(link).or_default().extend(rules);
+            }
+            union.skewed.extend(&active.skewed);
+        }
+        union
+    }
+}

@@ -1,0 +1,297 @@
+//! The interface through which the nemesis observes and changes a cluster. The interface is the same for all systems
+//! under test.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use checkers::history::NodeId;
+use nix::unistd::Pid;
+
+use crate::clock::probe::Probe;
+use crate::clock::{Change, Clock};
+use crate::disk::FaultyDisk;
+use crate::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
+use crate::os::ListPids;
+
+mod active;
+mod maintenance;
+mod signals;
+
+pub use active::{ActiveFault, Flip, Paused, Slowed};
+pub(crate) use active::{SkewedClock, Storm};
+pub use maintenance::{Maintenance, VersionChange};
+pub use signals::{NodeSignals, Signals};
+
+/// Starts, stops and lists the OS processes of the nodes.
+pub trait Processes {
+    /// The pid of the node's main process; `None` while the node is down.
+    fn pid(&self, node: NodeId) -> Option<Pid>;
+    /// The pids of all processes of the node, beginning with the main process. The list includes all descendants of the
+    /// main process, even if their parents have ended. The list is empty while the node is down. Process faults affect
+    /// all processes in this list.
+    ///
+    /// # Errors
+    ///
+    /// The processes cannot be listed.
+    fn pids(&self, node: NodeId) -> Result<Vec<Pid>, ClusterError> {
+        Ok(self.pid(node).into_iter().collect())
+    }
+    /// Returns a function that lists the pids as [`pids`](Self::pids) does. Another thread can call the returned
+    /// function repeatedly.
+    ///
+    /// # Errors
+    ///
+    /// As for [`pids`](Self::pids).
+    fn list_pids(&self, node: NodeId) -> Result<ListPids, ClusterError> {
+        let pids = self.pids(node)?;
+        Ok(Box::new(move || Ok(pids.clone())))
+    }
+    /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main process ended,
+    /// as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
+    fn kill(&mut self, node: NodeId) -> Result<String, ClusterError>;
+    /// Starts a node that is down. Returns the pid of the new process as soon as the process exists.
+    fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError>;
+    /// Sends SIGSTOP to all processes of the node. The signal may miss a process that the node starts at the same time,
+    /// but a second call stops this process.
+    fn pause(&mut self, node: NodeId) -> Result<(), ClusterError>;
+    /// Sends SIGCONT to all processes of the node.
+    fn resume(&mut self, node: NodeId) -> Result<(), ClusterError>;
+    /// Deletes the data of a node that is down.
+    fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        let reason = "the location of its data is not known".to_owned();
+        Err(ClusterError::Refused { action: "wipe", node, reason })
+    }
+}
+
+/// Makes nodes crash at failpoints, which are named places in the code of the system. Only some systems have
+/// failpoints.
+pub trait Failpoints {
+    /// The names of the failpoints that a working node reaches repeatedly.
+    fn points(&self) -> &'static [&'static str];
+    /// Makes the node crash when it reaches one of these failpoints for the `nth` time, counted from now. Each
+    /// failpoint is counted separately.
+    fn arm(&mut self, node: NodeId, points: &[&str], nth: u64) -> Result<(), ClusterError>;
+    /// Disarms all failpoints of the node.
+    fn disarm(&mut self, node: NodeId) -> Result<(), ClusterError>;
+    /// How the node ended at an armed failpoint, as reported by `waitid`; `None` if the node has not crashed at a
+    /// failpoint.
+    fn ended(&mut self, node: NodeId) -> Option<String>;
+}
+
+/// Changes the membership and the leader of the cluster through the API of the system, as an operator would.
+///
+/// Each method begins one request and returns immediately, and the answer arrives later. A request is sent to the
+/// system only after all earlier changes have been answered. So each answer takes all earlier changes into account.
+/// When a change is requested from a new leader, requests no longer wait for unanswered changes of the former leader.
+pub trait Membership {
+    /// Asks the node `asked` for its current configuration: all members and whether they can vote. The reported
+    /// configuration may be uncommitted.
+    fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>>;
+    /// Adds the node as a learner.
+    fn add(&mut self, node: NodeId) -> Answer<()>;
+    /// Promotes a learner to a voter. If the process of the node ended when the node was removed, the process is first
+    /// started as a new member. `members` are the current members of the cluster.
+    fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()>;
+    /// Removes the node from the cluster. The process of the removed node continues to run, unless the system stops it.
+    fn remove(&mut self, node: NodeId) -> Answer<()>;
+    /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former leader
+    /// confirms that this node is its successor.
+    fn transfer(&mut self, to: NodeId) -> Answer<()>;
+}
+
+/// A handle to the answer to a request. The answer may not have arrived yet.
+#[derive(Debug)]
+pub struct Answer<T>(Receiver<Result<T, ClusterError>>);
+
+impl<T: Send + 'static> Answer<T> {
+    /// Creates an answer that is already available.
+    pub fn known(answer: Result<T, ClusterError>) -> Self {
+        let (sender, answered) = channel();
+        sender.send(answer).expect("the receiver still exists");
+        Self(answered)
+    }
+
+    /// Runs `request` on a new thread. The answer is the value that `request` returns.
+    pub fn of(request: impl FnOnce() -> Result<T, ClusterError> + Send + 'static) -> Self {
+        let (sender, answered) = channel();
+        // The result of `send` is ignored, because sending fails only if the fault no longer waits for the answer.
+        thread::spawn(move || drop(sender.send(request())));
+        Self(answered)
+    }
+
+    /// Waits for the answer.
+    pub(crate) fn wait(self) -> Result<T, ClusterError> {
+        self.0.recv().expect("a request does not panic, and its answer is taken only once")
+    }
+
+    /// Returns the answer if it has arrived. An answer can be taken only once.
+    pub(crate) fn take(&mut self) -> Option<Result<T, ClusterError>> {
+        match self.0.try_recv() {
+            Ok(answer) => Some(answer),
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Disconnected) => panic!("a request panicked, or its answer was already taken"),
+        }
+    }
+}
+
+/// Whether a member can vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suffrage {
+    /// The member votes and counts toward quorums.
+    Voter,
+    /// The member replicates the log, but does not vote.
+    Learner,
+}
+
+/// Pauses the clients that are connected to a node.
+pub trait Clients {
+    /// Pauses the clients of this node.
+    fn pause(&mut self, node: NodeId);
+    /// Resumes the clients of this node at the point where they were paused.
+    fn resume(&mut self, node: NodeId);
+}
+
+/// Changes and measures the links between nodes, and the links between nodes and the harness. Each direction is a
+/// separate link. All clients run in the harness.
+pub trait Links {
+    /// Replaces the rule that specifies how the switch treats the packets on this link.
+    fn set(&mut self, link: Link, rule: Rule);
+    /// The current rule of the link.
+    fn rule(&self, link: Link) -> Rule;
+    /// Returns the switch counters of the link, counted from the start of the run.
+    fn counters(&self, link: Link) -> LinkCounters;
+    /// Sends a small datagram over the link and waits for its arrival. Returns `Ok(false)` if the datagram does not
+    /// arrive within `wait`. The sockets belong to the harness, so the result does not depend on the processes of the
+    /// nodes.
+    fn probe(&self, link: Link, wait: Duration) -> Result<bool, ClusterError>;
+    /// Sends a burst of numbered datagrams over each of these links at the same time. Returns one result per link, in
+    /// the order of `links`.
+    fn burst(&self, links: &[Link], burst: &Burst) -> Result<Vec<BurstResult>, ClusterError>;
+    /// Like [`burst`](Self::burst), but does not wait for the result.
+    fn begin_burst(&self, links: &[Link], burst: &Burst) -> Answer<Vec<BurstResult>> {
+        Answer::known(self.burst(links, burst))
+    }
+    /// The TCP implementations of the nodes, if their parameters can be changed.
+    fn tcp(&self) -> Option<&dyn TcpStacks> {
+        None
+    }
+}
+
+/// Skews and restores the clocks of individual nodes, and reads them with probes.
+pub trait Clocks {
+    /// Skews a clock of the node. The change affects the running processes of the node immediately, and also every
+    /// process that the node starts later.
+    fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> Result<(), ClusterError>;
+    /// Restores a clock of the node. The clock MONOTONIC must never go backward, so it continues at the correct rate
+    /// from its current value.
+    fn restore(&mut self, node: NodeId, clock: Clock) -> Result<(), ClusterError>;
+    /// Whether the clock is currently skewed.
+    fn is_skewed(&self, node: NodeId, clock: Clock) -> bool;
+    /// Starts a clock probe: a process of the harness that has the same clocks as the node.
+    fn probe(&self, node: NodeId) -> Result<Probe, ClusterError>;
+    /// Whether the kernel reports that every process of the node has mapped the page that controls the clocks.
+    fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError>;
+}
+
+/// The disks that contain the nodes' data directories and can inject faults.
+pub trait Disks {
+    /// The disk that contains the node's data directory.
+    fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk>;
+}
+
+/// The parts of a cluster that faults can change. If the cluster does not provide the part that a fault needs, the
+/// harness refuses the fault before the run.
+pub trait Cluster {
+    /// All nodes, in ascending order.
+    fn nodes(&self) -> Vec<NodeId>;
+    /// The leader of the highest known term; `None` if this leader is down or not known.
+    fn leader(&self) -> Option<NodeId>;
+    /// The processes of the nodes.
+    fn processes(&mut self) -> &mut dyn Processes;
+    /// The links, if the sandbox has a switch.
+    fn links(&mut self) -> Option<&mut dyn Links>;
+    /// The clocks, if the nodes were started with the hooks for skewing clocks.
+    fn clocks(&mut self) -> Option<&mut dyn Clocks> {
+        None
+    }
+    /// The disks, if they can inject faults.
+    fn disks(&mut self) -> Option<&mut dyn Disks> {
+        None
+    }
+    /// The failpoints, if the system has them.
+    fn failpoints(&mut self) -> Option<&mut dyn Failpoints> {
+        None
+    }
+    /// The membership and the leadership, if the system has an API to change them.
+    fn membership(&mut self) -> Option<&mut dyn Membership> {
+        None
+    }
+    /// The procedures of an operator, if the cluster has any.
+    fn maintenance(&mut self) -> Option<&mut dyn Maintenance> {
+        None
+    }
+    /// The clients, if they can be paused.
+    fn clients(&mut self) -> Option<&mut dyn Clients> {
+        None
+    }
+    /// The observed state of the cluster, for triggers. This method must be fast, because the nemesis calls it every
+    /// few milliseconds while a step waits for a condition.
+    fn signals(&self) -> Signals {
+        Signals { leader: self.leader(), ..Signals::default() }
+    }
+    /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
+    fn now(&self) -> Duration {
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        ORIGIN.elapsed()
+    }
+    /// Waits for this time. Other faults may begin and end during the wait. `active` contains the changes that the
+    /// calling fault has made so far, and that other faults must not undo. Returns false if the calling fault must end
+    /// without another wait, because its duration is over or the run has ended.
+    #[must_use]
+    fn wait(&mut self, time: Duration, _active: &ActiveFault) -> bool {
+        thread::sleep(time);
+        true
+    }
+}
+
+/// Why an operation on the cluster failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    /// The node is not running.
+    #[error("{0} is not running")]
+    Down(NodeId),
+    /// The node is already running.
+    #[error("{0} is already running")]
+    Up(NodeId),
+    /// A link could not be probed.
+    #[error("failed to send datagrams over {link}: {source}")]
+    Link {
+        /// The link.
+        link: Link,
+        /// The error.
+        source: std::io::Error,
+    },
+    /// The system under test refused the action, or did not answer.
+    #[error("failed to {action} {node}: {reason}")]
+    Refused {
+        /// The requested action: `remove`, `add`, ….
+        action: &'static str,
+        /// The node that the action should change.
+        node: NodeId,
+        /// The answer of the system, or a note that it did not answer.
+        reason: String,
+    },
+    /// The operating system refused the action.
+    #[error("failed to {action} {node}: {source}")]
+    Os {
+        /// The action: `kill`, `start`, ….
+        action: &'static str,
+        /// The node.
+        node: NodeId,
+        /// The error.
+        source: std::io::Error,
+    },
+}

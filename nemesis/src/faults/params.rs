@@ -1,0 +1,304 @@
+//! The parameters of faults, such as the percentage of packets to drop, the offset of a clock, or the file to corrupt.
+//!
+//! The value of a parameter is either a word or an integer. The unit of an integer is part of the parameter's name. If
+//! the user does not set a parameter, its value is drawn together with the schedule. The plan contains the values of
+//! all parameters, so that a run can be inspected, repeated and shrunk.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use rand::RngExt;
+use serde::{Deserialize, Serialize};
+
+use crate::Rng;
+
+/// A parameter of a fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Param {
+    /// The name, which includes the unit: `delay_ms`, `percent`.
+    pub name: &'static str,
+    /// What the parameter controls, as one line for `harness list`.
+    pub about: &'static str,
+    /// The possible values.
+    pub range: Range,
+}
+
+/// The possible values of a parameter.
+#[derive(Clone, Copy, Debug)]
+pub enum Range {
+    /// An integer.
+    Number {
+        /// The minimum.
+        min: i64,
+        /// The maximum.
+        max: i64,
+        /// If the user does not set the parameter, one of these values is drawn.
+        usual: &'static [i64],
+    },
+    /// An integer from 0 to this maximum. It is never drawn: if the user does not set the parameter, it stays unset.
+    Optional(i64),
+    /// One of these words. If the user does not set the parameter, one of these words is drawn.
+    Word(&'static [&'static str]),
+    /// One of `words`. If the user does not set the parameter, one of the `usual` words is drawn.
+    Choice {
+        /// All possible words.
+        words: &'static [&'static str],
+        /// If the user does not set the parameter, one of these words is drawn.
+        usual: &'static [&'static str],
+    },
+    /// Any text. On the command line, the text cannot contain `:` or `,`. If the user does not set the parameter, one
+    /// of these texts is drawn.
+    Text(&'static [&'static str]),
+}
+
+impl fmt::Display for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number { min, max, usual } => write!(f, "{min} to {max}; {}", default_value(usual)),
+            Self::Optional(max) => write!(f, "0 to {max}; default: 0"),
+            Self::Word(words) => write!(f, "one of {}", words.join(", ")),
+            Self::Choice { words, usual } => {
+                write!(f, "one of {}; {}", words.join(", "), default_value(usual))
+            }
+            Self::Text(usual) => f.write_str(&default_value(usual)),
+        }
+    }
+}
+
+/// Describes the default value: `default: 5`, or `default: one of 5, 10`.
+fn default_value<T: ToString>(usual: &[T]) -> String {
+    let mut values = usual.iter().map(ToString::to_string).collect::<Vec<_>>();
+    // Some values are listed twice, so that they are drawn more often. The description shows each value only once.
+    values.dedup();
+    let one_of = if values.len() > 1 { "one of " } else { "" };
+    format!("default: {one_of}{}", values.join(", "))
+}
+
+/// The value of a parameter.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Value {
+    Number(i64),
+    Word(String),
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) => write!(f, "{number}"),
+            Self::Word(word) => f.write_str(word),
+        }
+    }
+}
+
+/// The settings of one injection: a value for each parameter name. A plan contains the settings as a JSON object:
+/// `{"percent": 20}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Params(BTreeMap<String, Value>);
+
+impl Params {
+    /// Whether no parameter is set.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The integer value of a parameter.
+    ///
+    /// # Panics
+    ///
+    /// The parameter is not set, or its value is a word.
+    pub fn number(&self, name: &str) -> i64 {
+        match self.0.get(name) {
+            Some(Value::Number(number)) => *number,
+            other => {
+                panic!("a fault reads only the integer parameters that it declares: {name} is {other:?}")
+            }
+        }
+    }
+
+    /// The word that a parameter is set to; `None` if it is not set to a word.
+    pub(crate) fn optional_word(&self, name: &str) -> Option<&str> {
+        if let Value::Word(word) = self.0.get(name)? { Some(word) } else { None }
+    }
+
+    /// The word that a parameter is set to.
+    ///
+    /// # Panics
+    ///
+    /// The parameter is not set, or its value is a number.
+    pub(crate) fn word(&self, name: &str) -> &str {
+        match self.0.get(name) {
+            Some(Value::Word(word)) => word,
+            other => panic!("a fault reads only the word parameters that it declares: {name} is {other:?}"),
+        }
+    }
+
+    /// The value of a parameter, if it is set to a number that is not negative.
+    pub(crate) fn unsigned(&self, name: &str) -> Option<u64> {
+        let Some(Value::Number(number)) = self.0.get(name) else { return None };
+        u64::try_from(*number).ok()
+    }
+
+    /// Whether a parameter is set to this word.
+    pub fn has_word(&self, name: &str, word: &str) -> bool {
+        matches!(self.0.get(name), Some(Value::Word(set)) if set == word)
+    }
+
+    /// Sets the parameter `name` to the value that `text` contains. `name` must be one of the `declared` parameters.
+    ///
+    /// # Errors
+    ///
+    /// The name or the value is invalid. The error message contains the valid names or values.
+    pub fn set(&mut self, declared: &[Param], name: &str, text: &str) -> Result<(), String> {
+        let parameter = find(declared, name)?;
+        let value = match parameter.range {
+            Range::Number { .. } | Range::Optional(_) => {
+                Value::Number(text.parse().map_err(|_| format!("{name}: `{text}` is not an integer"))?)
+            }
+            Range::Word(_) | Range::Choice { .. } | Range::Text(_) => Value::Word(text.to_owned()),
+        };
+        parameter.check(&value)?;
+        self.0.insert(name.to_owned(), value);
+        Ok(())
+    }
+
+    /// Checks these settings for a fault with the `declared` parameters. Settings must be checked because a plan may
+    /// have been edited by hand.
+    ///
+    /// # Errors
+    ///
+    /// A setting is invalid. The error describes the first invalid setting.
+    pub(crate) fn check(&self, declared: &[Param]) -> Result<(), String> {
+        self.0.iter().try_for_each(|(name, value)| find(declared, name)?.check(value))
+    }
+
+    /// Returns these settings, with a random value for each `declared` parameter that is not set.
+    #[must_use]
+    pub fn complete(&self, declared: &[Param], rng: &mut Rng) -> Self {
+        let all = declared.iter().filter_map(|parameter| {
+            // A random value is drawn even if the parameter is already set. So setting one parameter does not change
+            // the random values of the other parameters.
+            let drawn = parameter.draw(rng);
+            Some((parameter.name.to_owned(), self.0.get(parameter.name).cloned().or(drawn)?))
+        });
+        Self(all.collect())
+    }
+
+    /// Returns these settings, with a random value for about half of the `declared` parameters that are not set.
+    #[must_use]
+    pub(crate) fn half(&self, declared: &[Param], rng: &mut Rng) -> Self {
+        let Self(mut all) = self.complete(declared, rng);
+        all.retain(|name, _| {
+            // `stays` is drawn even if the parameter is already set. So setting one parameter does not change which
+            // other parameters get a value.
+            let stays = rng.random_bool(0.5);
+            stays || self.0.contains_key(name)
+        });
+        Self(all)
+    }
+}
+
+impl fmt::Display for Params {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = self.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
+        f.write_str(&settings.join(":"))
+    }
+}
+
+impl Param {
+    fn check(&self, value: &Value) -> Result<(), String> {
+        let name = self.name;
+        match (self.range, value) {
+            (Range::Optional(max), _) => {
+                Self { range: Range::Number { min: 0, max, usual: &[] }, ..*self }.check(value)
+            }
+            (Range::Number { min, max, .. }, Value::Number(number)) if (min..=max).contains(number) => Ok(()),
+            (Range::Number { min, max, .. }, value) => {
+                Err(format!("{name}: `{value}` is not in the range {min} to {max}"))
+            }
+            (Range::Word(words) | Range::Choice { words, .. }, Value::Word(word))
+                if words.contains(&word.as_str()) =>
+            {
+                Ok(())
+            }
+            (Range::Word(words) | Range::Choice { words, .. }, value) => {
+                Err(format!("{name}: `{value}` is not one of {}", words.join(", ")))
+            }
+            (Range::Text(_), Value::Word(_)) => Ok(()),
+            (Range::Text(_), Value::Number(_)) => Err(format!("{name}: the value must be text, in quotes")),
+        }
+    }
+
+    fn draw(&self, rng: &mut Rng) -> Option<Value> {
+        Some(match self.range {
+            Range::Optional(_) => return None,
+            Range::Number { usual, .. } => Value::Number(usual[rng.random_range(0..usual.len())]),
+            Range::Word(words) | Range::Choice { usual: words, .. } | Range::Text(words) => {
+                Value::Word(words[rng.random_range(0..words.len())].to_owned())
+            }
+        })
+    }
+}
+
+fn find<'a>(declared: &'a [Param], name: &str) -> Result<&'a Param, String> {
+    declared.iter().find(|parameter| parameter.name == name).ok_or_else(|| {
+        if declared.is_empty() {
+            return format!("it has no parameters, so `{name}` cannot be set");
+        }
+        let names = declared.iter().map(|parameter| parameter.name).collect::<Vec<_>>().join(", ");
+        format!("it has no parameter `{name}`; its parameters are {names}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PARAMS: &[Param] = &[
+        Param { name: "percent", about: "", range: Range::Number { min: 1, max: 100, usual: &[5, 20] } },
+        Param { name: "clock", about: "", range: Range::Word(&["realtime", "monotonic"]) },
+        Param { name: "path", about: "", range: Range::Text(&["*"]) },
+    ];
+
+    fn set(text: &[(&str, &str)]) -> Result<Params, String> {
+        let mut params = Params::default();
+        text.iter().try_for_each(|(name, value)| params.set(PARAMS, name, value))?;
+        Ok(params)
+    }
+
+    #[test]
+    fn given_settings_are_kept_and_the_others_are_drawn() {
+        let given = set(&[("percent", "42")]).expect("in range");
+        let all = given.complete(PARAMS, &mut Rng::new(1, 1));
+        assert_eq!(all.number("percent"), 42);
+        assert!(["realtime", "monotonic"].contains(&all.word("clock")));
+        assert!(all.check(PARAMS).is_ok());
+        let others = Params::default().complete(PARAMS, &mut Rng::new(1, 1));
+        assert_eq!(others.word("clock"), all.word("clock"), "setting one parameter does not change another");
+    }
+
+    #[test]
+    fn an_error_names_the_parameter_and_its_valid_values() {
+        assert_eq!(set(&[("percent", "x")]).expect_err("no number"), "percent: `x` is not an integer");
+        assert_eq!(
+            set(&[("percent", "0")]).expect_err("too small"),
+            "percent: `0` is not in the range 1 to 100"
+        );
+        assert_eq!(
+            set(&[("clock", "x")]).expect_err("no word"),
+            "clock: `x` is not one of realtime, monotonic"
+        );
+        let unknown = set(&[("pct", "1")]).expect_err("no such parameter");
+        assert_eq!(unknown, "it has no parameter `pct`; its parameters are percent, clock, path");
+    }
+
+    #[test]
+    fn settings_are_json_numbers_and_strings_in_a_plan() {
+        let params = set(&[("percent", "20"), ("path", "*.wal")]).expect("in range");
+        let json = serde_json::to_string(&params).expect("plain data");
+        assert_eq!(json, r#"{"path":"*.wal","percent":20}"#);
+        assert_eq!(serde_json::from_str::<Params>(&json).expect("as written"), params);
+        assert_eq!(params.to_string(), "path=*.wal:percent=20");
+    }
+}

@@ -1,0 +1,242 @@
+//! Reads the state of processes from `/proc`. Process faults use this state as evidence.
+//!
+//! This module is independent of the code that sends signals. So this module also detects signals that were not sent,
+//! were not delivered or were ignored.
+//!
+//! The public functions take and return pids of the harness's own pid namespace. But if the sandbox could not mount its
+//! own `/proc`, the mounted `/proc` belongs to an outer pid namespace, in which processes have other pids. So each pid
+//! is first translated with a pidfd.
+
+use std::fs;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::Pid;
+
+use crate::os::Pidfd;
+
+/// Identifies a process until the machine is rebooted. The pid alone is not sufficient, because another process may
+/// reuse the pid later. A process that reuses a pid has a different start time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The pid.
+    pub pid: Pid,
+    /// The start time, in clock ticks since the machine booted.
+    pub start_ticks: u64,
+}
+
+/// The fields of `/proc/PID/stat` or `/proc/PID/task/TID/stat` that faults use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stat {
+    /// The id of the process or thread in the mounted `/proc`.
+    pub id: u32,
+    /// The state of the process: `R` running, `S` sleeping, `T` stopped by a signal, `t` stopped by its tracer, `Z`
+    /// ended but not reaped, ….
+    pub state: char,
+    /// The start time, in clock ticks since the machine booted.
+    pub start_ticks: u64,
+    /// The user and system CPU time, in clock ticks. The CPU time of a process is the sum over all its threads.
+    pub cpu_ticks: u64,
+}
+
+impl Stat {
+    /// Whether the process or thread can still run. A zombie cannot.
+    pub fn is_alive(self) -> bool {
+        !matches!(self.state, 'Z' | 'X' | 'x')
+    }
+
+    /// Whether the process or thread is stopped. A single reading does not prove that a process is paused. If clock
+    /// faults are enabled, the harness traces the waits of each process. A stopped thread then has the state `t`
+    /// instead of `T`, and a running thread also has the state `t` for an instant at each wait.
+    pub fn is_stopped(self) -> bool {
+        matches!(self.state, 'T' | 't')
+    }
+}
+
+/// The path of the `stat` file of a process, for receipts and messages.
+pub(crate) fn stat_path(pid: Pid) -> PathBuf {
+    PathBuf::from(format!("/proc/{pid}/stat"))
+}
+
+/// The state of the process with this pid; `None` if there is no such process.
+///
+/// # Errors
+///
+/// `/proc` cannot be read, or the file `stat` does not have the documented format.
+pub fn stat(pid: Pid) -> io::Result<Option<Stat>> {
+    match in_proc(pid)? {
+        Some(number) => read(&stat_path(number)),
+        None => Ok(None),
+    }
+}
+
+/// The state of every thread of the process; empty if there is no such process.
+///
+/// # Errors
+///
+/// As for [`stat`].
+pub fn threads(pid: Pid) -> io::Result<Vec<Stat>> {
+    let Some(number) = in_proc(pid)? else { return Ok(Vec::new()) };
+    let directory = PathBuf::from(format!("/proc/{number}/task"));
+    let entries = match fs::read_dir(&directory) {
+        Ok(entries) => entries,
+        Err(error) if is_not_found(&error) => return Ok(Vec::new()),
+        Err(error) => return Err(within(&directory, &error)),
+    };
+    let mut threads = Vec::new();
+    for entry in entries {
+        match entry {
+            Ok(entry) => threads.extend(read(&entry.path().join("stat"))?),
+            // A thread that ends while the directory is read is not counted.
+            Err(error) if is_not_found(&error) => (),
+            Err(error) => return Err(within(&directory, &error)),
+        }
+    }
+    Ok(threads)
+}
+
+/// The content of the file `/proc/PID/NAME`; `None` if the process or the file does not exist.
+///
+/// # Errors
+///
+/// The file cannot be read.
+pub fn text(pid: Pid, name: &str) -> io::Result<Option<String>> {
+    let Some(number) = in_proc(pid)? else { return Ok(None) };
+    let path = PathBuf::from(format!("/proc/{number}/{name}"));
+    match fs::read(&path) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if is_not_found(&error) => Ok(None),
+        Err(error) => Err(within(&path, &error)),
+    }
+}
+
+/// The pids of all processes in the mounted `/proc`. These pids may belong to an outer pid namespace, so [`pid_of`]
+/// must translate them.
+///
+/// # Errors
+///
+/// `/proc` cannot be read.
+pub(crate) fn numbers() -> io::Result<Vec<i32>> {
+    let mut numbers = Vec::new();
+    for entry in fs::read_dir("/proc").map_err(|error| within(Path::new("/proc"), &error))? {
+        numbers.extend(entry?.file_name().to_str().and_then(|name| name.parse::<i32>().ok()));
+    }
+    Ok(numbers)
+}
+
+/// Translates a pid in the mounted `/proc` to the pid of the same process in the harness's pid namespace; `None` if the
+/// process has ended.
+///
+/// # Errors
+///
+/// As for [`stat`].
+pub(crate) fn pid_of(number: i32) -> io::Result<Option<Pid>> {
+    // `NSpid` lists one pid of the process for each nested pid namespace, beginning with the namespace of the mounted
+    // `/proc`. The last pid of the harness itself shows which position in `NSpid` belongs to the harness's namespace.
+    let pids = |process: &str| -> io::Result<Vec<i32>> {
+        let path = PathBuf::from(format!("/proc/{process}/status"));
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                let pids = text.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+                Ok(pids.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+            }
+            Err(error) if is_not_found(&error) => Ok(Vec::new()),
+            Err(error) => Err(within(&path, &error)),
+        }
+    };
+    let our_level = pids("self")?.len().saturating_sub(1);
+    Ok(pids(&number.to_string())?.get(our_level).copied().map(Pid::from_raw))
+}
+
+/// Translates a pid in the harness's pid namespace to the pid of the same process in the mounted `/proc`; `None` if
+/// there is no process with this pid.
+fn in_proc(pid: Pid) -> io::Result<Option<Pid>> {
+    let pidfd = match Pidfd::open(pid) {
+        Ok(pidfd) => pidfd,
+        Err(error) if is_not_found(&error) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let path = PathBuf::from(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()));
+    let text = fs::read_to_string(&path).map_err(|error| within(&path, &error))?;
+    let field = text.lines().find_map(|line| line.strip_prefix("Pid:")).map(str::trim);
+    // The field `Pid` is -1 if the process was reaped, and 0 if the mounted `/proc` does not contain the process.
+    let seen = field.and_then(|field| field.parse::<i32>().ok()).filter(|&seen| seen > 0);
+    Ok(seen.map(Pid::from_raw))
+}
+
+fn read(path: &Path) -> io::Result<Option<Stat>> {
+    match fs::read(path) {
+        Ok(line) => parse(&line).map(Some).ok_or_else(|| {
+            within(
+                path,
+                &io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the line does not have the format of proc_pid_stat(5)",
+                ),
+            )
+        }),
+        Err(error) if is_not_found(&error) => Ok(None),
+        Err(error) => Err(within(path, &error)),
+    }
+}
+
+/// True if the process or file does not exist (ENOENT), or if the process ended between the opening and the reading of
+/// the file (ESRCH).
+fn is_not_found(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH)
+}
+
+fn within(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("read {}: {error}", path.display()))
+}
+
+/// Parses the fields 1 (pid), 3 (state), 14 (utime), 15 (stime) and 22 (starttime), as numbered in proc_pid_stat(5).
+fn parse(line: &[u8]) -> Option<Stat> {
+    // The second field is the program's name in parentheses, and this name may contain spaces and parentheses. So the
+    // later fields are counted from the last closing parenthesis.
+    let name_end = line.iter().rposition(|&byte| byte == b')')?;
+    let rest = std::str::from_utf8(line.get(name_end + 1..)?).ok()?;
+    let fields = rest.split_ascii_whitespace().collect::<Vec<_>>();
+    let field = |number: usize| fields.get(number - 3).copied();
+    let ticks = |number: usize| field(number)?.parse::<u64>().ok();
+    Some(Stat {
+        id: std::str::from_utf8(line.split(|&byte| byte == b' ').next()?).ok()?.parse().ok()?,
+        state: field(3)?.chars().next()?,
+        start_ticks: ticks(22)?,
+        cpu_ticks: ticks(14)? + ticks(15)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_parentheses_and_spaces_does_not_shift_the_fields() {
+        let line = b"77 (a) R 1 (b) T 1 77 77 0 -1 4194304 100 0 0 0 12 5 0 0 20 0 1 0 98765 1000 50 0\n";
+        assert_eq!(parse(line), Some(Stat { id: 77, state: 'T', start_ticks: 98_765, cpu_ticks: 17 }));
+    }
+
+    #[test]
+    fn a_short_line_is_rejected() {
+        assert_eq!(parse(b"77 (sh) S 1 77"), None);
+        assert_eq!(parse(b""), None);
+    }
+
+    #[test]
+    fn this_process_is_alive_and_its_threads_are_listed() {
+        let own = stat(Pid::this()).expect("/proc is readable").expect("this process exists");
+        assert!(own.is_alive());
+        // The test harness runs each test in its own thread, in addition to the main thread.
+        assert!(threads(Pid::this()).expect("/proc is readable").len() > 1);
+    }
+
+    #[test]
+    fn a_process_that_does_not_exist_is_none() {
+        // Linux never assigns a pid above 2^22.
+        let unused = Pid::from_raw(1 << 23);
+        assert_eq!(stat(unused).expect("a missing process is not an error"), None);
+        assert!(threads(unused).expect("a missing process is not an error").is_empty());
+    }
+}
