@@ -12,6 +12,7 @@
 //! [`reproduce`] repeats and shrinks a failed run, and `series` performs many runs.
 
 pub mod cli;
+pub mod error;
 pub mod os;
 pub mod plan;
 pub mod report;

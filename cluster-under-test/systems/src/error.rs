@@ -1,86 +1,46 @@
-//! Errors that end a command of the harness. Each error has a message, an exit status and optional advice for the user.
-//!
-//! An error is not a verdict on the system under test. If a cluster behaves incorrectly, the checkers report an
-//! anomaly, never an [`Error`].
+//! The errors of descriptions, settings and downloads.
 
-use std::fmt;
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
 
-use checkers::plain::one_line;
-
-/// The origin of an error, which determines the exit status of the command.
+/// What has caused an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// An invalid command line, or an invalid file that the command line names, with the exit status 254.
+pub enum ErrorOrigin {
+    /// An invalid option, or an invalid file that the user has named.
     Usage,
-    /// A failure of the harness or the machine, with the exit status 255.
-    Harness,
+    /// A failure of the machine, or of a program other than the system under test.
+    Machine,
 }
 
 /// An error with advice for the user.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
 pub struct Error {
-    /// The origin of the error.
-    pub kind: Kind,
+    /// What has caused the error.
+    pub origin: ErrorOrigin,
     /// What went wrong, as a fragment that begins with a lowercase letter.
     pub message: String,
     /// What the user can do.
     pub help: Option<String>,
 }
 
-/// The result of a command.
-pub type Result<T> = std::result::Result<T, Error>;
+pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    /// Creates an error for an invalid command line or an invalid file.
-    pub fn usage(message: impl fmt::Display) -> Self {
-        Self { kind: Kind::Usage, message: message.to_string(), help: None }
+    pub(crate) fn usage(message: impl Display) -> Self {
+        Self { origin: ErrorOrigin::Usage, message: message.to_string(), help: None }
     }
 
-    /// Creates an error for a failure of the harness or the machine.
-    pub fn harness(message: impl fmt::Display) -> Self {
-        Self { kind: Kind::Harness, message: message.to_string(), help: None }
+    pub(crate) fn machine(message: impl Display) -> Self {
+        Self { origin: ErrorOrigin::Machine, message: message.to_string(), help: None }
     }
 
-    /// Adds advice for the user to the error.
-    #[must_use]
-    pub fn help(mut self, help: impl fmt::Display) -> Self {
-        self.help = Some(help.to_string());
-        self
+    pub(crate) fn io(action: &str, path: &Path, source: &io::Error) -> Self {
+        Self::machine(format!("failed to {action} {}: {source}", path.display()))
     }
 
-    /// Creates an error for a failed operation on a file or directory, with advice for common causes.
-    pub fn io(action: &str, path: &std::path::Path, source: &std::io::Error) -> Self {
-        let error = Self::harness(format!("failed to {action} {}: {source}", path.display()));
-        match source.kind() {
-            std::io::ErrorKind::StorageFull => {
-                error.help("the disk is full: free some space, or write results to another directory with --results DIR")
-            }
-            std::io::ErrorKind::PermissionDenied => {
-                error.help("check the owner and the permissions, or write results to another directory with --results DIR")
-            }
-            _ => error,
-        }
-    }
-
-    /// Returns the exit status of a command that ends with this error.
-    pub fn exit_status(&self) -> u8 {
-        match self.kind {
-            Kind::Usage => 254,
-            Kind::Harness => 255,
-        }
+    pub(crate) fn help(self, help: impl Display) -> Self {
+        Self { help: Some(help.to_string()), ..self }
     }
 }
-
-/// Every line of a displayed error has a prefix, and control characters are escaped. So a file name or an excerpt of a
-/// log in the error can neither control the terminal nor imitate a verdict.
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut lines = self.message.lines().map(one_line);
-        write!(f, "error: {}", lines.next().unwrap_or_default())?;
-        lines.try_for_each(|line| write!(f, "\n       | {line}"))?;
-        let mut help = self.help.iter().flat_map(|help| help.lines().map(one_line));
-        help.try_for_each(|line| write!(f, "\n  help: {line}"))
-    }
-}
-
-impl std::error::Error for Error {}

@@ -9,18 +9,16 @@ use checkers::history::Phase;
 use checkers::judge::{InitialValue, ModelName, Question};
 use checkers::transactions::Level;
 use checkers::{Budget, Finding, Verdict, plain};
-use systems::error::{Error, Result};
-use systems::file;
 
 use crate::cli::limits::{self, Limits};
+use crate::error::{Error, Result};
+use crate::os::output::write_named;
 use crate::os::stop::Stop;
 use crate::plan::Plan;
 use crate::report::files::judge_run_within;
 use crate::report::{self, JudgedRun};
 use crate::results::evidence::read_evidence;
-use crate::results::history_file::Recorded;
-use crate::results::history_file::judge_history;
-use crate::results::history_file::unfinished;
+use crate::results::history_file::{Recorded, judge_history, unfinished};
 use crate::results::judgement::Judgement;
 use crate::results::recorded::{STDIN, Source};
 use crate::results::run_dir::RunDir;
@@ -195,7 +193,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
     };
     match (&judgement.picture, &args.picture) {
         (Some(picture), Some(out)) => {
-            file::write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
+            write_named("--picture", out, picture, |old| old.starts_with(b"<svg"))?;
         }
         (None, Some(out)) => eprintln!(
             "warning: {} was not written, because there is no counterexample to draw",
@@ -208,7 +206,7 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
             Origin::Run(run, _) => read_evidence(run)?.0.history.to_jepsen_edn(),
             Origin::History(history) => history.to_edn(),
         };
-        file::write_named("--export-edn", out, &edn, |_| false)?;
+        write_named("--export-edn", out, &edn, |_| false)?;
     }
     printed
 }

@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use systems::error::Result;
-
-use crate::report::counted;
-use crate::report::index;
+use crate::error::Result;
+use crate::report::{counted, index};
 
 #[derive(clap::Args)]
 pub(super) struct Args {

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use checkers::measures::MEASURES;
-use systems::error::Result;
 
+use crate::error::Result;
 use crate::series::DECISIVE;
 use crate::series::suite::{Entry, Search, Suite};
 use crate::spec::{self, RunSpec};

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use clap::Parser;
-use systems::error::{Error, Result};
 
 use super::{Cli, Command};
+use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::series::suite::{Suite, cases};
 use crate::spec::RunSpec;

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nemesis::faults::FAULTS;
-use systems::error::{Error, Result};
 use systems::fetch::{self, Package};
+
+use crate::error::{Error, Result};
 
 #[derive(clap::Args)]
 pub(super) struct Args {

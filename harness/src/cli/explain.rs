@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use checkers::explain::explain;
 use nemesis::faults::{FAULTS, Fault};
 use raft_kv::bugs::BUGS;
-use systems::error::Result;
 
+use crate::error::Result;
 use crate::report::files::judge_run;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;

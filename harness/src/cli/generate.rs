@@ -4,7 +4,8 @@ use std::process::ExitCode;
 
 use clap::CommandFactory;
 use clap_complete::Shell;
-use systems::error::{Error, Result};
+
+use crate::error::{Error, Result};
 
 #[derive(clap::Args)]
 pub(super) struct Completions {

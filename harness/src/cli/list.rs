@@ -12,9 +12,9 @@ use nemesis::capability::Capabilities;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::GROUPS;
 use systems::System;
-use systems::error::Result;
 use systems::parameters::Parameter;
 
+use crate::error::Result;
 use crate::series::suite::{PACKETS, Suite};
 use crate::spec::faults::{machine, unsupported_reason};
 use crate::spec::scenario::{self, SCENARIOS};

@@ -10,9 +10,9 @@ use anstream::{AutoStream, ColorChoice};
 use checkers::{Verdict, plain};
 use clap::{Parser, Subcommand};
 use nemesis::net::SandboxError;
-use systems::error::{Error, Result};
 use systems::shell::quoted;
 
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::report::NextSteps;
 use crate::results::judgement::Judgement;

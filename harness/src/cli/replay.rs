@@ -3,12 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use systems::error::{Error, Result};
-
 use super::place::Place;
-use crate::plan::Environment;
-use crate::plan::Plan;
+use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
+use crate::plan::{Environment, Plan};
 use crate::report::files::judge_run;
 use crate::reproduce::replay::{Repetition, replay};
 use crate::results::run_dir::RunDir;

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use systems::error::{Error, Result};
-
+use crate::error::{Error, Result};
 use crate::report::files::judge_and_report;
 use crate::report::index;
 use crate::reproduce::saved;

@@ -3,9 +3,8 @@
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use systems::error::Result;
-
 use super::place::Place;
+use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};

@@ -12,10 +12,10 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Redirect, Response};
-use systems::error::{Error, Result};
 use tokio::net::TcpListener;
 use tower_http::services::ServeFile;
 
+use crate::error::{Error, Result};
 use crate::report::index;
 
 pub(super) fn run(results: &Path, port: u16) -> Result<ExitCode> {

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::series::suite::{FILES, Suite, cases};
 use crate::series::{Judging, Options};
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use checkers::Consistency;
 use checkers::text::count;
 use nemesis::net::{self, Request};
-use systems::error::{Error, Result};
 use systems::{Reads, Settings};
 use tracing_subscriber::EnvFilter;
 
+use crate::error::{Error, Result};
 use crate::os::stop::Stop;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};

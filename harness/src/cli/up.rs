@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use checkers::plain;
 use nemesis::net::{self, Request};
-use systems::error::{Error, Result};
 use tokio::net::TcpListener;
 
 use super::place::Place;
+use crate::error::{Error, Result};
 use crate::os::forward::{Limits, forward};
 use crate::os::stop::Stop;
 use crate::plan::consent::Admitted;
@@ -22,8 +22,7 @@ use crate::report::Progress;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run;
 use crate::run::boot::boot;
-use crate::spec::ClusterSpec;
-use crate::spec::{RunConfig, RunSpec};
+use crate::spec::{ClusterSpec, RunConfig, RunSpec};
 use crate::workload;
 
 /// Interval between checks for a new leader and for crashed nodes.

@@ -3,6 +3,7 @@
 pub(crate) mod clock;
 pub(crate) mod forward;
 pub(crate) mod logs;
+pub mod output;
 pub(crate) mod pool;
 pub(crate) mod sparse;
 pub mod stop;

@@ -17,10 +17,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use systems::error::{Error, Result};
 use systems::program::{Program, sha256_of};
 use systems::{DescriptionFile, System, fetch};
 
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::spec::{RunConfig, RunSpec};
 
@@ -187,26 +187,28 @@ impl Admitted<RunSpec> {
     /// process enters the sandbox, which has no access to the internet.
     pub(crate) fn program(&self) -> Result<Option<Program>> {
         let (system, version) = self.cluster.system()?;
-        match &self.cluster.binary {
-            Some(path) => fetch::from_file(system, version, Path::new(path)).map(Some),
-            None => fetch::program(system, version),
-        }
+        Ok(match &self.cluster.binary {
+            Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
+            None => fetch::program(system, version)?,
+        })
     }
 
     /// The program of the other version, if the specification has one.
     fn other_program(&self) -> Result<Option<Program>> {
         let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
-        let renamed =
-            |error: Error| Error { message: error.message.replace("--binary", "--other-binary"), ..error };
+
         match (&self.other_binary, version) {
-            (Some(path), _) => fetch::from_file(system, version, Path::new(path)).map(Some).map_err(renamed),
+            (Some(path), _) => {
+                Ok(Some(fetch::from_file(system, version, "--other-binary", Path::new(path))?))
+            }
             (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
                 "--other-version: {} has no versions to download",
                 system.name()
             ))
             .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
-            (None, Some(_)) => fetch::program(system, version)
-                .map_err(|error| error.help("to change to your own program, use --other-binary PATH")),
+            (None, Some(_)) => fetch::program(system, version).map_err(|error| {
+                Error::from(error).help("to change to your own program, use --other-binary PATH")
+            }),
             (None, None) => Ok(None),
         }
     }

@@ -9,8 +9,8 @@ use nemesis::faults::{self, Needs};
 use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
 use systems::System;
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::spec::RunConfig;
 use crate::workload;
 

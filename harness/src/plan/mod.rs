@@ -29,10 +29,10 @@ use nemesis::schedule::{Schedule, Step};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
 use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Guard, RaftKv, Settings, System, file, names, shell};
 
+use crate::error::{Error, Result};
 use crate::spec::left_out::{Kind, LeftOut};
 use crate::spec::{RunConfig, RunSpec, Variety};
 use crate::workload::{self, Workload};

@@ -3,18 +3,20 @@
 //! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
 //! same findings for an old run, byte for byte.
 
-use super::page::Report;
-use crate::results::evidence::read_evidence;
-use crate::results::judgement::{Judgement, judge};
-use crate::results::run_dir::RunDir;
-use checkers::situations::{self};
-use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
-use std::fs::{self};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::thread;
-use systems::error::{Error, Result};
+
+use checkers::situations;
+use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
 use systems::file;
+
+use super::page::Report;
+use crate::error::{Error, Result};
+use crate::results::evidence::read_evidence;
+use crate::results::judgement::{Judgement, judge};
+use crate::results::run_dir::RunDir;
 
 /// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
 /// and `report.html` if the run is not valid or already has a report. If a file cannot be written, this function still

@@ -11,9 +11,9 @@ use checkers::Verdict;
 use checkers::plain::one_line;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde::Deserialize;
-use systems::error::{Error, Result};
 use systems::file;
 
+use crate::error::{Error, Result};
 use crate::report::page::{STYLE, content_security_policy};
 use crate::results::findings::found;
 use crate::results::run_dir::{RunDir, date_of};

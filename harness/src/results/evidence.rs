@@ -1,14 +1,16 @@
 //! Reads the evidence of a run from its directory: the plan, the history and the traces.
 
-use crate::plan::Plan;
-use crate::results::recorded::{self};
-use crate::results::run_dir::RunDir;
-use checkers::history::{Event, HistoryReader, NodeId};
-use checkers::{Evidence, History, Malformed, Trace, Warning};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
-use systems::error::{Error, Result};
+
+use checkers::history::{Event, HistoryReader, NodeId};
+use checkers::{Evidence, History, Malformed, Trace, Warning};
+
+use crate::error::{Error, Result};
+use crate::plan::Plan;
+use crate::results::recorded;
+use crate::results::run_dir::RunDir;
 
 /// Reads the evidence of a run for the checkers. The warnings report defects in the files that do not prevent a
 /// judgement.

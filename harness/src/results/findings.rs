@@ -4,10 +4,10 @@ use std::path::Path;
 
 use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
-use systems::error::{Error, Result};
 use systems::file;
 
 use super::signature::is_of_kind;
+use crate::error::{Error, Result};
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -1,15 +1,17 @@
 //! Judges a history without a run directory: one of the harness, or one that another tool recorded.
 
-use super::evidence::{damaged, read_history};
-use super::judgement::{Judgement, findings, judgement};
-use crate::results::recorded::{self, Source};
-use checkers::history::{Format, Phase, Recording};
-use checkers::judge::{Judged, Question};
-use checkers::{CHECKERS, Evidence, Expectations, Finding, History, NotChecked, Verdict, Warning};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use systems::error::{Error, Result};
+
+use checkers::history::{Format, Phase, Recording};
+use checkers::judge::{Judged, Question};
+use checkers::{CHECKERS, Evidence, Expectations, Finding, History, NotChecked, Verdict, Warning};
+
+use super::evidence::{damaged, read_history};
+use super::judgement::{Judgement, findings, judgement};
+use crate::error::{Error, Result};
+use crate::results::recorded::{self, Source};
 
 /// A history without a run directory.
 pub enum Recorded {

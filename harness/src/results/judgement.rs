@@ -6,7 +6,8 @@ use checkers::history::Phase;
 use checkers::situations::Observed;
 use checkers::{Budget, Checker, Diagnosis, Evidence, Finding, Summary, Verdict, Warning, picture};
 use nemesis::mutant;
-use systems::error::Error;
+
+use crate::error::Error;
 
 /// The result of the checkers for a run.
 pub struct Judgement {

@@ -6,7 +6,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use checkers::Warning;
-use systems::error::{Error, Result};
+
+use crate::error::{Error, Result};
 
 /// The path that stands for standard input.
 pub(crate) const STDIN: &str = "-";

@@ -22,9 +22,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use checkers::history::NodeId;
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
 use systems::file;
 
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 
 /// The purpose of a run directory.

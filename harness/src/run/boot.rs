@@ -11,10 +11,10 @@ use std::time::Duration;
 use checkers::history::{Completion, NodeId};
 use checkers::log_lines::{is_error, printable};
 use nemesis::net::Network;
-use systems::error::{Error, Result};
 use systems::{Client, NodeSpec};
 use tokio::time::{Instant, sleep};
 
+use crate::error::{Error, Result};
 use crate::os::logs;
 use crate::os::stop::Stop;
 use crate::plan::Plan;

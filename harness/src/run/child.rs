@@ -23,8 +23,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 use serde::Deserialize;
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::os::pool;
 use crate::os::stop::Stop;
 use crate::plan::Plan;

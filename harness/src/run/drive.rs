@@ -23,10 +23,10 @@ use nemesis::schedule::Schedule;
 use nemesis::{actor, mutant};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::error::{Error, Result};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
+use crate::error::{Error, Result};
 use crate::os::stop::Stop;
 use crate::plan::Plan;
 use crate::report::Progress;

@@ -17,8 +17,8 @@ use checkers::model::Object;
 use checkers::{Consistency, Verdict};
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox};
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::os::clock::Clock;
 use crate::os::stop::Stop;
 use crate::plan::Plan;

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use checkers::overload::SLOWDOWN;
 use nix::time::{ClockId, clock_gettime};
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::run::recorder::Recorder;
 
 const PERIOD: Duration = Duration::from_secs(1);

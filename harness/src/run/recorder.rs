@@ -16,13 +16,12 @@ use std::time::Duration;
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
-use systems::error::{Error, Result};
-
 use checkers::linearizable::{StreamChecker, Violation};
 use nemesis::actor::FaultRecord;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
 
+use crate::error::{Error, Result};
 use crate::os::clock::Clock;
 use crate::os::stop::Stop;
 use crate::run::self_check::Ledger;

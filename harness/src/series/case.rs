@@ -3,12 +3,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use systems::error::{self, Error, Result};
 use systems::program::sha256;
 
 use super::suite::{Case, Entry, cases, within};
 use super::tally::Coverage;
 use super::{Options, digest, guided};
+use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan, plan_with};
 use crate::simulation;
@@ -62,7 +62,7 @@ impl Prepared {
                     .and_then(|config| plan(&config, seed).map(|_| Planner::Random(config.into()))),
             };
             let planner = match planner {
-                Err(error) if error.kind == error::Kind::Usage && !is_built_in => {
+                Err(error) if error.origin == error::ErrorOrigin::Usage && !is_built_in => {
                     return Err(named(&case, error));
                 }
                 planner => planner,

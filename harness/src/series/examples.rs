@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checkers::{Budget, CHECKERS, Timeline, Verdict};
-use systems::error::{Error, Result};
 
 use super::history::Night;
 use super::journal::Line;
 use super::runner::Runner;
 use super::tally::Group;
-use crate::os::logs;
-use crate::os::pool;
+use crate::error::{Error, Result};
+use crate::os::{logs, pool};
 use crate::report::files::judge_run;
 use crate::reproduce::replay::{Repetition, replay};
 use crate::reproduce::saved;

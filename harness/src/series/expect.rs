@@ -8,10 +8,10 @@ use checkers::history::{Event, FaultPhase, Outcome};
 use checkers::{CHECKERS, Evidence, Finding};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
-use systems::error::Result;
 use systems::names;
 
 use super::suite::{Entry, Suite};
+use crate::error::Result;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::is_of_kind;
 use crate::spec::refuse_unused;

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
 use systems::file;
 
 use super::tally::Group;
+use crate::error::{Error, Result};
 use crate::results::signature::Signature;
 
 /// A file of the history.

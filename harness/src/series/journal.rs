@@ -8,11 +8,11 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
 use systems::names::is_plain_name;
 
 use super::suite::{Entry, cases, within};
 use super::tally::Tally;
+use crate::error::{Error, Result};
 use crate::results::run_dir::fresh_directory;
 use crate::results::signature::Signature;
 use crate::run::child::print_progress;

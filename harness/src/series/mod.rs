@@ -26,9 +26,9 @@ mod work;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use systems::error::{Error, Result};
 use systems::program::{sha256, sha256_of};
 
+use crate::error::{Error, Result};
 use crate::run::child::{cancel_on_signals, print_progress};
 use case::Prepared;
 pub(crate) use compare::DECISIVE;

@@ -9,7 +9,6 @@ use checkers::Verdict;
 use checkers::picture::{self, Panel, Strip};
 use checkers::plain::one_line;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
-use systems::error::{Error, Result};
 use systems::file;
 
 use super::compare::{answer, number};
@@ -19,6 +18,7 @@ use super::journal::Shard;
 use super::summary::{CaseResult, Judging, Outcome, Summary};
 use super::tally::{Group, Kind, Sample, Tally};
 use super::{examples, work};
+use crate::error::{Error, Result};
 use crate::report::counted;
 use crate::report::statistics::{Estimate, median, rate};
 use crate::results::evidence::read_evidence;

@@ -11,7 +11,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use checkers::text::count;
-use systems::error::{Error, Result};
 
 use super::case::Prepared;
 use super::history::Night;
@@ -19,6 +18,7 @@ use super::journal::{End, Journal, Line, Record};
 use super::suite::Entry;
 use super::tally::Tally;
 use super::{Options, compare, examples};
+use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
 use crate::report::Many;
 use crate::results::signature::Signature;

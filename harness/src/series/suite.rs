@@ -6,10 +6,10 @@ use raft_kv::bugs::{BUGS, Bug};
 use raft_kv::hash::Hasher;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Map, Value as Json, json};
-use systems::error::{Error, Result};
 use systems::{file, names};
 
 use super::expect::Expect;
+use crate::error::{Error, Result};
 use crate::spec::RunSpec;
 
 /// The built-in suites that are files, each with its text. The first is the default, which `harness init` writes.
@@ -119,7 +119,7 @@ impl Suite {
         } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
             return Self::parse(text, toml).map(built_in);
         } else if !text.contains(['.', '/']) {
-            return Err(names::unknown("suite", text, Self::names(), "harness list suites"));
+            return Err(names::unknown("suite", text, Self::names(), "harness list suites").into());
         }
         let name = Path::new(text).file_stem().unwrap_or_default().to_string_lossy();
         let name = if names::is_plain_name(&name) { &name } else { "suite" };
@@ -176,7 +176,8 @@ impl Suite {
                 name,
                 self.entries.iter().map(|entry| &*entry.name),
                 "--list",
-            ));
+            )
+            .into());
         }
         self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
         self.is_changed |= !wanted.is_empty();
@@ -238,7 +239,7 @@ impl Entry {
         let bounded = self.expect.iter().flat_map(|expect| expect.at_least.keys());
         let mut measures = self.measures.iter().chain(&self.compare).chain(bounded);
         if let Some(name) = measures.find(|name| !known().any(|known| known == *name)) {
-            return Err(names::unknown("measure", name, known(), "harness list measures"));
+            return Err(names::unknown("measure", name, known(), "harness list measures").into());
         }
         self.expect.iter().try_for_each(Expect::check)?;
         let plain = [String::new()];

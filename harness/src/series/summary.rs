@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
 use serde::Serialize;
-use systems::error::{Error, Result};
 
 use super::compare;
 use super::examples::is_violation;
@@ -13,6 +12,7 @@ use super::history::{self, Night, Row, State};
 use super::journal::{self, Header, Line, Shard};
 use super::suite::{Case, cases};
 use super::tally::{Tally, add_group};
+use crate::error::{Error, Result};
 use crate::results::signature::Signature;
 
 /// Which failures determine the exit status.

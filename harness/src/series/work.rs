@@ -8,7 +8,6 @@ use checkers::history::Phase;
 use checkers::measures::measure;
 use checkers::{Evidence, Finding, Summary, Verdict, situations};
 use nix::time::{ClockId, clock_gettime};
-use systems::error::{Error, Result};
 
 use super::examples;
 use super::expect::known_find;
@@ -16,6 +15,7 @@ use super::journal::Record;
 use super::runner::{Runner, Unit};
 use super::suite::PACKETS;
 use super::tally::{Coverage, Group, Kind, Sample, Tally, add_group};
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;

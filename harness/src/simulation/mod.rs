@@ -26,11 +26,12 @@ mod world;
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
-use systems::error::{Error, Result};
 use systems::{RaftKv, System};
 
-pub use crate::os::pool::sweep;
+use crate::error::{Error, Result};
 use crate::plan::{Environment, Plan};
+
+pub use crate::os::pool::sweep;
 pub use planner::Planner;
 pub use saved::{is_same, save, save_in};
 

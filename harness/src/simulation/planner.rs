@@ -9,10 +9,10 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
-use systems::error::Result;
 
 use super::openings::Opening;
 use super::{Environment, check_plan, check_system, dense};
+use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::spec::{RunConfig, RunSpec, Variety};

@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use systems::error::{Error, Result};
-
 use super::simulate_with_files;
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::report::files::judge_run;
 use crate::results::run_dir::{RunDir, dated_directory};

@@ -15,7 +15,6 @@ use raft_kv::transport::Membership;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
-use systems::error::{Error, Result};
 
 use super::agenda::{Agenda, Due, MILLISECOND, NEVER};
 use super::clients::{Client, Job, Replied};
@@ -25,6 +24,7 @@ use super::machine::Machine;
 use super::network::{CLUSTER, Network};
 use super::tracer::Tracer;
 use super::{Environment, Recording};
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::workload::{self, ClientSlot, Generator};
 

@@ -1,16 +1,16 @@
 //! The configuration of a run: the resolved and checked specification, before a plan is drawn from it with a seed.
 
-use systems::error::{Error, Result};
+use checkers::Consistency;
+use nemesis::faults::selection::Choice;
+use nemesis::net::Tcp;
 use systems::names::is_plain_name;
 use systems::program::Program;
 use systems::{DescriptionFile, Settings, TIMEOUT_MAX_MS};
 
 use super::{RunSpec, Span};
+use crate::error::{Error, Result};
 use crate::spec::left_out::LeftOut;
 use crate::spec::scenario::Scenario;
-use checkers::Consistency;
-use nemesis::faults::selection::Choice;
-use nemesis::net::Tcp;
 
 /// Parses `linearizable`, `sequential`, `stale-ms=N`, `exclusive` or `at-least-once`.
 ///

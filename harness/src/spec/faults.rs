@@ -11,8 +11,8 @@ use nemesis::capability::{Capabilities, DEFECT_HELP, Defect};
 use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{FAULTS, Fault, Needs, find};
 use systems::System;
-use systems::error::{Error, Result};
 
+use crate::error::{Error, Result};
 use crate::spec::left_out::{Kind, LeftOut};
 
 /// The capabilities of this machine. The first call probes the machine, and later calls return the same result.

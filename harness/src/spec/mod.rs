@@ -11,11 +11,11 @@ use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
-use systems::error::{Error, Result};
 use systems::parameters::Assignments;
 use systems::program::Program;
 use systems::{Reads, Settings, System, names, shell};
 
+use crate::error::{Error, Result};
 use crate::spec::left_out::Kind;
 use crate::spec::scenario::Scenario;
 use crate::workload::{self, Load};
@@ -276,7 +276,7 @@ impl ClusterSpec {
     ///
     /// Fails if the system does not exist, or if its description is invalid.
     pub fn system(&self) -> Result<(&'static dyn System, Option<&str>)> {
-        systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))
+        Ok(systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))?)
     }
 
     /// Number of nodes.
@@ -402,7 +402,7 @@ impl RunSpec {
         if let Some(name) = fields.keys().find(|name| !known.contains(name)) {
             let known = known.iter().map(|known| format!("--{known}")).collect::<Vec<_>>();
             let known = known.iter().map(String::as_str);
-            return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help"));
+            return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help").into());
         }
         let spec = Self::from_fields(fields.clone()).map_err(|error| {
             // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse each field

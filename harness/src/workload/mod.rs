@@ -8,9 +8,9 @@ use std::time::Duration;
 use checkers::Consistency;
 use checkers::history::{Completion, MicroOp, NodeId, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
-use systems::error::{Error, Result};
-use systems::names;
-use systems::{Guard, Lease, System};
+use systems::{Guard, Lease, System, names};
+
+use crate::error::{Error, Result};
 
 mod append;
 mod counter;
@@ -66,7 +66,7 @@ pub const WORKLOADS: &[&dyn Workload] = &[
 
 /// Finds a workload by its name. The error suggests the most similar name.
 pub fn find(name: &str) -> Result<&'static dyn Workload> {
-    names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name())
+    Ok(names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name())?)
 }
 
 /// Returns a generator for a workload that generates only operations that the clients of the system support.

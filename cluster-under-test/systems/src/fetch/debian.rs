@@ -46,7 +46,7 @@ pub(super) fn unpack(
     let first = &packages[0];
     let full = apt.version(first)?;
     if upstream(&full) != version {
-        return Err(Error::harness(format!(
+        return Err(Error::machine(format!(
             "this version has left the mirror, or has not arrived there: Debian {suite} has {first} {}",
             upstream(&full)
         )));
@@ -72,7 +72,7 @@ impl Apt {
     fn update(suite: &str, state: &Path) -> Result<Self> {
         let keyring = variable(KEYRING_VARIABLE).map_or(KEYRING.into(), PathBuf::from);
         let keyring = keyring.canonicalize().map_err(|error| {
-            Error::harness(format!("cannot read Debian's signing keys in {}: {error}", keyring.display())).help(
+            Error::machine(format!("cannot read Debian's signing keys in {}: {error}", keyring.display())).help(
                 format!("install the package debian-archive-keyring, or set {KEYRING_VARIABLE} to a file with the keys"),
             )
         })?;
@@ -94,7 +94,7 @@ impl Apt {
             }
         }
         let message = first_error.unwrap_or_else(|| "apt knows no Debian mirror on this machine".to_owned());
-        Err(Error::harness(message)
+        Err(Error::machine(message)
             .help(format!("set {MIRROR_VARIABLE} to the URL of a Debian mirror that has {suite}\nthe keys that sign {suite} must be in {}, or in {KEYRING_VARIABLE}", keyring.display())))
     }
 
@@ -109,7 +109,7 @@ impl Apt {
         let candidate = policy.lines().find_map(|line| line.trim().strip_prefix("Candidate: "));
         let candidate = candidate.filter(|&version| version != "(none)").map(str::to_owned);
         candidate.ok_or_else(|| {
-            Error::harness(format!("the package {name} has left the mirror, or never existed"))
+            Error::machine(format!("the package {name} has left the mirror, or never existed"))
         })
     }
 

@@ -48,20 +48,20 @@ pub fn equivalent(system: &dyn System, wanted: &Program) -> Result<Option<Progra
     wanted.package.is_some().then(|| cache::obtain(system, &package)).transpose()
 }
 
-/// Returns a program that the user provides, with the version that the program reports.
+/// Returns a program that the user provides with `option`, with the version that the program reports.
 ///
 /// # Errors
 ///
 /// Fails if the program cannot be run or does not have the requested version.
-pub fn from_file(system: &dyn System, version: Option<&str>, path: &Path) -> Result<Program> {
+pub fn from_file(system: &dyn System, version: Option<&str>, option: &str, path: &Path) -> Result<Program> {
     if let Some(file) = system.facts().described {
         return file.program(Some(path));
     }
     let Some(version_of) = system.facts().version_of else {
-        return Err(Error::usage(format!("--binary: {} is built into harness", system.name())));
+        return Err(Error::usage(format!("{option}: {} is built into harness", system.name())));
     };
     let found =
-        version_of(path).map_err(|reason| Error::usage(format!("--binary {}: {reason}", path.display())))?;
+        version_of(path).map_err(|reason| Error::usage(format!("{option} {}: {reason}", path.display())))?;
     match version {
         Some(version) if version != found => {
             Err(Error::usage(format!("{} is {} {found}, not {version}", path.display(), system.name())))

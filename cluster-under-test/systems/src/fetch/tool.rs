@@ -14,14 +14,14 @@ const QUOTED_LINES: usize = 4;
 pub(super) fn run(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| Error::harness(format!("cannot run {name}: {error}")))?;
+    let output = output.map_err(|error| Error::machine(format!("cannot run {name}: {error}")))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let stderr = String::from_utf8_lossy(&output.stderr);
     let lines = stderr.lines().collect::<Vec<_>>();
     let quoted = lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n");
-    Err(Error::harness(format!("{name} failed with {}\n{quoted}", output.status)))
+    Err(Error::machine(format!("{name} failed with {}\n{quoted}", output.status)))
 }
 
 /// Returns the value of an environment variable, unless it is empty.

@@ -68,7 +68,7 @@ impl Program {
             "{path} is not the expected program of version {}: its SHA-256 is {found}, not {}",
             self.version, self.sha256
         );
-        Err(Error::harness(message)
+        Err(Error::machine(message)
             .help("remove its directory and download it again with `harness doctor --fetch SYSTEM`"))
     }
 }

@@ -27,10 +27,9 @@ use checkers::history::{Event, FaultPhase, Outcome, Phase};
 use checkers::text::count;
 use checkers::{Counterexample, Verdict};
 use serde::{Deserialize, Serialize};
-use systems::error::{Error, Result};
 
-pub(crate) use self::describe::describe_plan;
 use self::edit::{Edit, PASSES};
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::Many;
@@ -40,6 +39,8 @@ use crate::results::evidence::read_evidence;
 use crate::results::findings::found;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
+
+pub(crate) use self::describe::describe_plan;
 
 /// The version of the format of `shrink.json`.
 const FORMAT: u32 = 2;

@@ -7,9 +7,9 @@ use std::sync::MutexGuard;
 
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse, TraceEvent, TraceLine};
-use systems::error::{Error, Result};
 
 use super::Cluster;
+use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::report::Progress;
 

@@ -13,11 +13,11 @@ use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
 use systems::Observe;
-use systems::error::{Error, Result};
 
 use super::errors::Errors;
 use super::machine::End;
 use super::{Cluster, Process};
+use crate::error::{Error, Result};
 use crate::os::logs;
 use crate::run::recorder::Recorder;
 

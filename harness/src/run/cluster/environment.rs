@@ -17,9 +17,9 @@ use nemesis::mutant;
 use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
-use systems::error::{Error, Result};
 
 use super::Cluster;
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
 

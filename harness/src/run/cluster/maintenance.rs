@@ -99,7 +99,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
-    pub fn record_configurations(&self) -> systems::error::Result<()> {
+    pub fn record_configurations(&self) -> crate::error::Result<()> {
         let facts = self.system().facts();
         let Some(api) = facts.members else { return Ok(()) };
         let report = |spec: &NodeSpec| {

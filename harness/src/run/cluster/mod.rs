@@ -19,9 +19,9 @@ use nemesis::faults::Needs;
 use nemesis::net::Network;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::error::{Error, Result};
 use systems::{NodeSpec, State, System};
 
+use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;

@@ -2,7 +2,8 @@
 //! verdict meaningless. The faults are checked by their receipts, and not here.
 
 use nemesis::capability::DEFECT_HELP;
-use systems::error::Error;
+
+use crate::error::Error;
 
 mod ledger;
 mod stories;

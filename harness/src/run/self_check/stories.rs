@@ -2,9 +2,9 @@
 
 use checkers::story::Story;
 use checkers::{CHECKERS, Checker, Verdict};
-use systems::error::Result;
 
 use super::defect;
+use crate::error::Result;
 use crate::results::judgement;
 
 /// The checker, the file name and the text of each story in `checkers/testdata`.

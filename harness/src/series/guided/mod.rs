@@ -13,10 +13,10 @@ use checkers::SITUATIONS;
 use nemesis::faults;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
-use systems::error::Result;
 
 use self::tactics::ROTATION;
 use super::tally::Coverage;
+use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::spec::left_out::Kind;

@@ -17,10 +17,9 @@ use nemesis::net::Tcp;
 use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Roles;
 use serde::{Deserialize, Serialize};
-use systems::Settings;
-use systems::error::{Error, Result};
-use systems::{file, names};
+use systems::{Settings, file, names};
 
+use crate::error::{Error, Result};
 use crate::spec::left_out::{Kind, LeftOut};
 
 /// A built-in scenario.
@@ -249,7 +248,8 @@ pub fn find(name: &str) -> Result<Scenario> {
         name,
         SCENARIOS.iter().map(|built_in| built_in.name),
         "harness list scenarios",
-    ))
+    )
+    .into())
 }
 
 /// Parses a scenario. Error messages contain `file_name`.
