@@ -134,10 +134,10 @@ fn discount_outages(history: &History, findings: &mut [Finding]) {
 mod tests {
     use super::*;
     use crate::history::Header;
-    use crate::history::{Event, Evidence, FaultPhase, Outcome, Receipt};
+    use crate::history::{Event, FaultPhase, Outcome, Receipt, Source};
 
-    fn verdicts_after_an_unproven_heal(source: &str) -> [Verdict; 2] {
-        let evidence = vec![Evidence { source: source.into(), node: None, seen: "nothing".into() }];
+    fn verdicts_after_an_unproven_heal(source: Source) -> [Verdict; 2] {
+        let evidence = vec![source.saw("nothing")];
         let heal = Event::Fault {
             time: 1,
             began: 1,
@@ -157,11 +157,11 @@ mod tests {
 
     #[test]
     fn a_link_that_stays_cut_excuses_only_outages() {
-        assert_eq!(verdicts_after_an_unproven_heal("probe n1→n2"), [Verdict::Unknown, Verdict::Invalid]);
+        assert_eq!(verdicts_after_an_unproven_heal(Source::LinkProbe), [Verdict::Unknown, Verdict::Invalid]);
     }
 
     #[test]
     fn a_node_that_does_not_start_excuses_nothing() {
-        assert_eq!(verdicts_after_an_unproven_heal("processes"), [Verdict::Invalid; 2]);
+        assert_eq!(verdicts_after_an_unproven_heal(Source::Processes), [Verdict::Invalid; 2]);
     }
 }

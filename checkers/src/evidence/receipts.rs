@@ -4,14 +4,14 @@
 //! work, this assumption is false, and an outage says nothing about the system. Violations of safety still count,
 //! because no fault excuses them.
 
-use crate::history::{Event, Evidence, FaultPhase, Outcome, Receipt};
+use crate::history::{Event, FaultPhase, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
 /// indeterminate as well, but the cause may be a bug of the system.
 pub(crate) fn failed_heal(event: &Event) -> Option<String> {
     let Event::Fault { receipt, .. } = event else { return None };
-    heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.starts_with("probe")))
+    heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.is_probe()))
 }
 
 /// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been in force.
@@ -43,15 +43,19 @@ fn reason(receipt: &Receipt) -> String {
     contrary(receipt).map_or("without evidence".to_owned(), observation)
 }
 
-fn observation(Evidence { source, node, seen }: &Evidence) -> String {
-    match node {
+fn observation(observation: &Observation) -> String {
+    let (source, seen) = (observation.label(), &observation.seen);
+    match observation.node {
         Some(node) => format!("{source} of {node}: {seen}"),
-        None if source == "nemesis" => seen.clone(),
+        None if matches!(observation.source, Source::Nemesis | Source::Retry) => seen.clone(),
         None => format!("{source}: {seen}"),
     }
 }
 
 /// The observation that makes a receipt indeterminate. Only remarks of the nemesis can follow it.
-fn contrary(receipt: &Receipt) -> Option<&Evidence> {
-    receipt.evidence.iter().rfind(|seen| !matches!(seen.source.as_str(), "nemesis" | "shape"))
+fn contrary(receipt: &Receipt) -> Option<&Observation> {
+    receipt
+        .evidence
+        .iter()
+        .rfind(|seen| !matches!(seen.source, Source::Nemesis | Source::Retry | Source::Shape))
 }

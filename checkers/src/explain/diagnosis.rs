@@ -350,8 +350,7 @@ fn fault_phrase(evidence: &Evidence, fault: &Disturbance, at: Time) -> String {
 fn lost_data(evidence: &Evidence, fault: &Disturbance) -> Vec<String> {
     let event = evidence.history.incidents().iter().find(|(index, _)| *index == fault.event);
     let Some((_, Event::Fault { receipt, .. })) = event else { return Vec::new() };
-    let lost =
-        receipt.evidence.iter().filter(|seen| seen.source == "disk journal" && seen.seen.contains(" lost"));
+    let lost = receipt.evidence.iter().filter(|seen| seen.source == crate::history::Source::DiskLoss);
     let lost = lost.map(|seen| match seen.node {
         Some(node) => format!("{node} {}", seen.seen),
         None => seen.seen.clone(),

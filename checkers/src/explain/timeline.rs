@@ -417,9 +417,9 @@ fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<Fault> {
 }
 
 fn lines(receipt: &Receipt, prefix: &str) -> Vec<String> {
-    let line = |seen: &crate::history::Evidence| match seen.node {
-        Some(node) => short(&format!("{prefix}{} ({node}): {}", seen.source, seen.seen)),
-        None => short(&format!("{prefix}{}: {}", seen.source, seen.seen)),
+    let line = |seen: &crate::history::Observation| match seen.node {
+        Some(node) => short(&format!("{prefix}{} ({node}): {}", seen.label(), seen.seen)),
+        None => short(&format!("{prefix}{}: {}", seen.label(), seen.seen)),
     };
     receipt.evidence.iter().map(line).collect()
 }

@@ -112,7 +112,7 @@ impl FaultEffect {
 /// Returns the links for which a receipt contains packet counters of the network switch, for example `switch counters
 /// n1→n2`.
 fn counted_links(receipt: &Receipt) -> BTreeSet<(NodeId, NodeId)> {
-    let counted = receipt.evidence.iter().filter_map(|seen| seen.source.strip_prefix("switch counters "));
-    let links = counted.filter_map(|link| link.split_once('→'));
+    let counted = receipt.evidence.iter().filter(|seen| seen.source == super::Source::SwitchCounters);
+    let links = counted.filter_map(|seen| seen.subject.split_once('→'));
     links.filter_map(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?))).collect()
 }

@@ -14,6 +14,7 @@ pub mod trace;
 mod import;
 
 mod operation;
+mod receipt;
 mod recording;
 mod rows;
 mod text;
@@ -29,6 +30,7 @@ pub use event_ref::EventRef;
 pub use import::Format;
 pub(crate) use operation::{EventIndex, Recorded, is_update, is_write, phrase};
 pub use operation::{History, Operation};
+pub use receipt::{Observation, Outcome, Receipt, Source};
 pub use recording::Recording;
 pub(crate) use recording::{Moment, Outcome as RecordedOutcome, RecordedOperation};
 pub use text::{Header, HistoryReader, write_line};
@@ -605,37 +607,4 @@ pub enum FaultPhase {
     Inject,
     /// The nemesis healed the fault.
     Heal,
-}
-
-/// The outcome of an injection or heal, with evidence.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
-    /// Whether the injection or heal worked.
-    pub outcome: Outcome,
-    /// Observations that show the outcome, from sources other than the code that injected the fault.
-    pub evidence: Vec<Evidence>,
-}
-
-/// Whether an injection or heal worked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Outcome {
-    /// The evidence shows that the injection or heal worked.
-    Installed,
-    /// The injection or heal was not attempted. The evidence contains the reason (no such target, node already down,
-    /// …).
-    Skipped,
-    /// The injection or heal was attempted, but the evidence does not show that it worked.
-    Indeterminate,
-}
-
-/// One observation about the outcome of an injection or heal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Evidence {
-    /// The source: `/proc/1234/stat`, `switch counters n1→n2`, `waitid`.
-    pub source: String,
-    /// The observed node, if the observation concerns only one node.
-    pub node: Option<NodeId>,
-    /// The observed value.
-    pub seen: String,
 }

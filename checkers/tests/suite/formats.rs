@@ -2,8 +2,8 @@
 //! file, the line and the field.
 
 use history_checker::history::{
-    Completion, Event, Evidence, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op, Outcome, Phase,
-    ProcessId, Receipt, Reply, WatchEvent, write_line,
+    Completion, Event, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op, Outcome, Phase, ProcessId,
+    Receipt, Reply, Source, WatchEvent, write_line,
 };
 use history_checker::{History, Trace};
 
@@ -68,11 +68,7 @@ fn every_event() -> Vec<Event> {
         nodes: vec![NodeId(1), NodeId(3)],
         receipt: Receipt {
             outcome: Outcome::Installed,
-            evidence: vec![Evidence {
-                source: "waitid".into(),
-                node: Some(NodeId(1)),
-                seen: "signal 9".into(),
-            }],
+            evidence: vec![Source::Waitid.saw("signal 9").on(NodeId(1))],
         },
         effect: Box::new(FaultEffect {
             down: [NodeId(1), NodeId(3)].into(),

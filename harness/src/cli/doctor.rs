@@ -48,7 +48,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         super::print(&(text + "\n  this machine cannot build the sandbox; see `help` above\n"))?;
         return Ok(ExitCode::from(255));
     };
-    let supported = FAULTS.iter().filter(|fault| machine.missing(fault.needs()).is_none()).count();
+    let supported = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_none()).count();
     let all = FAULTS.len();
     text.push_str(&format!(
         "\n  the sandbox works {privileges}; this machine supports {supported} of {all} faults (`harness list faults`)\n"

@@ -26,8 +26,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (evidence, _) = read_evidence(&run)?;
     let mut text = explain(checkers::CHECKERS, &evidence, &judgement.findings);
     // Describe the faults, for example whether clients can still reach an isolated node.
-    let faults =
-        named(&text).map(|fault| format!("  {}: {}\n", fault.name(), fault.about())).collect::<String>();
+    let faults = named(&text).map(|fault| format!("  {}: {}\n", fault.name, fault.about)).collect::<String>();
     if !faults.is_empty() {
         text.push_str(&format!("\nFaults\n{faults}"));
     }
@@ -40,12 +39,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// The faults that the text mentions with their target nodes, as in `power-loss of n2`.
-fn named(text: &str) -> impl Iterator<Item = &'static dyn Fault> {
+fn named(text: &str) -> impl Iterator<Item = &'static Fault> {
     let words = text.split_whitespace().collect::<Vec<_>>();
     // Compare whole words, because `loss` and `power-loss` are different faults.
     let mentions = words.windows(3).filter(|words| words[1] == "of" && words[2].starts_with('n'));
     let names = mentions.map(|words| words[0].to_owned()).collect::<BTreeSet<_>>();
-    FAULTS.iter().copied().filter(move |fault| names.contains(fault.name()))
+    FAULTS.iter().copied().filter(move |fault| names.contains(fault.name))
 }
 
 #[cfg(test)]
@@ -54,7 +53,7 @@ mod tests {
 
     #[test]
     fn fault_names_are_matched_as_whole_words() {
-        let names = |text| named(text).map(Fault::name).collect::<Vec<_>>();
+        let names = |text| named(text).map(|fault| fault.name).collect::<Vec<_>>();
         assert_eq!(names("  1.2 s  FAULT power-loss of n2+n3, uncertain"), ["power-loss"]);
         assert_eq!(names("loss of n1 was in force; kill of leadership"), ["loss"]);
     }

@@ -90,23 +90,23 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 /// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
 /// not support.
 fn faults(machine: &Capabilities, system: &dyn System) -> String {
-    let width = FAULTS.iter().map(|fault| fault.name().len()).max().unwrap_or(0);
+    let width = FAULTS.iter().map(|fault| fault.name.len()).max().unwrap_or(0);
     let mut text = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\
         Without a target or setting, each injection draws one of those listed here.\n\n"
         .to_owned();
     for fault in FAULTS {
         let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<width$}  {value}\n"));
-        line(fault.name(), fault.about());
-        if let Some((reason, _)) = unsupported_reason(*fault, Some(machine), system) {
+        line(fault.name, fault.about);
+        if let Some((reason, _)) = unsupported_reason(fault, Some(machine), system) {
             line("", &format!("NOT SUPPORTED HERE: {reason}"));
         }
-        match fault.opt_in_reason().or_else(|| (system.facts().opt_in_reason)(*fault)) {
+        match fault.opt_in_reason.or_else(|| (system.facts().opt_in_reason)(fault)) {
             Some(reason) => line("", &format!("in no group: {reason}")),
-            None => line("", &format!("group: {}", fault.group())),
+            None => line("", &format!("group: {}", fault.group)),
         }
-        let targets = fault.targets().iter().map(ToString::to_string).collect::<Vec<_>>();
+        let targets = fault.targets.iter().map(ToString::to_string).collect::<Vec<_>>();
         line("", &format!("targets: {}", targets.join(", ")));
-        for parameter in fault.params() {
+        for parameter in fault.params {
             line("", &format!("{}: {} ({})", parameter.name, parameter.about, parameter.range));
         }
     }
@@ -148,7 +148,7 @@ fn scenarios() -> String {
 fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
     let item = |name: &str, about: &str| (name.to_owned(), about.to_owned());
     match kind {
-        Kind::Faults => FAULTS.iter().map(|fault| item(fault.name(), fault.about())).collect(),
+        Kind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
         Kind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
         Kind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
         Kind::Checkers => {

@@ -31,7 +31,7 @@ pub(crate) fn check(config: &RunConfig, schedule: &Schedule, system: &dyn System
 
 /// Returns whether the fault of a step changes this part of the cluster.
 pub(crate) fn needs(step: &Step, needs: Needs) -> bool {
-    faults::find(&step.fault).is_ok_and(|fault| fault.needs() == needs)
+    faults::find(&step.fault).is_ok_and(|fault| fault.needs == needs)
 }
 
 fn removes_members(step: &Step) -> bool {

@@ -72,7 +72,7 @@ pub(super) fn draw(
     let count = rng.random_range(2..=5);
     while kinds.len() < count {
         let fault = if rng.random() { find(pick(FREQUENT, rng)) } else { pick(&simulated, rng) };
-        let is_fair = fault.opt_in_reason().is_none() || TOLERATED.contains(&fault.name());
+        let is_fair = fault.opt_in_reason.is_none() || TOLERATED.contains(&fault.name);
         kinds.extend((is_fair && draft.tolerates(fault)).then_some(fault));
     }
     let election_ms = plan.settings.election_ms;
@@ -92,14 +92,14 @@ pub(super) fn draw(
         let longest_ms = election_ms * pick(&[1, 3, 3, 4, 7], rng);
         let duration_ms = rng.random_range(longest_ms / 8..=longest_ms).min(end_ms - at_ms);
         let target = match rng.random_range(0..6) {
-            _ if hits_returning_nodes && fault.targets().contains(&Target::One) => {
+            _ if hits_returning_nodes && fault.targets.contains(&Target::One) => {
                 Target::Step(draft.steps.len())
             }
-            0 if !draft.steps.is_empty() && fault.targets().contains(&Target::One) => {
+            0 if !draft.steps.is_empty() && fault.targets.contains(&Target::One) => {
                 Target::Step(draft.steps.len())
             }
-            1 => fault.targets()[0].clone(),
-            _ => pick(fault.targets(), rng),
+            1 => fault.targets[0].clone(),
+            _ => pick(fault.targets, rng),
         };
         let target = if target.check(plan.nodes.into()).is_ok() { target } else { Target::One };
         let trigger = rng.random_ratio(1, 6).then(|| after_event(pick(EVENTS, rng), election_ms));
@@ -116,7 +116,7 @@ pub(super) fn draw(
     draft.steps.into()
 }
 
-pub(super) fn find(name: &str) -> &'static dyn Fault {
+pub(super) fn find(name: &str) -> &'static Fault {
     faults::find(name).expect("the simulation names only existing faults")
 }
 
@@ -140,7 +140,7 @@ impl Draft<'_> {
     /// Adds a step with random parameters.
     pub(super) fn add(
         &mut self,
-        fault: &dyn Fault,
+        fault: &Fault,
         target: Target,
         (at_ms, duration_ms): (u64, u64),
         rng: &mut Pcg64Mcg,
@@ -149,7 +149,7 @@ impl Draft<'_> {
         self.steps.push_mut(Step {
             at_ms,
             duration_ms,
-            fault: fault.name().to_owned(),
+            fault: fault.name.to_owned(),
             target,
             params,
             trigger: None,
@@ -157,28 +157,28 @@ impl Draft<'_> {
         })
     }
 
-    pub(super) fn tolerates(&self, fault: &dyn Fault) -> bool {
+    pub(super) fn tolerates(&self, fault: &Fault) -> bool {
         let plan = self.plan;
         // Without these settings, a removed node can depose every leader that would add it again (Raft thesis, §4.2.3).
         let tolerates_removal = plan.settings.has_pre_vote() && plan.settings.has_check_quorum();
-        plan.nodes >= fault.nodes_min()
-            && (tolerates_removal || !matches!(fault.name(), "remove-member" | "wipe"))
+        plan.nodes >= fault.nodes_min
+            && (tolerates_removal || !matches!(fault.name, "remove-member" | "wipe"))
     }
 }
 
-fn params(fault: &dyn Fault, relies_on_clock_rates: bool, rng: &mut Pcg64Mcg) -> Params {
+fn params(fault: &Fault, relies_on_clock_rates: bool, rng: &mut Pcg64Mcg) -> Params {
     let mut params = Params::default();
     let mut set =
-        |name, value| params.set(fault.params(), name, value).expect("this file has only valid values");
-    for (_, name, values) in HARSH.iter().filter(|(harsh, ..)| *harsh == fault.name()) {
+        |name, value| params.set(fault.params, name, value).expect("this file has only valid values");
+    for (_, name, values) in HARSH.iter().filter(|(harsh, ..)| *harsh == fault.name) {
         if rng.random() {
             set(name, pick(values, rng));
         }
     }
-    if fault.needs() == Needs::Failpoints && rng.random_ratio(1, 3) {
+    if fault.needs == Needs::Failpoints && rng.random_ratio(1, 3) {
         set("point", pick(FAILPOINTS, rng).name);
     }
-    if relies_on_clock_rates && matches!(fault.name(), "clock-rate" | "clock-freeze") {
+    if relies_on_clock_rates && matches!(fault.name, "clock-rate" | "clock-freeze") {
         set("clock", "realtime");
     }
     params

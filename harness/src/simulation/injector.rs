@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{Evidence, FaultEffect, NodeId, Outcome, Receipt, Time};
+use checkers::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
 use nemesis::cluster::{NodeSignals, Signals};
@@ -106,7 +106,7 @@ impl Injector for Simulated<'_> {
 
     fn inject(
         &mut self,
-        fault: &'static dyn Fault,
+        fault: &'static Fault,
         injection: InjectionParams<'_>,
         mut rng: Rng,
     ) -> TaskState<Self> {
@@ -121,12 +121,12 @@ impl Injector for Simulated<'_> {
         self.resume(Work::Inject(fault), true)
     }
 
-    fn pulse(&mut self, _: &dyn Fault, injected: &mut Injected) -> Result<(), FaultError> {
+    fn pulse(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
         injected.effect.impaired.iter().for_each(|&node| self.0.borrow_mut().restart(node));
         Ok(())
     }
 
-    fn heal(&mut self, _: &'static dyn Fault, injected: Injected, others: &[&Injected]) -> TaskState<Self> {
+    fn heal(&mut self, injected: Injected, others: &[&Injected]) -> TaskState<Self> {
         injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().heal(fault));
         let mut nodes = injected.effect.removed;
         nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
@@ -185,6 +185,6 @@ impl Injector for Simulated<'_> {
 }
 
 fn ended<'a>(outcome: Outcome, seen: &str, injected: Injected) -> TaskState<Simulated<'a>> {
-    let evidence = vec![Evidence { source: "simulation".to_owned(), node: None, seen: seen.to_owned() }];
+    let evidence = vec![Source::Simulation.saw(seen)];
     TaskState::Ended(Box::new((Ok(Receipt { outcome, evidence }), injected)))
 }

@@ -84,7 +84,7 @@ fn check_plan(plan: &Plan) -> Result<()> {
     let mut faults = plan.schedule.steps.iter().filter_map(|step| nemesis::faults::find(&step.fault).ok());
     faults
         .find(|fault| !fault.is_simulated())
-        .map_or(Ok(()), |fault| refuse(&format!("the fault {}", fault.name())))
+        .map_or(Ok(()), |fault| refuse(&format!("the fault {}", fault.name)))
 }
 
 /// Returns a usage error unless the system with this name can be simulated.

@@ -201,7 +201,7 @@ impl Opening {
             let step = draft.add(fault, target, (at_ms, duration_ms), rng);
             step.trigger = event.map(|event| after_event(event, election_ms));
             for (name, value) in words.filter_map(|word| word.split_once('=')) {
-                step.params.set(fault.params(), name, value).expect("this file has only valid values");
+                step.params.set(fault.params, name, value).expect("this file has only valid values");
             }
         }
     }

@@ -76,7 +76,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
     let is_all = !all.is_empty();
     let all = if is_all { FAULTS } else { &[] };
 
-    let is_special = |fault: &dyn Fault| !matches!(fault.needs(), Needs::Processes | Needs::Links);
+    let is_special = |fault: &Fault| !matches!(fault.needs, Needs::Processes | Needs::Links);
     let needs_probe = requested_faults.clone().chain(all.iter().copied()).any(is_special);
     let machine = tun.filter(|_| needs_probe).map(machine).transpose()?;
     // Every run needs these capabilities. If their test has failed only by chance, runs would pass without their faults.
@@ -86,9 +86,8 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
             Error::harness(format!("this machine cannot run a cluster: {missing}")).help(&missing.help)
         );
     }
-    let unsupported_reason = |fault: &dyn Fault| unsupported_reason(fault, machine, system);
-    let opt_in_reason =
-        |fault: &dyn Fault| fault.opt_in_reason().or_else(|| (system.facts().opt_in_reason)(fault));
+    let unsupported_reason = |fault: &Fault| unsupported_reason(fault, machine, system);
+    let opt_in_reason = |fault: &Fault| fault.opt_in_reason.or_else(|| (system.facts().opt_in_reason)(fault));
     let is_supported = |choice: &Choice| {
         unsupported_reason(find(&choice.fault).expect("`selection::parse` accepts only existing faults"))
             .is_none()
@@ -105,28 +104,28 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
             None if choice.group.is_some() && opt_in_reason(fault).is_some() => (),
             None => selected.faults.push(choice.clone()),
             Some((reason, _)) if can_be_omitted(choice) => {
-                selected.left_out.add(Kind::Fault, fault.name(), reason);
+                selected.left_out.add(Kind::Fault, fault.name, reason);
             }
             Some((reason, help)) => {
-                let error = Error::harness(format!("{} cannot be injected: {reason}", fault.name()));
+                let error = Error::harness(format!("{} cannot be injected: {reason}", fault.name));
                 return Err(error.help(help));
             }
         }
     }
     for fault in
-        FAULTS.iter().filter(|fault| requested.iter().any(|choice| choice.group == Some(fault.group())))
+        FAULTS.iter().filter(|fault| requested.iter().any(|choice| choice.group == Some(fault.group)))
     {
-        let is_requested = selected.faults.iter().any(|choice| choice.fault == fault.name());
-        if let Some(reason) = opt_in_reason(*fault).filter(|_| !is_requested) {
-            selected.left_out.add(Kind::Fault, fault.name(), reason);
+        let is_requested = selected.faults.iter().any(|choice| choice.fault == fault.name);
+        if let Some(reason) = opt_in_reason(fault).filter(|_| !is_requested) {
+            selected.left_out.add(Kind::Fault, fault.name, reason);
         }
     }
     for fault in all {
-        let choice = Choice::any(*fault);
-        let reason = unsupported_reason(*fault).map(|(reason, _)| reason);
-        match reason.or_else(|| opt_in_reason(*fault).map(str::to_owned)) {
+        let choice = Choice::any(fault);
+        let reason = unsupported_reason(fault).map(|(reason, _)| reason);
+        match reason.or_else(|| opt_in_reason(fault).map(str::to_owned)) {
             _ if selected.faults.contains(&choice) => (),
-            Some(reason) => selected.left_out.add(Kind::Fault, fault.name(), reason),
+            Some(reason) => selected.left_out.add(Kind::Fault, fault.name, reason),
             None => selected.faults.push(choice),
         }
     }
@@ -135,13 +134,13 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
 
 /// Returns why a fault cannot be injected, and what the user can do. Returns `None` if the fault can be injected.
 pub(crate) fn unsupported_reason(
-    fault: &dyn Fault,
+    fault: &Fault,
     machine: Option<&Capabilities>,
     system: &dyn System,
 ) -> Option<(String, String)> {
-    let needs = fault.needs();
+    let needs = fault.needs;
     let facts = system.facts();
-    if let Some(reason) = facts.excluded_faults.get(fault.name()) {
+    if let Some(reason) = facts.excluded_faults.get(fault.name) {
         let help = "to inject it, remove it from [excluded_faults] in the description file".to_owned();
         return Some((format!("the description of {} excludes this fault: {reason}", system.name()), help));
     }

@@ -125,8 +125,8 @@ fn list_and_doctor_agree_on_the_supported_faults() {
     assert!(list.contains("period_ms: the time between two restarts"), "{list}");
     assert!(list.contains("in no group: "), "{list}");
     for fault in nemesis::faults::FAULTS {
-        assert!(list.contains(&format!("  {} ", fault.name())), "{} in\n{list}", fault.name());
-        let item = list.split(&format!("\n  {} ", fault.name())).nth(1).expect("it is listed");
+        assert!(list.contains(&format!("  {} ", fault.name)), "{} in\n{list}", fault.name);
+        let item = list.split(&format!("\n  {} ", fault.name)).nth(1).expect("it is listed");
         let is_unsupported = item
             .lines()
             .skip(1)
@@ -134,8 +134,8 @@ fn list_and_doctor_agree_on_the_supported_faults() {
             // `doctor` examines the machine, and does not know what a system lacks.
             .any(|line| line.contains("NOT SUPPORTED") && !line.contains("raft-kv has"));
         let refused =
-            |line: &str| line.contains(&format!("faults on {} ", fault.needs())) && line.contains("NO ");
-        assert_eq!(is_unsupported, doctor.lines().any(refused), "{}\n{list}\n{doctor}", fault.name());
+            |line: &str| line.contains(&format!("faults on {} ", fault.needs)) && line.contains("NO ");
+        assert_eq!(is_unsupported, doctor.lines().any(refused), "{}\n{list}\n{doctor}", fault.name);
     }
 }
 

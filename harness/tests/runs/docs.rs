@@ -56,9 +56,9 @@ fn demands(scenario: &Scenario) -> String {
 fn reference() -> String {
     let mut text = "# Reference\n\nThis page is generated from the code; `harness list` prints the same for your version.\n".to_owned();
     let faults = FAULTS.iter().map(|fault| {
-        let group = fault.opt_in_reason().map_or_else(|| code(fault.group()), |_| "opt-in".to_owned());
-        let params = fault.params().iter().map(|parameter| parameter.name);
-        vec![code(fault.name()), fault.about().to_owned(), group, codes(fault.targets()), codes(params)]
+        let group = fault.opt_in_reason.map_or_else(|| code(fault.group), |_| "opt-in".to_owned());
+        let params = fault.params.iter().map(|parameter| parameter.name);
+        vec![code(fault.name), fault.about.to_owned(), group, codes(fault.targets), codes(params)]
     });
     text += &table(
         "Faults",

@@ -73,10 +73,10 @@ const USUAL_SITUATIONS: &[&str] = &[
 #[test]
 fn every_fault_can_be_simulated() {
     for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
-        let findings = findings(&plan(&format!("--faults {} --time-limit 12 --rate 40", fault.name()), 1));
+        let findings = findings(&plan(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
         let is_expected =
-            |finding: &Finding| fault.opt_in_reason().is_some() && !finding.summary.contains("installed");
-        assert!(findings.iter().all(is_expected), "{}: {findings:?}", fault.name());
+            |finding: &Finding| fault.opt_in_reason.is_some() && !finding.summary.contains("installed");
+        assert!(findings.iter().all(is_expected), "{}: {findings:?}", fault.name);
     }
 }
 

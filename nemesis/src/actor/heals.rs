@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use checkers::history::Source;
+
 use super::injector::{Ended, Injector, TaskState};
-use super::record::{FaultAction, note, waited_for};
+use super::record::{FaultAction, waited_for};
 use super::{Heal, Injection, Nemesis, NemesisError, TRIGGER_POLL, Work};
 use crate::faults::{FaultError, heal};
 use crate::schedule::trigger::View;
@@ -61,7 +63,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// change.
     fn begin_heal(&mut self, injection: &mut Injection<'e, I>) -> TaskState<I> {
         let others = self.injections.iter().map(|other| &other.active).collect::<Vec<_>>();
-        self.injector.heal(injection.fault, std::mem::take(&mut injection.active), &others)
+        self.injector.heal(std::mem::take(&mut injection.active), &others)
     }
 
     /// Handles a heal whose task has begun to wait or has ended.
@@ -90,15 +92,15 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         (mut result, _): Ended<I::Changes>,
     ) -> Result<(), NemesisError> {
         if let (Ok(receipt), Some(reason)) = (&mut result, heal.reason) {
-            receipt.evidence.insert(0, note("until", reason));
+            receipt.evidence.insert(0, Source::Until.saw(reason));
         }
         let action =
-            FaultAction::heal(Some(injection.index), injection.fault.name(), &injection.nodes, heal.began);
+            FaultAction::heal(Some(injection.index), injection.fault.name, &injection.nodes, heal.began);
         let error = self.records.add(action, result, None);
         let signals = self.injector.signals();
         self.progress[injection.index] = Progress::Healed(injection.nodes, Box::new(signals));
-        match error.filter(FaultError::is_trouble) {
-            Some(source) => Err(NemesisError::Heal { fault: injection.fault.name(), source }),
+        match error.filter(FaultError::is_fatal) {
+            Some(source) => Err(NemesisError::Heal { fault: injection.fault.name, source }),
             None => Ok(()),
         }
     }
@@ -143,7 +145,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             Some(until) => format!("before this condition held: {}", until.when),
             None => return None,
         };
-        let (number, fault) = (injection.index + 1, injection.fault.name());
+        let (number, fault) = (injection.index + 1, injection.fault.name);
         self.cut_short.push(format!("step {number} ({fault}) was healed {early}"));
         Some(format!("healed at the time limit, {early}"))
     }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome};
+use checkers::history::{NodeId, Outcome, Source};
 
 use super::injector::{Changes, Ended, Injector, TaskState};
-use super::record::{FaultAction, delayed_by, note, skipped};
+use super::record::{FaultAction, delayed_by, skipped};
 use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, Work};
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs};
@@ -42,7 +42,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         }
         .resolve(&step.target, &mut rng);
         let resolved = resolved.and_then(|(nodes, links)| Ok((self.not_healing(fault, nodes)?, links)));
-        attempt.params = step.params.complete(fault.params(), &mut rng);
+        attempt.params = step.params.complete(fault.params, &mut rng);
         let nodes = resolved.clone().unwrap_or_default().0;
         let state = match resolved {
             Ok((targets, links)) => self.injector.inject(
@@ -75,7 +75,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             TaskState::Waiting(task, active) => (task, active),
         };
         // A rule for links acts at once. Its injection waits only for its ramp and for its probes.
-        if injection.fault.takes_links() {
+        if injection.fault.takes_links {
             self.progress[injection.index] = Progress::InForce(injection.nodes.clone());
         }
         if std::mem::take(&mut attempt.blocks_later_steps) {
@@ -100,8 +100,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             if let Some((_, refused)) = &attempt.refused {
                 receipt.evidence.push(delayed_by(refused, attempt.began.saturating_sub(attempt.since)));
             }
-            let params = (!attempt.params.is_empty()).then(|| note("params", attempt.params.to_string()));
-            let waited = attempt.waited.clone().map(|waited| note("trigger", waited));
+            let params = (!attempt.params.is_empty()).then(|| Source::Params.saw(attempt.params.to_string()));
+            let waited = attempt.waited.clone().map(|waited| Source::Trigger.saw(waited));
             receipt.evidence.splice(0..0, waited.into_iter().chain(params));
         }
         let now = self.pace.now();
@@ -121,7 +121,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let began = active.began().unwrap_or(attempt.began);
         let effect = active.effect();
         self.removed.extend(&effect.removed);
-        let action = FaultAction::inject(index, fault.name(), &injection.nodes, began, effect);
+        let action = FaultAction::inject(index, fault.name, &injection.nodes, began, effect);
         let error = self.records.add(action, result, Some(step));
         self.progress[index] = Progress::Skipped;
         if !is_skipped || !active.is_empty() {
@@ -138,8 +138,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         if attempt.blocks_later_steps {
             self.begun(step, attempt.signals);
         }
-        match error.filter(FaultError::is_trouble) {
-            Some(source) => Err(NemesisError::Inject { fault: fault.name(), source }),
+        match error.filter(FaultError::is_fatal) {
+            Some(source) => Err(NemesisError::Inject { fault: fault.name, source }),
             None => Ok(()),
         }
     }
@@ -155,14 +155,14 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
 
     /// Returns `nodes`. Returns an error if the fault changes the membership and another membership fault is still
     /// being healed on one of these nodes.
-    fn not_healing(&self, fault: &dyn Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
-        let changes_membership = |fault: &dyn Fault| fault.needs() == Needs::Membership;
+    fn not_healing(&self, fault: &Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
+        let changes_membership = |fault: &Fault| fault.needs == Needs::Membership;
         let mut heals = self.injections.iter().filter(|injection| injection.is_healing());
         let conflicts = |injection: &&Injection<'_, I>| {
             changes_membership(injection.fault) && injection.nodes.iter().any(|node| nodes.contains(node))
         };
         match heals.find(conflicts).filter(|_| changes_membership(fault)) {
-            Some(injection) => Err(format!("{} is still being healed", injection.fault.name())),
+            Some(injection) => Err(format!("{} is still being healed", injection.fault.name)),
             None => Ok(nodes),
         }
     }

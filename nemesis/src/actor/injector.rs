@@ -28,25 +28,15 @@ pub trait Injector: Sized {
     /// The observed state of the cluster, for triggers.
     fn signals(&mut self) -> Signals;
     /// Starts an injection.
-    fn inject(
-        &mut self,
-        fault: &'static dyn Fault,
-        injection: InjectionParams<'_>,
-        rng: Rng,
-    ) -> TaskState<Self>;
+    fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;
     /// Repeats the action of a periodic fault.
     ///
     /// # Errors
     ///
     /// The cluster refused the action.
-    fn pulse(&mut self, fault: &dyn Fault, changes: &mut Self::Changes) -> Result<(), FaultError>;
+    fn pulse(&mut self, fault: &Fault, changes: &mut Self::Changes) -> Result<(), FaultError>;
     /// Starts to undo those `changes` that none of the `others` has also made.
-    fn heal(
-        &mut self,
-        fault: &'static dyn Fault,
-        changes: Self::Changes,
-        others: &[&Self::Changes],
-    ) -> TaskState<Self>;
+    fn heal(&mut self, changes: Self::Changes, others: &[&Self::Changes]) -> TaskState<Self>;
     /// Starts the final heal, which repairs all remaining effects and adds the `removed` members again.
     fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self>;
     /// Resumes a task. If `may_continue` is false, the task must end without another wait.

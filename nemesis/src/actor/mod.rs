@@ -1,7 +1,7 @@
 //! The nemesis executes a schedule of faults on a cluster, and records every injection and every heal.
 //!
 //! The function [`run`] returns when the schedule is complete, the time limit is reached or the run is stopped. Before
-//! [`run`] returns, it heals every fault in force. The function [`crate::faults::heal::everything_and_members`] then
+//! [`run`] returns, it heals every fault in force. The function [`crate::faults::heal::everything`] then
 //! repairs all remaining effects of faults.
 //!
 //! Each injection and each heal is a [`Task`]. If a task has to wait, the nemesis continues with other steps
@@ -162,7 +162,7 @@ struct Nemesis<'a, 'e, I: Injector> {
     pace: &'e dyn TimeSource,
     records: Records<'a>,
     targets_seed: u64,
-    steps: Vec<(&'e Step, &'static dyn Fault)>,
+    steps: Vec<(&'e Step, &'static Fault)>,
     roles: &'e Roles,
     assigned: Assigned,
     /// The state of each step.
@@ -226,7 +226,7 @@ struct Injection<'e, I: Injector> {
     /// The index of the step in the schedule.
     index: usize,
     step: &'e Step,
-    fault: &'static dyn Fault,
+    fault: &'static Fault,
     nodes: Vec<NodeId>,
     active: I::Changes,
     /// The time at which the duration of the step is over.
@@ -427,8 +427,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             // between two actions.
             pulse.next = self.pace.now() + pulse.period;
             match acted {
-                Err(source) if source.is_trouble() => {
-                    return Err(NemesisError::Inject { fault: injection.fault.name(), source });
+                Err(source) if source.is_fatal() => {
+                    return Err(NemesisError::Inject { fault: injection.fault.name, source });
                 }
                 Ok(()) | Err(_) => (),
             }
@@ -482,7 +482,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         for index in self.next..self.steps.len() {
             self.skip(index, &[], skipped(reason.to_owned()));
             if is_limit {
-                let fault = self.steps[index].1.name();
+                let fault = self.steps[index].1.name;
                 self.cut_short.push(format!("step {} ({fault}) did not begin", index + 1));
             }
         }
@@ -490,7 +490,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
 
     fn skip(&mut self, index: usize, nodes: &[NodeId], receipt: Receipt) {
         let (step, fault) = self.steps[index];
-        let action = FaultAction::inject(index, fault.name(), nodes, self.pace.now(), FaultEffect::default());
+        let action = FaultAction::inject(index, fault.name, nodes, self.pace.now(), FaultEffect::default());
         // `add` returns an error only if the given result is an error.
         let _none = self.records.add(action, Ok(receipt), Some(step));
     }

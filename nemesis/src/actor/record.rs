@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use checkers::history::{Event, Evidence, FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Time};
+use checkers::history::{
+    Event, FaultEffect, FaultPhase, NodeId, Observation, Outcome, Receipt, Source, Time,
+};
 
 use super::pace::TimeSource;
 use crate::faults::FaultError;
@@ -91,19 +93,19 @@ impl Records<'_> {
         let (mut receipt, error) = match result {
             Ok(receipt) => (receipt, None),
             Err(error) => {
-                let evidence = vec![note("error", error.to_string())];
+                let evidence = vec![Source::Error.saw(error.to_string())];
                 (Receipt { outcome: Outcome::Indeterminate, evidence }, Some(error))
             }
         };
         let is_observed =
-            receipt.evidence.iter().any(|seen| !matches!(seen.source.as_str(), "params" | "trigger"));
+            receipt.evidence.iter().any(|seen| !matches!(seen.source, Source::Params | Source::Trigger));
         if phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;
-            receipt.evidence.push(note("receipt", "success was reported without evidence".to_owned()));
+            receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
         if let Some(step) = step {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
-            receipt.evidence.insert(0, note(&format!("target {}", step.target), seen));
+            receipt.evidence.insert(0, Source::Target.saw(seen).of(&step.target));
         }
         let took = self.pace.now().saturating_sub(began);
         let (fault, nodes) = (fault.to_owned(), nodes.to_vec());
@@ -114,11 +116,7 @@ impl Records<'_> {
 
 /// The receipt of an injection that was skipped.
 pub(crate) fn skipped(reason: String) -> Receipt {
-    Receipt { outcome: Outcome::Skipped, evidence: vec![note("nemesis", reason)] }
-}
-
-pub(crate) fn note(source: &str, seen: String) -> Evidence {
-    Evidence { source: source.to_owned(), node: None, seen }
+    Receipt { outcome: Outcome::Skipped, evidence: vec![Source::Nemesis.saw(reason)] }
 }
 
 fn join(nodes: &[NodeId]) -> String {
@@ -127,18 +125,16 @@ fn join(nodes: &[NodeId]) -> String {
 
 /// Returns evidence that an injection was delayed by `delay`, with the reason. `receipt` is the receipt of the previous
 /// attempt, which had no effect.
-pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Evidence {
+pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Observation {
     let delay_ms = delay.as_millis();
     // Evidence that an earlier call of this function has added is skipped, because it describes only an earlier delay.
-    let own = receipt.evidence.iter().rfind(|evidence| !evidence.seen.starts_with(RETRIED));
+    let own = receipt.evidence.iter().rfind(|evidence| evidence.source != Source::Retry);
     let reason = own.map_or(String::new(), |own| match own.node {
         Some(node) => format!("{node} {}", own.seen),
         None => own.seen.clone(),
     });
-    note("nemesis", format!("{RETRIED} {delay_ms} ms: {reason}"))
+    Source::Retry.saw(format!("retried for {delay_ms} ms: {reason}"))
 }
-
-const RETRIED: &str = "retried for";
 
 /// Describes how a wait for a condition ended.
 pub(crate) fn waited_for(condition: &Condition, holds: bool, waited: Duration, within_ms: u64) -> String {

@@ -114,7 +114,7 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
 
     fn inject(
         &mut self,
-        fault: &'static dyn Fault,
+        fault: &'static Fault,
         injection: InjectionParams<'_>,
         mut rng: Rng,
     ) -> TaskState<Self> {
@@ -129,22 +129,17 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         })
     }
 
-    fn pulse(&mut self, fault: &dyn Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
+    fn pulse(&mut self, fault: &Fault, active: &mut ActiveFault) -> Result<(), FaultError> {
         fault.pulse(self.cluster(), active)
     }
 
-    fn heal(
-        &mut self,
-        fault: &'static dyn Fault,
-        mut active: ActiveFault,
-        others: &[&ActiveFault],
-    ) -> TaskState<Self> {
+    fn heal(&mut self, mut active: ActiveFault, others: &[&ActiveFault]) -> TaskState<Self> {
         let others = ActiveFault::union(others.iter().copied());
-        self.start(move |cluster| (fault.heal(cluster, &mut active, &others), active))
+        self.start(move |cluster| (heal::changes(cluster, &mut active, &others), active))
     }
 
     fn heal_everything(&mut self, removed: BTreeSet<NodeId>) -> TaskState<Self> {
-        self.start(move |cluster| (heal::everything_and_members(cluster, &removed), ActiveFault::default()))
+        self.start(move |cluster| (heal::everything(cluster, &removed), ActiveFault::default()))
     }
 
     fn resume(&mut self, task: Thread<'e>, may_continue: bool) -> TaskState<Self> {

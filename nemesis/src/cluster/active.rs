@@ -102,10 +102,10 @@ pub struct Flip {
 }
 
 /// A node that is restarted repeatedly.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Storm {
-    /// The main processes that the node has had since the start of the injection, the current one last.
-    pub(crate) processes: Vec<Identity>,
+    /// The number of restarts since the start of the injection.
+    pub(crate) restarts: u64,
     /// The number of restarts that `/proc` and the wait status did not confirm.
     pub(crate) unconfirmed: u64,
 }
@@ -122,11 +122,6 @@ pub struct Slowed {
 }
 
 impl ActiveFault {
-    /// Records that the fault begins to act now, after its preparations. Only the first call has an effect.
-    pub(crate) fn acts_from(&mut self, now: Duration) {
-        self.acts_from.get_or_insert(now);
-    }
-
     /// True if the fault has made no changes that must be healed. Lost and deleted data cannot be healed, so it is
     /// ignored here.
     pub fn is_empty(&self) -> bool {

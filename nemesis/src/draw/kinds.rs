@@ -17,7 +17,7 @@ use crate::target::Target;
 /// If the user has not specified a target, `targets` contains all targets of the fault that are possible in this
 /// cluster.
 pub(super) struct Candidate {
-    pub(super) fault: &'static dyn Fault,
+    pub(super) fault: &'static Fault,
     pub(super) targets: Vec<Target>,
     /// Whether the user specified the target.
     pub(super) has_given_target: bool,
@@ -111,10 +111,10 @@ impl Candidate {
         let fault = faults::find(fault)?;
         let nodes = spec.nodes;
         let size = usize::from(nodes);
-        let impossible = |reason| DrawError::Impossible { fault: fault.name(), reason };
-        if nodes < fault.nodes_min() {
+        let impossible = |reason| DrawError::Impossible { fault: fault.name, reason };
+        if nodes < fault.nodes_min {
             let reason =
-                format!("needs a cluster of at least {} nodes; this one has {nodes}", fault.nodes_min());
+                format!("needs a cluster of at least {} nodes; this one has {nodes}", fault.nodes_min);
             return Err(impossible(reason));
         }
         let is_resolvable = |target: &Target| spec.is_leader_seen || !target.needs_leader();
@@ -131,7 +131,7 @@ impl Candidate {
                 vec![target.clone()]
             }
             None => {
-                let targets = fault.targets().iter().filter(|target| target.check(size).is_ok());
+                let targets = fault.targets.iter().filter(|target| target.check(size).is_ok());
                 targets.filter(|target| is_resolvable(target)).cloned().collect::<Vec<_>>()
             }
         };
@@ -143,8 +143,8 @@ impl Candidate {
 
     pub(super) fn step(&self, at_ms: u64, duration_ms: u64, target: Target, settings: &mut Rng) -> Step {
         let trigger = target.needs_leader().then_some(Trigger::LEADER_KNOWN);
-        let params = self.params.complete(self.fault.params(), settings);
-        let fault = self.fault.name().to_owned();
+        let params = self.params.complete(self.fault.params, settings);
+        let fault = self.fault.name.to_owned();
         Step { at_ms, duration_ms, fault, target, params, trigger, until: None }
     }
 }

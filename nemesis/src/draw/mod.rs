@@ -147,7 +147,7 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
     let mut first_round = (0..kinds.len()).collect::<Vec<_>>();
     first_round.shuffle(&mut times);
     let is_basic =
-        kinds.iter().map(|kind| BASIC_FAULTS.contains(&kind.members()[0].fault.name())).collect::<Vec<_>>();
+        kinds.iter().map(|kind| BASIC_FAULTS.contains(&kind.members()[0].fault.name)).collect::<Vec<_>>();
     let rounds_ms = |rounds: usize| rounds as u64 * durations.round_min_ms();
 
     let mut steps = Vec::new();
@@ -215,13 +215,13 @@ fn mixed(mut all: Vec<Candidate>, spec: &ScheduleSpec<'_>, rng: &mut Rng) -> Vec
     all.shuffle(rng);
     let chosen = all.iter().map(|_| rng.random_bool(0.5)).collect::<Vec<_>>();
     for candidate in &mut all {
-        candidate.params = candidate.params.half(candidate.fault.params(), rng);
+        candidate.params = candidate.params.half(candidate.fault.params, rng);
     }
     let (mut basic, mut others, mut left_out) = (Vec::<Candidate>::new(), Vec::new(), Vec::new());
     for (candidate, is_chosen) in all.into_iter().zip(chosen) {
-        let name = candidate.fault.name();
+        let name = candidate.fault.name;
         // A fault can be selected several times with different targets. These must not displace another basic fault.
-        if BASIC_FAULTS.contains(&name) && basic.iter().all(|kept| kept.fault.name() != name) {
+        if BASIC_FAULTS.contains(&name) && basic.iter().all(|kept| kept.fault.name != name) {
             basic.push(candidate);
         } else if is_chosen {
             others.push(candidate);

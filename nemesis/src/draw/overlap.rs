@@ -87,7 +87,7 @@ impl<'a> Limits<'a> {
 
     /// The number of nodes that a fault affects in addition to its targets, if the fault has the same targets as the
     /// first step of the group.
-    fn beyond_the_targets(&self, fault: &dyn Fault) -> usize {
+    fn beyond_the_targets(&self, fault: &Fault) -> usize {
         fault.max_affected_nodes(self.size, self.targets()).saturating_sub(self.targets())
     }
 
@@ -111,7 +111,7 @@ impl<'a> Limits<'a> {
     /// Whether this target would resolve to a leader that another step already affects. Returns false if the other step
     /// takes the leader down, because the target then resolves to the next leader.
     fn is_same_leader(&self, target: &Target) -> bool {
-        let leads = |step: &Step| step.target == Target::Leader && !fault_of(step).takes_down();
+        let leads = |step: &Step| step.target == Target::Leader && !fault_of(step).takes_down;
         *target == Target::Leader && self.group.iter().any(leads)
     }
 
@@ -124,12 +124,11 @@ impl<'a> Limits<'a> {
         let existing = existing.chain([first]).map(fault_of).collect::<Vec<_>>();
         let free = kind.members().iter().enumerate().filter(|(_, candidate)| {
             let any_node = !candidate.has_given_target && candidate.targets.contains(&Target::One);
-            let is_compatible = |other: &dyn Fault| {
+            let is_compatible = |other: &Fault| {
                 // Two faults would conflict if, for instance, both changed the same process or the same link.
-                let differs =
-                    candidate.fault.needs() != other.needs() && candidate.fault.group() != other.group();
-                let is_possible = !other.takes_down() || candidate.fault.needs() == Needs::Links;
-                differs && is_possible && (self.keeps_writing(other) || !candidate.fault.waits_for_writes())
+                let differs = candidate.fault.needs != other.needs && candidate.fault.group != other.group;
+                let is_possible = !other.takes_down || candidate.fault.needs == Needs::Links;
+                differs && is_possible && (self.keeps_writing(other) || !candidate.fault.waits_for_writes)
             };
             // A partition whose target is `all` affects only some of the nodes, but another fault with the same target
             // may affect all nodes. So the number of nodes that the new fault alone affects must not exceed the maximum
@@ -145,19 +144,19 @@ impl<'a> Limits<'a> {
 
     /// Whether the targets of the first step still write to disk while this fault is in force on them. A node that was
     /// removed from the cluster does not write. If nodes are cut off, only a leader among them writes.
-    fn keeps_writing(&self, fault: &dyn Fault) -> bool {
-        match fault.needs() {
+    fn keeps_writing(&self, fault: &Fault) -> bool {
+        match fault.needs {
             Needs::Membership => false,
             Needs::Links => self.group[0].target == Target::Leader,
             _ => true,
         }
     }
 
-    fn is_new(&self, fault: &dyn Fault) -> bool {
-        self.group.iter().all(|step| step.fault != fault.name())
+    fn is_new(&self, fault: &Fault) -> bool {
+        self.group.iter().all(|step| step.fault != fault.name)
     }
 }
 
-fn fault_of(step: &Step) -> &'static dyn Fault {
+fn fault_of(step: &Step) -> &'static Fault {
     faults::find(&step.fault).expect("steps are created only from existing faults")
 }

@@ -1,21 +1,22 @@
-//! The final heal, after which every link is open, every clock is correct, every disk works and every node runs.
+//! Heals faults. A heal undoes what the injection has recorded in its [`ActiveFault`], so faults have no heal of their own.
 //!
 //! The final heal restores every link, clock, disk and process, even if no fault has recorded a change. So the final
 //! heal also repairs the effects of a failed injection, a failed heal or a crash.
 
 use std::collections::BTreeSet;
 
-use checkers::history::{NodeId, Receipt};
+use checkers::history::Source::{DiskJournal, Nemesis};
+use checkers::history::{NodeId, Outcome, Receipt};
 
-use super::disk::require_sound;
-use super::kill::start;
-use super::links::require_open;
-use super::members::{APPLIED_WITHIN, restore};
-use super::pause::resume;
-use super::process::running;
-use super::proof::Proof;
-use super::shape::{all_links, client_links};
-use super::{FaultError, clock};
+use super::context::FaultContext;
+use super::disk::rules::require_sound;
+use super::error::FaultResult;
+use super::members::changes::{APPLIED_WITHIN, make_voter};
+use super::partitions::{self, all_links, client_links, require_open};
+use super::process::kill::start;
+use super::process::pause::resume;
+use super::process::{self, running};
+use super::{clock, disk, maintenance, members, packets};
 use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::Pattern;
 use crate::net::Rule;
@@ -23,57 +24,72 @@ use crate::net::Rule;
 /// The name of the final heal in histories.
 pub const FINAL_HEAL: &str = "heal";
 
-/// Resumes every node, starts the nodes that are down, and restores all links, clocks and disks.
+/// Undoes the changes in `active`, and removes them from `active`. `others` contains the changes of all other faults in
+/// force. A change that is in both `active` and `others` is not undone.
 ///
 /// # Errors
 ///
-/// As for [`everything_and_members`].
-pub fn everything(cluster: &mut dyn Cluster) -> Result<Receipt, FaultError> {
-    everything_and_members(cluster, &BTreeSet::new())
+/// The cluster refused to undo a change. `active` then contains only the changes that could not be undone.
+pub fn changes(
+    cluster: &mut dyn Cluster,
+    active: &mut ActiveFault,
+    others: &ActiveFault,
+) -> FaultResult<Receipt> {
+    // Disks are repaired and failpoints are disarmed before nodes start. Members are added when their nodes run.
+    const PARTS: &[fn(&mut FaultContext<'_>, &ActiveFault) -> FaultResult] = &[
+        partitions::restore,
+        packets::restore,
+        packets::slow_tcp::restore,
+        clock::restore,
+        disk::restore,
+        process::pause_clients::restore,
+        process::crash_at::disarm,
+        process::pause::restore,
+        process::slow::restore,
+        process::kill::restore,
+        maintenance::restore,
+        members::restore,
+    ];
+    let mut cx = FaultContext::new(cluster, active);
+    if cx.active.is_empty() {
+        cx.proof.note(Nemesis.saw("there is nothing to heal"));
+    }
+    match cx.active.backup.take() {
+        Some(backup) => maintenance::restore_backup(&mut cx, backup)?,
+        None => PARTS.iter().try_for_each(|restore| restore(&mut cx, others))?,
+    }
+    Ok(cx.proof.receipt(Outcome::Installed))
 }
 
-/// Like [`everything`], but also makes the `removed` nodes voters again. `removed` contains the nodes that faults
-/// removed from the cluster during the run. If one part of the cluster cannot be healed, the other parts are still
-/// healed.
+/// The final heal. Resumes every node, starts the nodes that are down, restores all links, clocks and disks, and makes
+/// the nodes that faults have `removed` voters again.
 ///
 /// # Errors
 ///
-/// A part of the cluster could not be healed. If there are several errors, the first one is returned.
-pub fn everything_and_members(
-    cluster: &mut dyn Cluster,
-    removed: &BTreeSet<NodeId>,
-) -> Result<Receipt, FaultError> {
-    let mut proof = Proof::default();
-    let mut first_error = open_links(cluster, &mut proof).err();
-    first_error = first_error.or(disarm(cluster).err());
-    first_error = first_error.or(clock::restore_all(cluster, &mut proof).err());
-    for node in cluster.nodes() {
-        if let Some(clients) = cluster.clients() {
+/// A part of the cluster could not be healed. The other parts are still healed, and the first error is returned.
+pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> FaultResult<Receipt> {
+    let mut active = ActiveFault::default();
+    let mut cx = FaultContext::new(cluster, &mut active);
+    let mut healed = open_links(&mut cx).and(disarm(cx.cluster)).and(clock::restore_all(&mut cx));
+    for node in cx.cluster.nodes() {
+        if let Some(clients) = cx.cluster.clients() {
             clients.resume(node);
         }
         // The disk is repaired before the node is started, because the node reads its data at the start.
-        if let Err(error) = restore_disk(cluster, node, &mut proof) {
-            first_error.get_or_insert(error);
-        }
-        if let Err(error) = revive(cluster, node, &mut proof) {
-            first_error.get_or_insert(error);
-        }
+        healed = healed.and(restore_disk(&mut cx, node)).and(revive(&mut cx, node));
     }
     // Removed nodes are added last, because a membership change requires a working cluster. All removed nodes share one
     // time limit, because the reason why one node cannot be added usually applies to the other nodes too.
-    let deadline = cluster.now() + APPLIED_WITHIN;
+    let deadline = cx.cluster.now() + APPLIED_WITHIN;
     for &node in removed {
-        let left = deadline.saturating_sub(cluster.now());
-        if let Err(error) = restore(cluster, node, &ActiveFault::default(), left, &mut proof) {
-            first_error.get_or_insert(error);
-        }
+        healed = healed.and(make_voter(&mut cx, node, deadline));
     }
-    first_error.map_or(Ok(proof.receipt()), Err)
+    healed.map(|()| cx.proof.receipt(Outcome::Installed))
 }
 
 /// Disarms all failpoints. The failpoints must be disarmed before any node is started, because an armed failpoint would
 /// also crash the new process.
-fn disarm(cluster: &mut dyn Cluster) -> Result<(), FaultError> {
+fn disarm(cluster: &mut dyn Cluster) -> FaultResult {
     let nodes = cluster.nodes();
     let Some(failpoints) = cluster.failpoints() else {
         return Ok(());
@@ -81,35 +97,35 @@ fn disarm(cluster: &mut dyn Cluster) -> Result<(), FaultError> {
     Ok(nodes.into_iter().try_for_each(|node| failpoints.disarm(node))?)
 }
 
-fn open_links(cluster: &mut dyn Cluster, proof: &mut Proof) -> Result<(), FaultError> {
-    let nodes = cluster.nodes();
+fn open_links(cx: &mut FaultContext<'_>) -> FaultResult {
+    let nodes = cx.cluster.nodes();
     let all = all_links(&nodes).chain(client_links(&nodes)).collect::<Vec<_>>();
     // Without a switch, no link can be cut, so nothing has to be restored.
-    let Some(links) = cluster.links() else {
+    let Some(links) = cx.cluster.links() else {
         return Ok(());
     };
     for &link in &all {
-        links.set(link, Rule::default());
+        links.set(link, Rule::OPEN);
     }
-    require_open(links, &all, proof)
+    require_open(links, &all, &mut cx.proof)
 }
 
-fn restore_disk(cluster: &mut dyn Cluster, node: NodeId, proof: &mut Proof) -> Result<(), FaultError> {
+fn restore_disk(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     // If the disks cannot inject faults, nothing has to be restored.
-    let Some(disks) = cluster.disks() else { return Ok(()) };
+    let Some(disks) = cx.cluster.disks() else { return Ok(()) };
     let disk = disks.disk(node);
     let left = disk.disarm_all();
     disk.thaw();
     if left > 0 {
-        proof.note("disk journal", Some(node), format!("remaining fault rules that were removed: {left}"));
+        cx.proof.note(DiskJournal.saw(format!("remaining fault rules that were removed: {left}")).on(node));
     }
-    require_sound(&*disk, node, &Pattern::new("*"), proof)
+    require_sound(&*disk, node, &Pattern::new("*"), &mut cx.proof)
 }
 
-fn revive(cluster: &mut dyn Cluster, node: NodeId, proof: &mut Proof) -> Result<(), FaultError> {
-    match running(cluster, node)? {
+fn revive(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    match running(cx.cluster, node)? {
         // SIGCONT does not disturb a running process, and it cancels a pending SIGSTOP.
-        Some(_) => resume(cluster, node, proof),
-        None => start(cluster, node, None, proof),
+        Some(_) => resume(cx, node),
+        None => start(cx, node, None),
     }
 }

@@ -5,150 +5,189 @@
 //! not arrive. Without evidence, the outcome of the injection is indeterminate. A run does not pass if one of its
 //! faults may have had no effect.
 //!
-//! To add a fault, create a file in this directory and add a line to [`FAULTS`].
+//! To add a fault, write a [`Fault`] constant in the folder of its group and add a line to [`FAULTS`].
 
-use std::collections::BTreeSet;
-use std::io;
-use std::time::Duration;
-
-use checkers::history::{NodeId, Receipt};
-
-use crate::Rng;
-use crate::clock::{Clock, Level};
-use crate::cluster::{ActiveFault, Cluster, ClusterError, Maintenance};
-use crate::net::Link;
-use crate::schedule::{Schedule, Step};
-use crate::target::Target;
-
-mod bandwidth;
-mod change_version;
 mod clock;
-mod clock_freeze;
-mod clock_rate;
-mod clock_step;
-mod clock_strobe;
-mod compact;
-mod constrained_election;
-mod corrupt;
-mod corrupt_data;
-mod crash_at;
-mod delay;
+mod context;
 mod disk;
-mod duplicate;
-mod flap;
+mod error;
 pub mod heal;
-mod impairment;
-mod kill;
-mod links;
-mod lose_majority;
-mod loss;
-mod measure;
+mod maintenance;
 mod members;
 mod model;
+mod packets;
 mod params;
-mod partition;
-mod partition_bridge;
-mod partition_chain;
-mod partition_clients;
-mod partition_deaf;
-mod partition_halves;
-mod partition_hub;
-mod partition_island;
-mod partition_one_way;
-mod partition_ring;
-mod partition_star;
-mod pause;
-mod pause_clients;
+mod partitions;
 mod process;
-mod proof;
-mod remove_member;
-mod reorder;
-mod restart_storm;
 pub mod selection;
-mod shape;
-mod slow;
-mod slow_tcp;
-mod transfer_leadership;
-mod wait;
-mod wipe;
 
-pub use crash_at::failpoint;
+pub(crate) use clock::skews::level as clock_level;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use checkers::history::{NodeId, Outcome, Receipt};
+use rand::RngExt;
+
+use crate::Rng;
+use crate::clock::{Change, Clock};
+use crate::cluster::{ActiveFault, Cluster};
+use crate::net::{self, Link};
+use crate::target::Target;
+use context::FaultContext;
+use disk::power::PowerCut;
+pub use error::FaultError;
+use error::FaultResult;
 pub use model::Model;
 pub use params::{Param, Params, Range};
+use partitions::{Cuts, Service, nodes_outside_core};
+pub use process::crash_at::failpoint;
 
 /// All faults, in the order in which `harness list` shows them.
-pub const FAULTS: &[&dyn Fault] = &[
-    &kill::Kill,
-    &pause::Pause,
-    &pause_clients::PauseClients,
-    &restart_storm::RestartStorm,
-    &slow::Slow,
-    &crash_at::CrashAt,
-    &wipe::Wipe,
-    &partition::PARTITION,
-    &partition_one_way::PARTITION_ONE_WAY,
-    &partition_deaf::PARTITION_DEAF,
-    &partition_ring::PARTITION_RING,
-    &partition_bridge::PARTITION_BRIDGE,
-    &partition_chain::PARTITION_CHAIN,
-    &partition_hub::PARTITION_HUB,
-    &partition_star::PARTITION_STAR,
-    &partition_halves::PARTITION_HALVES,
-    &partition_island::PARTITION_ISLAND,
-    &partition_clients::PARTITION_CLIENTS,
-    &constrained_election::ConstrainedElection,
-    &delay::DELAY,
-    &loss::LOSS,
-    &duplicate::DUPLICATE,
-    &reorder::REORDER,
-    &corrupt::CORRUPT,
-    &corrupt_data::CORRUPT_DATA,
-    &bandwidth::BANDWIDTH,
-    &flap::FLAP,
-    &slow_tcp::SlowTcp,
-    &clock_step::ClockStep,
-    &clock_rate::ClockRate,
-    &clock_freeze::ClockFreeze,
-    &clock_strobe::ClockStrobe,
-    &remove_member::RemoveMember,
-    &transfer_leadership::TransferLeadership,
-    &disk::POWER_LOSS,
-    &disk::TORN_WRITE,
-    &disk::DISK_CRASH,
-    &disk::DISK_EIO,
-    &disk::FSYNC_ERROR,
-    &disk::DISK_FULL,
-    &disk::SLOW_FSYNC,
-    &disk::LOST_WRITE,
-    &disk::BIT_FLIP,
-    &compact::Compact,
-    &change_version::ChangeVersion,
-    &lose_majority::LoseMajority,
+pub const FAULTS: &[&Fault] = &[
+    &process::kill::KILL,
+    &process::pause::PAUSE,
+    &process::pause_clients::PAUSE_CLIENTS,
+    &process::kill::RESTART_STORM,
+    &process::slow::SLOW,
+    &process::crash_at::CRASH_AT,
+    &members::WIPE,
+    &partitions::shapes::PARTITION,
+    &partitions::shapes::PARTITION_ONE_WAY,
+    &partitions::shapes::PARTITION_DEAF,
+    &partitions::shapes::PARTITION_RING,
+    &partitions::shapes::PARTITION_BRIDGE,
+    &partitions::shapes::PARTITION_CHAIN,
+    &partitions::shapes::PARTITION_HUB,
+    &partitions::shapes::PARTITION_STAR,
+    &partitions::shapes::PARTITION_HALVES,
+    &partitions::shapes::PARTITION_ISLAND,
+    &partitions::shapes::PARTITION_CLIENTS,
+    &partitions::constrained_election::CONSTRAINED_ELECTION,
+    &packets::impairments::DELAY,
+    &packets::impairments::LOSS,
+    &packets::impairments::DUPLICATE,
+    &packets::impairments::REORDER,
+    &packets::impairments::CORRUPT,
+    &packets::impairments::CORRUPT_DATA,
+    &packets::impairments::BANDWIDTH,
+    &packets::impairments::FLAP,
+    &packets::slow_tcp::SLOW_TCP,
+    &clock::skews::CLOCK_STEP,
+    &clock::skews::CLOCK_RATE,
+    &clock::skews::CLOCK_FREEZE,
+    &clock::skews::CLOCK_STROBE,
+    &members::REMOVE_MEMBER,
+    &members::transfer::TRANSFER_LEADERSHIP,
+    &disk::power::POWER_LOSS,
+    &disk::power::TORN_WRITE,
+    &disk::power::DISK_CRASH,
+    &disk::rules::DISK_EIO,
+    &disk::rules::FSYNC_ERROR,
+    &disk::rules::DISK_FULL,
+    &disk::rules::SLOW_FSYNC,
+    &disk::broken::LOST_WRITE,
+    &disk::broken::BIT_FLIP,
+    &maintenance::COMPACT,
+    &maintenance::CHANGE_VERSION,
+    &maintenance::LOSE_MAJORITY,
 ];
 
-/// A fault that can be injected into a cluster and healed.
-pub trait Fault: Sync {
+/// A fault that can be injected into a cluster. [`heal::changes`] heals any fault.
+#[derive(Clone, Copy)]
+pub struct Fault {
     /// The name of the fault on the command line, in plans and in histories.
-    fn name(&self) -> &'static str;
-
+    pub name: &'static str,
     /// What the fault does, as one line for `harness list`.
-    fn about(&self) -> &'static str;
-
+    pub about: &'static str,
     /// The part of the cluster that this fault changes. If the cluster does not provide this part, the harness refuses
     /// the fault before the run.
-    fn needs(&self) -> Needs;
-
+    pub needs: Needs,
+    /// The group to which the fault belongs. On the command line, the name of a group selects all faults of the group.
+    pub group: &'static str,
     /// The useful targets for this fault. The first target in this list exposes the most bugs.
-    fn targets(&self) -> &'static [Target];
-
+    pub targets: &'static [Target],
     /// Whether the target may be a list of links, such as `n1->n2`.
-    fn takes_links(&self) -> bool {
-        false
+    pub takes_links: bool,
+    /// The smallest cluster size at which this fault has an effect.
+    pub nodes_min: u16,
+    /// The parameters of the fault.
+    pub params: &'static [Param],
+    /// Whether the targets may be down while the fault is in force. Clock and disk faults have no effect on a node that
+    /// is down.
+    pub takes_down: bool,
+    /// Whether the fault waits until its targets write to disk. A node that is not a member of the cluster may never
+    /// write.
+    pub waits_for_writes: bool,
+    /// Whether the targets may lose data that they wrote but did not sync.
+    pub loses_unsynced: bool,
+    /// The reason why even a correct system may fail under this fault; `None` if a correct system must not fail. A
+    /// fault with such a reason is opt-in, which means that it is injected only if the user selects it by name.
+    pub opt_in_reason: Option<&'static str>,
+    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force, from the number of nodes
+    /// in the cluster and the number of targets. For partitions, the number results from the links that are cut.
+    affected_nodes: fn(usize, usize) -> usize,
+    mechanism: Mechanism,
+    /// An action that is repeated every `period_ms`. Its evidence is reported in the receipt of the heal.
+    repeat: Option<fn(&mut FaultContext<'_>) -> FaultResult>,
+}
+
+/// How a fault acts, on real processes and in the simulation.
+#[derive(Clone, Copy)]
+enum Mechanism {
+    /// Cuts links.
+    Cut(Service, Cuts),
+    /// Adds this rule to the links of the targets.
+    Impair(fn(&Params) -> net::Rule),
+    /// Changes these clocks of the targets.
+    Skew(fn(&Params) -> Vec<(Clock, Change)>),
+    /// Arms this rule on the disks of the targets.
+    DiskRule(fn(&Params) -> crate::disk::Rule),
+    /// Kills the targets, and may discard their unsynced data.
+    CutPower(fn(&Params) -> PowerCut),
+    /// The fault has its own code, and its own model if the simulation supports it.
+    Custom(Inject, Option<Simulate>),
+}
+
+/// Describes the changes of a fault for the simulation. The first argument contains all nodes.
+type Simulate = fn(&[NodeId], &InjectionParams<'_>, &mut Rng) -> Model;
+
+/// Makes the changes of a fault and verifies that they took effect.
+type Inject = fn(&mut FaultContext<'_>, &InjectionParams<'_>, &mut Rng) -> FaultResult;
+
+impl Fault {
+    /// The defaults of a fault on this part of the cluster.
+    const fn on(needs: Needs) -> Self {
+        Self {
+            name: "",
+            about: "",
+            needs,
+            group: needs.group(),
+            targets: &[],
+            takes_links: false,
+            nodes_min: 1,
+            params: &[],
+            takes_down: false,
+            waits_for_writes: false,
+            loses_unsynced: false,
+            opt_in_reason: None,
+            affected_nodes: usize::min,
+            mechanism: Mechanism::Custom(|_, _, _| Ok(()), None),
+            repeat: None,
+        }
+    }
+
+    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force. `size` is the number of
+    /// nodes in the cluster, and `targets` is the number of targets.
+    pub fn max_affected_nodes(&self, size: usize, targets: usize) -> usize {
+        if let Mechanism::Cut(_, cuts) = self.mechanism {
+            return nodes_outside_core(cuts, size, targets);
+        }
+        (self.affected_nodes)(size, targets)
     }
 
     /// Checks that the target names links only if the fault accepts links.
-    fn check_target(&self, target: &Target) -> Result<(), String> {
-        if matches!(target, Target::Links(_)) && !self.takes_links() {
+    pub(crate) fn check_target(&self, target: &Target) -> Result<(), String> {
+        if matches!(target, Target::Links(_)) && !self.takes_links {
             return Err(format!(
                 "target `{target}` names links; name nodes, or use a fault such as partition, delay or loss"
             ));
@@ -156,104 +195,72 @@ pub trait Fault: Sync {
         Ok(())
     }
 
-    /// The smallest cluster size at which this fault has an effect.
-    fn nodes_min(&self) -> u16 {
-        1
-    }
-
-    /// The group to which the fault belongs. On the command line, the name of a group selects all faults of the group.
-    fn group(&self) -> &'static str {
-        self.needs().group()
-    }
-
-    /// The parameters of the fault.
-    fn params(&self) -> &'static [Param] {
-        &[]
-    }
-
-    /// The maximum number of nodes that cannot be part of a quorum while the fault is in force. `size` is the number of
-    /// nodes in the cluster, and `targets` is the number of targets.
-    fn max_affected_nodes(&self, size: usize, targets: usize) -> usize {
-        targets.min(size)
-    }
-
-    /// Whether the targets may be down while the fault is in force. Clock and disk faults have no effect on a node that
-    /// is down.
-    fn takes_down(&self) -> bool {
-        false
-    }
-
-    /// Whether the fault waits until its targets write to disk. A node that is not a member of the cluster may never
-    /// write.
-    fn waits_for_writes(&self) -> bool {
-        false
-    }
-
-    /// Whether the targets may lose data that they wrote but did not sync.
-    fn loses_unsynced(&self) -> bool {
-        false
-    }
-
-    /// The reason why even a correct system may fail under this fault; `None` if a correct system must not fail. A
-    /// fault with such a reason is opt-in, which means that it is injected only if the user selects it by name.
-    fn opt_in_reason(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// The interval at which [`pulse`](Self::pulse) is called while the fault is in force; `None` if the fault acts
-    /// only once.
-    fn period(&self, _params: &Params) -> Option<Duration> {
-        None
-    }
-
-    /// Repeats the action of the fault. The evidence is stored in `active` and reported in the receipt of the heal.
-    ///
-    /// # Errors
-    ///
-    /// The cluster refused the action.
-    fn pulse(&self, _cluster: &mut dyn Cluster, _active: &mut ActiveFault) -> Result<(), FaultError> {
-        Ok(())
-    }
-
     /// Whether the simulation can inject this fault, which requires a [`model`](Self::model).
-    fn is_simulated(&self) -> bool {
-        true
+    pub fn is_simulated(&self) -> bool {
+        !matches!(self.mechanism, Mechanism::Custom(_, None))
     }
 
     /// What an injection into a cluster of these nodes does; `None` if the simulation does not support the fault.
-    fn model(&self, _nodes: &[NodeId], _injection: &InjectionParams<'_>, _rng: &mut Rng) -> Option<Model> {
-        None
+    pub fn model(&self, nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
+        let params = injection.params;
+        Some(match self.mechanism {
+            Mechanism::Cut(_, cuts) => Model::Links(injection.cuts(cuts, nodes, rng), net::Rule::BLOCK),
+            Mechanism::Impair(rule) => packets::model(nodes, injection, rule(params)),
+            Mechanism::Skew(changes) => Model::Clocks(changes(params)),
+            Mechanism::DiskRule(rule) => {
+                Model::Disk(crate::disk::Rule { seed: rng.random(), ..rule(params) })
+            }
+            Mechanism::CutPower(cut) => {
+                let PowerCut { freeze, mode, unsynced } = cut(params);
+                Model::PowerLoss { after: freeze.map(|rule| (rule, 1)), mode, unsynced }
+            }
+            Mechanism::Custom(_, model) => model?(nodes, injection, rng),
+        })
     }
 
-    /// Injects the fault into the targets and verifies that it took effect.
-    ///
-    /// Each change is recorded in `active` before it is made, so that an injection that fails halfway can be healed.
+    /// Injects the fault into the targets and verifies that it took effect. If the fault has changed nothing, the
+    /// injection is skipped, and the evidence in the receipt explains why.
     ///
     /// # Errors
     ///
     /// The cluster refused a change. `active` contains the changes that were made before the refusal.
-    fn inject(
+    pub fn inject(
         &self,
         cluster: &mut dyn Cluster,
         injection: &InjectionParams<'_>,
         rng: &mut Rng,
         active: &mut ActiveFault,
-    ) -> Result<Receipt, FaultError>;
+    ) -> FaultResult<Receipt> {
+        let (nodes, params) = (cluster.nodes(), injection.params);
+        let mut cx = FaultContext::new(cluster, active);
+        match self.mechanism {
+            Mechanism::Cut(service, cuts) => {
+                partitions::inject(&mut cx, injection, service, &injection.cuts(cuts, &nodes, rng))
+            }
+            Mechanism::Impair(rule) => packets::inject(&mut cx, injection, rule(params)),
+            Mechanism::Skew(changes) => clock::skew(&mut cx, injection, &changes(params)),
+            Mechanism::DiskRule(rule) => disk::rules::inject(&mut cx, injection.targets, &rule(params), rng),
+            Mechanism::CutPower(cut) => disk::power::inject(&mut cx, injection.targets, &cut(params), rng),
+            Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
+        }?;
+        let has_acted = !cx.active.is_empty() || cx.active.acts_from.is_some();
+        Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))
+    }
 
-    /// Undoes the changes in `active`. `others` contains the changes of all other faults in force. A change that is in
-    /// both `active` and `others` is not undone.
-    ///
-    /// Changes that have been undone are removed from `active`. If `active` is empty, this method changes nothing.
+    /// The interval at which [`pulse`](Self::pulse) is called while the fault is in force; `None` if the fault acts
+    /// only once.
+    pub fn period(&self, params: &Params) -> Option<Duration> {
+        self.repeat.map(|_| params.millis("period_ms"))
+    }
+
+    /// Repeats the action of the fault.
     ///
     /// # Errors
     ///
-    /// The cluster refused to undo a change. `active` then contains only the changes that could not be undone.
-    fn heal(
-        &self,
-        cluster: &mut dyn Cluster,
-        active: &mut ActiveFault,
-        others: &ActiveFault,
-    ) -> Result<Receipt, FaultError>;
+    /// The cluster refused the action.
+    pub fn pulse(&self, cluster: &mut dyn Cluster, active: &mut ActiveFault) -> FaultResult {
+        self.repeat.map_or(Ok(()), |repeat| repeat(&mut FaultContext::new(cluster, active)))
+    }
 }
 
 /// The targets and settings of one injection.
@@ -265,6 +272,13 @@ pub struct InjectionParams<'a> {
     pub links: Option<&'a BTreeSet<Link>>,
     /// A value for each parameter of the fault.
     pub params: &'a Params,
+}
+
+impl InjectionParams<'_> {
+    /// The links that the target names, or else the links that the shape cuts.
+    fn cuts(&self, shape: Cuts, nodes: &[NodeId], rng: &mut Rng) -> BTreeSet<Link> {
+        self.links.cloned().unwrap_or_else(|| shape(nodes, self.targets, rng))
+    }
 }
 
 /// The part of a cluster that a fault changes, and that the cluster must therefore provide.
@@ -293,7 +307,7 @@ pub enum Needs {
 
 impl Needs {
     /// Returns the default group of the faults that change this part of the cluster.
-    fn group(self) -> &'static str {
+    const fn group(self) -> &'static str {
         match self {
             Self::Processes | Self::Failpoints => "process",
             Self::Links => "partitions",
@@ -334,112 +348,19 @@ impl std::fmt::Display for Needs {
     }
 }
 
-/// Why a fault could not be injected or healed.
-#[derive(Debug, thiserror::Error)]
-pub enum FaultError {
-    /// The cluster has no links that can be changed.
-    #[error(
-        "this cluster has no switch between its nodes; run `harness doctor`, or remove the network faults"
-    )]
-    NoSwitch,
-    /// The nodes were started without the hooks that skew their clocks.
-    #[error("the clocks of this cluster cannot be skewed; run `harness doctor`, or remove the clock faults")]
-    NoClocks,
-    /// A probe of a node's clocks failed.
-    #[error("failed to probe the clocks of {node}: {source}")]
-    ClockProbe {
-        /// The node.
-        node: NodeId,
-        /// The error.
-        source: io::Error,
-    },
-    /// The nodes' data directories are not on disks that can inject faults.
-    #[error(
-        "the nodes' data is not on a fault-injecting disk; run `harness doctor`, or remove the disk faults"
-    )]
-    NoDisks,
-    /// The files on the disk of a node could not be examined.
-    #[error("failed to examine the disk of {node}: {source}")]
-    Disk {
-        /// The node.
-        node: NodeId,
-        /// The error.
-        source: io::Error,
-    },
-    /// The system has no failpoints.
-    #[error("this system has no failpoints; remove the faults that need them")]
-    NoFailpoints,
-    /// The system has no API that changes its membership.
-    #[error("the membership of this system cannot be changed; remove the membership faults")]
-    NoMembership,
-    /// The cluster has no procedures for compaction, changes of version or backups.
-    #[error("this cluster has no maintenance procedures; remove the maintenance faults")]
-    NoMaintenance,
-    /// The cluster refused the action.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The state of a process could not be read from `/proc`.
-    #[error("failed to read the process state of {node}: {source}")]
-    Proc {
-        /// The node.
-        node: NodeId,
-        /// The error, which contains the path of the file.
-        source: io::Error,
-    },
-}
-
-impl FaultError {
-    /// Returns true if the harness or the machine caused the error. Returns false if, for instance, the node crashed by
-    /// itself just before the injection.
-    pub fn is_trouble(&self) -> bool {
-        match self {
-            Self::NoSwitch
-            | Self::NoClocks
-            | Self::ClockProbe { .. }
-            | Self::NoDisks
-            | Self::Disk { .. }
-            | Self::NoFailpoints
-            | Self::NoMembership
-            | Self::NoMaintenance
-            | Self::Proc { .. }
-            | Self::Cluster(ClusterError::Os { .. } | ClusterError::Link { .. }) => true,
-            Self::Cluster(ClusterError::Down(_) | ClusterError::Up(_) | ClusterError::Refused { .. }) => {
-                false
-            }
-        }
-    }
-}
-
-fn maintenance(cluster: &mut dyn Cluster) -> Result<&mut dyn Maintenance, FaultError> {
-    cluster.maintenance().ok_or(FaultError::NoMaintenance)
-}
-
 /// Returns the fault with this name.
 ///
 /// # Errors
 ///
 /// There is no fault with this name. The error contains the most similar name.
-pub fn find(name: &str) -> Result<&'static dyn Fault, Unknown> {
-    FAULTS.iter().copied().find(|fault| fault.name() == name).ok_or_else(|| Unknown {
+pub fn find(name: &str) -> Result<&'static Fault, Unknown> {
+    FAULTS.iter().copied().find(|fault| fault.name == name).ok_or_else(|| Unknown {
         name: name.to_owned(),
         nearest: nearest(
             name,
-            FAULTS.iter().map(|fault| fault.name()).chain(selection::GROUPS.iter().map(|(group, _)| *group)),
+            FAULTS.iter().map(|fault| fault.name).chain(selection::GROUPS.iter().map(|(group, _)| *group)),
         ),
     })
-}
-
-/// The level of clock control that a schedule requires; `None` if it contains no clock faults.
-pub fn clocks_needed_by(schedule: &Schedule) -> Option<Level> {
-    let skews_clocks = |step: &&Step| find(&step.fault).is_ok_and(|fault| fault.needs() == Needs::Clocks);
-    let level = |step: &Step| {
-        let clock = |word: &str| step.params.has_word(clock::CLOCK.name, word);
-        // If the plan does not specify the clock, the clock is drawn when the step begins, and the choice may be
-        // MONOTONIC.
-        let is_realtime = step.fault == clock_strobe::ClockStrobe.name() || clock("realtime");
-        Level::needed_by(if is_realtime { Clock::Realtime } else { Clock::Monotonic })
-    };
-    schedule.steps.iter().filter(skews_clocks).map(level).max()
 }
 
 /// There is no fault with this name.
@@ -471,11 +392,11 @@ mod tests {
     #[test]
     fn every_fault_is_found_by_its_name_and_described() {
         for fault in FAULTS {
-            assert_eq!(find(fault.name()).expect("it is in the list").name(), fault.name());
-            assert!(!fault.about().is_empty() && !fault.about().ends_with('.'), "{}", fault.name());
-            assert!(!fault.targets().is_empty(), "{} has no targets", fault.name());
+            assert_eq!(find(fault.name).expect("it is in the list").name, fault.name);
+            assert!(!fault.about.is_empty() && !fault.about.ends_with('.'), "{}", fault.name);
+            assert!(!fault.targets.is_empty(), "{} has no targets", fault.name);
         }
-        let names = FAULTS.iter().map(|fault| fault.name()).collect::<BTreeSet<_>>();
+        let names = FAULTS.iter().map(|fault| fault.name).collect::<BTreeSet<_>>();
         assert_eq!(names.len(), FAULTS.len(), "two faults have the same name");
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -115,6 +116,16 @@ impl Params {
                 panic!("a fault reads only the integer parameters that it declares: {name} is {other:?}")
             }
         }
+    }
+
+    /// Like [`number`](Self::number), as a type that the range of the parameter fits into.
+    pub(crate) fn get<T: TryFrom<i64>>(&self, name: &str) -> T {
+        self.number(name).try_into().ok().expect("the value is within the range of its parameter")
+    }
+
+    /// The value of a parameter whose unit is milliseconds.
+    pub(crate) fn millis(&self, name: &str) -> Duration {
+        Duration::from_millis(self.get(name))
     }
 
     /// The word that a parameter is set to; `None` if it is not set to a word.

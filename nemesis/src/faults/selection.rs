@@ -44,8 +44,8 @@ pub struct Choice {
 
 impl Choice {
     /// Selects a fault without specifying a target or settings.
-    pub fn any(fault: &dyn Fault) -> Self {
-        Self { fault: fault.name().to_owned(), target: None, params: Params::default(), group: None }
+    pub fn any(fault: &Fault) -> Self {
+        Self { fault: fault.name.to_owned(), target: None, params: Params::default(), group: None }
     }
 }
 
@@ -98,19 +98,19 @@ fn parse_item(item: &str) -> Result<Vec<Choice>, SelectionError> {
             let reason = format!(
                 "only one target is possible, so `{second}` is invalid; write several nodes as n1+n2"
             );
-            return Err(SelectionError::Target { fault: fault.name(), reason });
+            return Err(SelectionError::Target { fault: fault.name, reason });
         }
     }
     for setting in settings {
         let (parameter, text) = setting.split_once('=').expect("parts with `=` are settings");
-        let refused = |reason| SelectionError::Param { fault: fault.name(), reason };
-        choice.params.set(fault.params(), parameter, text).map_err(refused)?;
+        let refused = |reason| SelectionError::Param { fault: fault.name, reason };
+        choice.params.set(fault.params, parameter, text).map_err(refused)?;
     }
     Ok(vec![choice])
 }
 
-fn read_target(fault: &dyn Fault, text: &str) -> Result<Target, SelectionError> {
-    let refused = |reason| SelectionError::Target { fault: fault.name(), reason };
+fn read_target(fault: &Fault, text: &str) -> Result<Target, SelectionError> {
+    let refused = |reason| SelectionError::Target { fault: fault.name, reason };
     let target: Target = text.parse().map_err(refused)?;
     fault.check_target(&target).map_err(refused)?;
     if target.ends().iter().any(|end| matches!(end, Target::Role(_))) {
@@ -119,11 +119,11 @@ fn read_target(fault: &dyn Fault, text: &str) -> Result<Target, SelectionError> 
     if target.ends().iter().any(|end| matches!(end, Target::Step(_) | Target::Beside(_))) {
         return Err(refused("a target can refer to a step only in plans and scenarios".to_owned()));
     }
-    if fault.targets() == [Target::All] && target != Target::All {
+    if fault.targets == [Target::All] && target != Target::All {
         return Err(refused("it always affects the whole cluster; remove the target".to_owned()));
     }
     // Partitions cut links between the target nodes and the other nodes.
-    if target == Target::All && fault.group() == "partitions" && !fault.targets().contains(&target) {
+    if target == Target::All && fault.group == "partitions" && !fault.targets.contains(&target) {
         return Err(refused("`all` leaves no other node; use leader, one or minority".to_owned()));
     }
     Ok(target)
@@ -131,9 +131,9 @@ fn read_target(fault: &dyn Fault, text: &str) -> Result<Target, SelectionError> 
 
 fn members(group: &'static str) -> Vec<Choice> {
     let is_all = group == "all";
-    let in_groups = FAULTS.iter().filter(|fault| fault.opt_in_reason().is_none());
-    let members = in_groups.filter(|fault| is_all || fault.group() == group);
-    members.map(|fault| Choice { group: (!is_all).then_some(group), ..Choice::any(*fault) }).collect()
+    let in_groups = FAULTS.iter().filter(|fault| fault.opt_in_reason.is_none());
+    let members = in_groups.filter(|fault| is_all || fault.group == group);
+    members.map(|fault| Choice { group: (!is_all).then_some(group), ..Choice::any(fault) }).collect()
 }
 
 /// Why a selection of faults is invalid.
@@ -199,18 +199,18 @@ mod tests {
         check("maintenance", "compact change-version");
         check("members", "remove-member transfer-leadership");
         for choice in parse("clock,disk").expect("groups") {
-            assert_eq!(find(&choice.fault).expect("it exists").group(), choice.group.expect("of a group"));
+            assert_eq!(find(&choice.fault).expect("it exists").group, choice.group.expect("of a group"));
         }
         let all = parse("all").expect("a group");
         assert!(all.iter().all(|choice| choice.group.is_none()));
-        assert_eq!(all.len(), FAULTS.iter().filter(|fault| fault.opt_in_reason().is_none()).count());
+        assert_eq!(all.len(), FAULTS.iter().filter(|fault| fault.opt_in_reason.is_none()).count());
         assert!(!all.iter().any(|choice| choice.fault == "corrupt-data"), "an opt-in fault is in no group");
     }
 
     #[test]
     fn every_fault_has_an_existing_group() {
         for fault in FAULTS {
-            assert!(GROUPS.iter().any(|(group, _)| *group == fault.group()), "{}", fault.name());
+            assert!(GROUPS.iter().any(|(group, _)| *group == fault.group), "{}", fault.name);
         }
     }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::Level;
 use crate::faults::{self, Fault, Needs, Params, Unknown};
 use crate::target::{Roles, Target, roles};
 use trigger::{Condition, Otherwise, Trigger, Until};
@@ -60,7 +61,7 @@ impl Schedule {
     #[must_use]
     pub fn packet_delay_ms(&self) -> u64 {
         let is_on_links =
-            |step: &&Step| faults::find(&step.fault).is_ok_and(|fault| fault.needs() == Needs::Links);
+            |step: &&Step| faults::find(&step.fault).is_ok_and(|fault| fault.needs == Needs::Links);
         let delay = |step: &Step| {
             ["delay_ms", "jitter_ms", "gap_ms"].iter().filter_map(|name| step.params.unsigned(name)).sum()
         };
@@ -70,7 +71,15 @@ impl Schedule {
     /// Whether any fault of the schedule changes this part of the cluster. Unknown faults are ignored here;
     /// [`check`](Self::check) rejects them.
     pub fn needs(&self, needs: Needs) -> bool {
-        self.steps.iter().any(|step| faults::find(&step.fault).is_ok_and(|fault| fault.needs() == needs))
+        self.steps.iter().any(|step| faults::find(&step.fault).is_ok_and(|fault| fault.needs == needs))
+    }
+
+    /// The level of clock control that the schedule requires; `None` if it contains no clock faults.
+    pub fn clock_level(&self) -> Option<Level> {
+        self.steps
+            .iter()
+            .filter_map(|step| faults::clock_level(faults::find(&step.fault).ok()?, &step.params))
+            .max()
     }
 
     /// The planned end of the last step.
@@ -90,7 +99,7 @@ impl Schedule {
         let reason = format!(
             "it ends at {end_s} s, after the time limit of {limit_s} s; shorten it or raise the limit"
         );
-        Err(ScheduleError::Step { fault: faults::find(&step.fault)?.name(), at_ms: step.at_ms, reason })
+        Err(ScheduleError::Step { fault: faults::find(&step.fault)?.name, at_ms: step.at_ms, reason })
     }
 
     /// Checks that the schedule is valid for a cluster of `size` nodes.
@@ -101,7 +110,7 @@ impl Schedule {
     /// conditions are not possible. The error describes the first invalid step.
     pub fn check(&self, size: usize) -> Result<(), ScheduleError> {
         for (step, fault) in self.checked(size)? {
-            let refused = |reason| ScheduleError::Step { fault: fault.name(), at_ms: step.at_ms, reason };
+            let refused = |reason| ScheduleError::Step { fault: fault.name, at_ms: step.at_ms, reason };
             step.target.check(size).map_err(refused)?;
         }
         Ok(())
@@ -183,7 +192,7 @@ impl Schedule {
     ///
     /// The schedule has too many steps, or a step is invalid: its fault does not exist, or its target, settings or
     /// conditions are not possible. The error describes the first invalid step.
-    pub(crate) fn checked(&self, size: usize) -> Result<Vec<(&Step, &'static dyn Fault)>, ScheduleError> {
+    pub(crate) fn checked(&self, size: usize) -> Result<Vec<(&Step, &'static Fault)>, ScheduleError> {
         if self.steps.len() > STEPS_MAX {
             return Err(ScheduleError::TooLong(self.steps.len()));
         }
@@ -197,7 +206,7 @@ impl Schedule {
             let fault = faults::find(&step.fault)?;
             let check = || {
                 step.check_times()?;
-                step.params.check(fault.params())?;
+                step.params.check(fault.params)?;
                 fault.check_target(&step.target)?;
                 for end in step.target.ends() {
                     roles::check_defined(end, &self.roles)?;
@@ -216,7 +225,7 @@ impl Schedule {
                     .iter()
                     .try_for_each(|until| until.when.check(begun, self.steps.len(), size, &self.roles))
             };
-            let refused = |reason| ScheduleError::Step { fault: fault.name(), at_ms: step.at_ms, reason };
+            let refused = |reason| ScheduleError::Step { fault: fault.name, at_ms: step.at_ms, reason };
             check().map_err(refused)?;
             Ok((step, fault))
         });

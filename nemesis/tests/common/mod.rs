@@ -4,11 +4,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Evidence, NodeId, Outcome, Receipt};
+use checkers::history::{NodeId, Observation, Outcome, Receipt};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster};
 use nemesis::faults::selection::parse;
-use nemesis::faults::{FaultError, InjectionParams, find};
+use nemesis::faults::{FaultError, InjectionParams, find, heal};
 
 /// The time limit for a condition. 30 s are long enough even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ pub(crate) fn inject(
     let fault = find(&choice.fault).expect("it was just found");
     let targets = targets.iter().copied().map(NodeId).collect::<Vec<_>>();
     let (mut active, mut rng) = (ActiveFault::default(), Rng::new(1, 1));
-    let params = choice.params.complete(fault.params(), &mut rng);
+    let params = choice.params.complete(fault.params, &mut rng);
     (
         fault.inject(
             cluster,
@@ -61,28 +61,26 @@ pub(crate) fn injected(cluster: &mut dyn Cluster, text: &str, targets: &[u16]) -
     (result.expect("the cluster does not refuse"), active)
 }
 
-/// Heals a fault. `text` is the text that was used to inject the fault, or only the name of the fault.
+/// Heals a fault.
 #[track_caller]
-pub(crate) fn healed(cluster: &mut dyn Cluster, text: &str, active: &mut ActiveFault) -> Receipt {
-    healed_with_others(cluster, text, active, &ActiveFault::default())
+pub(crate) fn healed(cluster: &mut dyn Cluster, active: &mut ActiveFault) -> Receipt {
+    healed_with_others(cluster, active, &ActiveFault::default())
 }
 
 #[track_caller]
 pub(crate) fn healed_with_others(
     cluster: &mut dyn Cluster,
-    text: &str,
     active: &mut ActiveFault,
     others: &ActiveFault,
 ) -> Receipt {
-    let fault = find(text.split(':').next().expect("a name")).expect("tests name faults that exist");
-    fault.heal(cluster, active, others).expect("the cluster does not refuse")
+    heal::changes(cluster, active, others).expect("the cluster does not refuse")
 }
 
 #[track_caller]
 pub(crate) fn assert_outcome(receipt: &Receipt, outcome: Outcome, seen: &str) {
-    let line = |evidence: &Evidence| {
+    let line = |evidence: &Observation| {
         let node = evidence.node.map_or("-".to_owned(), |node| node.to_string());
-        format!("{node} {}: {}\n", evidence.source, evidence.seen)
+        format!("{node} {}: {}\n", evidence.label(), evidence.seen)
     };
     let text = receipt.evidence.iter().map(line).collect::<String>();
     assert_eq!(receipt.outcome, outcome, "\n{text}");

@@ -122,7 +122,7 @@ fn a_schedule_runs_on_time_and_ends_with_a_heal() {
             "16000 heal heal n1+n2+n3 installed",
         ]
     );
-    assert_eq!(ran.records[0].receipt.evidence[0].source, "target leader");
+    assert_eq!(ran.records[0].receipt.evidence[0].label(), "target leader");
     assert_eq!(ran.records[0].receipt.evidence[0].seen, "n1");
     assert_eq!((cluster.states().as_str(), cluster.cuts().as_str()), ("n1 up, n2 up, n3 up", ""));
 }
@@ -290,7 +290,7 @@ fn a_fault_on_a_node_that_is_down_is_retried_until_it_is_up() {
         ]
     );
     let late = ran.records[2].receipt.evidence.last().expect("it records the reason for the delay");
-    assert_eq!((late.source.as_str(), late.seen.as_str()), ("nemesis", "retried for 1000 ms: n1 down"));
+    assert_eq!((late.label().as_str(), late.seen.as_str()), ("nemesis", "retried for 1000 ms: n1 down"));
 }
 
 #[test]

@@ -50,11 +50,11 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
     // faults. `slow-tcp` needs network namespaces, so `tests/sandbox/net` tests it.
     in_parallel(
-        FAULTS.iter().filter(|fault| fault.needs() != Needs::Clocks && fault.name() != "slow-tcp"),
+        FAULTS.iter().filter(|fault| fault.needs != Needs::Clocks && fault.name != "slow-tcp"),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();
-            let name = fault.name();
-            let targets: &[u16] = if fault.needs() == Needs::Backups { &[1, 2, 3] } else { &[2] };
+            let name = fault.name;
+            let targets: &[u16] = if fault.needs == Needs::Backups { &[1, 2, 3] } else { &[2] };
             let (receipt, mut active) = injected(&mut cluster, name, targets);
             let effect = active.effect();
             let impaired = FaultEffect { impaired: [NodeId(2)].into(), ..FaultEffect::default() };
@@ -75,7 +75,7 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                     assert_eq!(effect, shown(&cluster), "{name}");
                 }
             }
-            healed(&mut cluster, name, &mut active);
+            healed(&mut cluster, &mut active);
             assert!(active.is_empty(), "{name}");
         },
     );

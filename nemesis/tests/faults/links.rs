@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use checkers::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, Links};
-use nemesis::faults::{FAULTS, Fault, find, heal};
+use nemesis::faults::{FAULTS, Fault, heal};
 use nemesis::net::{Link, Rule};
 
 use crate::cluster::{Flaw, TestCluster};
@@ -16,13 +16,13 @@ fn link(from: u16, to: u16) -> Link {
 }
 
 /// Every fault that cuts links.
-fn partitions() -> impl Iterator<Item = &'static dyn Fault> {
-    FAULTS.iter().copied().filter(|fault| fault.group() == "partitions")
+fn partitions() -> impl Iterator<Item = &'static Fault> {
+    FAULTS.iter().copied().filter(|fault| fault.group == "partitions")
 }
 
 /// Every fault that impairs packets.
-fn impairment() -> impl Iterator<Item = &'static dyn Fault> {
-    FAULTS.iter().copied().filter(|fault| fault.group() == "packets" && fault.takes_links())
+fn impairment() -> impl Iterator<Item = &'static Fault> {
+    FAULTS.iter().copied().filter(|fault| fault.group == "packets" && fault.takes_links)
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn a_partition_cuts_its_links_and_no_others() {
     assert_outcome(&receipt, Outcome::Installed, "probe n1→n3, not cut: arrived");
 
     cluster.traffic(link(2, 3));
-    let receipt = healed(&mut cluster, "partition", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_eq!(cluster.cuts(), "");
     assert_outcome(&receipt, Outcome::Installed, "switch counters n2→n3: blocked 1, delivered 0 while cut");
     assert_outcome(&receipt, Outcome::Installed, "probe n2→n3: arrived");
@@ -44,17 +44,17 @@ fn a_partition_cuts_its_links_and_no_others() {
 #[test]
 fn every_partition_of_every_size_is_verified_in_time_and_heals_completely() {
     for fault in partitions() {
-        for size in [2, 3, 4, 5, 7].into_iter().filter(|&size| size >= fault.nodes_min()) {
+        for size in [2, 3, 4, 5, 7].into_iter().filter(|&size| size >= fault.nodes_min) {
             let mut cluster = TestCluster::new(size);
-            let (receipt, mut active) = injected(&mut cluster, fault.name(), &[1]);
+            let (receipt, mut active) = injected(&mut cluster, fault.name, &[1]);
             assert_outcome(&receipt, Outcome::Installed, "blocked 0 → 1");
             let waited = cluster.waited.get();
-            assert!(waited < Duration::from_millis(500), "{} of {size} waits for {waited:?}", fault.name());
+            assert!(waited < Duration::from_millis(500), "{} of {size} waits for {waited:?}", fault.name);
             assert_eq!(cluster.cuts().split(' ').count(), active.cut.len());
 
-            let receipt = healed(&mut cluster, fault.name(), &mut active);
+            let receipt = healed(&mut cluster, &mut active);
             assert_outcome(&receipt, Outcome::Installed, "arrived");
-            assert_eq!(cluster.cuts(), "", "{} of {size}", fault.name());
+            assert_eq!(cluster.cuts(), "", "{} of {size}", fault.name);
             assert!(active.is_empty());
         }
     }
@@ -73,7 +73,7 @@ fn one_way_leaves_the_other_way_open() {
 fn a_cut_that_does_nothing_is_indeterminate() {
     in_parallel(partitions(), |fault| {
         let mut cluster = TestCluster::new(5).with(Flaw::CutIgnored);
-        let (receipt, _) = injected(&mut cluster, fault.name(), &[1]);
+        let (receipt, _) = injected(&mut cluster, fault.name, &[1]);
         assert_outcome(&receipt, Outcome::Indeterminate, "blocked 0 → 0");
     });
 }
@@ -94,7 +94,7 @@ fn a_leak_that_no_probe_found_is_detected_at_the_heal() {
     cluster.flaw = Flaw::CutLeaksUpwards;
     cluster.traffic(link(2, 5));
     cluster.flaw = Flaw::None;
-    let receipt = healed(&mut cluster, "partition", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(
         &receipt,
         Outcome::Indeterminate,
@@ -107,8 +107,8 @@ fn a_leak_while_the_cut_is_being_verified_is_detected_at_the_heal() {
     let mut cluster = TestCluster::new(3).with(Flaw::CutLeaksWhileProbed);
     let (_, mut active) = injected(&mut cluster, "partition", &[2]);
     cluster.flaw = Flaw::None;
-    let receipt = healed(&mut cluster, "partition", &mut active);
-    let leaked = receipt.evidence.iter().find(|evidence| evidence.source == "switch counters n3→n2");
+    let receipt = healed(&mut cluster, &mut active);
+    let leaked = receipt.evidence.iter().find(|evidence| evidence.label() == "switch counters n3→n2");
     assert_ne!(leaked.expect("every cut link is counted").seen, "blocked 0, delivered 0 while cut");
     assert_eq!(receipt.outcome, Outcome::Indeterminate);
 }
@@ -124,7 +124,7 @@ fn a_dead_network_is_no_partition() {
 fn a_heal_that_does_nothing_is_indeterminate() {
     let mut cluster = TestCluster::new(2).with(Flaw::OpenIgnored);
     let (_, mut active) = injected(&mut cluster, "partition", &[1]);
-    let receipt = healed(&mut cluster, "partition", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "probe n1→n2: no probe arrived, attempts: 40");
 }
 
@@ -136,10 +136,10 @@ fn a_link_cut_twice_opens_with_the_second_heal() {
     assert_outcome(&receipt, Outcome::Installed, "probe n1→harness, not cut: arrived");
     assert_eq!(cluster.cuts(), "n1→n2 n1→n3 n2→n1 n2→n3 n3→n1 n3→n2");
 
-    let receipt = healed_with_others(&mut cluster, "partition", &mut first, &second);
+    let receipt = healed_with_others(&mut cluster, &mut first, &second);
     assert_outcome(&receipt, Outcome::Installed, "n1→n2 stays cut because of another fault");
     assert_eq!(cluster.cuts(), "n1→n2 n2→n1 n2→n3 n3→n2");
-    healed(&mut cluster, "partition", &mut second);
+    healed(&mut cluster, &mut second);
     assert_eq!(cluster.cuts(), "");
 }
 
@@ -150,9 +150,9 @@ fn a_cut_does_not_change_the_impairment_of_a_link() {
     cluster.set(link(1, 2), impairment);
     let (_, mut active) = injected(&mut cluster, "partition", &[1]);
     assert_eq!(cluster.rule(link(1, 2)), Rule { block: true, ..impairment });
-    healed(&mut cluster, "partition", &mut active);
+    healed(&mut cluster, &mut active);
     assert_eq!(cluster.rule(link(1, 2)), impairment);
-    heal::everything(&mut cluster).expect("nothing is refused");
+    heal::everything(&mut cluster, &[].into()).expect("nothing is refused");
     assert_eq!(cluster.cuts(), "", "the final heal also removes impairments");
 }
 
@@ -169,7 +169,7 @@ fn a_link_stays_cut_for_the_second_fault_when_the_first_is_healed() {
     let (_, mut first) = injected(&mut cluster, "partition", &[1]);
     let (receipt, second) = injected(&mut cluster, "partition-one-way", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "did not arrive");
-    find("partition").expect("it exists").heal(&mut cluster, &mut first, &second).expect("it is up");
+    heal::changes(&mut cluster, &mut first, &second).expect("it is up");
     assert_eq!(cluster.cuts(), "n1→n2 n1→n3");
 }
 
@@ -177,9 +177,9 @@ fn a_link_stays_cut_for_the_second_fault_when_the_first_is_healed() {
 fn impairment_that_does_nothing_is_indeterminate() {
     in_parallel(impairment(), |fault| {
         let mut cluster = TestCluster::new(3);
-        let (receipt, active) = injected(&mut cluster, fault.name(), &[1]);
+        let (receipt, active) = injected(&mut cluster, fault.name, &[1]);
         assert_outcome(&receipt, Outcome::Indeterminate, "probes n");
-        assert!(!active.impairment.is_empty(), "{}", fault.name());
+        assert!(!active.impairment.is_empty(), "{}", fault.name);
     });
 }
 
@@ -202,13 +202,13 @@ fn two_impairments_on_a_link_combine_and_heal_independently() {
     assert_eq!((rule.loss, rule.delay), (0.75, Duration::from_millis(20)));
 
     let others = ActiveFault::union([&second, &third]);
-    let receipt = healed_with_others(&mut cluster, "loss", &mut first, &others);
+    let receipt = healed_with_others(&mut cluster, &mut first, &others);
     assert_outcome(&receipt, Outcome::Installed, "n1→n2 stays affected by other faults");
     let rule = cluster.rule(link(1, 2));
     assert_eq!((rule.loss, rule.delay), (0.5, Duration::from_millis(20)));
-    healed_with_others(&mut cluster, "delay", &mut second, &third);
+    healed_with_others(&mut cluster, &mut second, &third);
     assert_eq!(cluster.rule(link(1, 2)).delay, Duration::ZERO);
-    let receipt = healed(&mut cluster, "loss", &mut third);
+    let receipt = healed(&mut cluster, &mut third);
     assert_outcome(&receipt, Outcome::Installed, "probes n1→n2, must be unaffected: lost 0 of 200");
     assert_eq!(cluster.cuts(), "");
 }
@@ -218,9 +218,9 @@ fn cut_and_impairment_on_a_link_heal_independently() {
     let mut cluster = TestCluster::new(2);
     let (_, mut impairment) = injected(&mut cluster, "loss", &[1]);
     let (_, mut cut) = injected(&mut cluster, "partition", &[1]);
-    healed_with_others(&mut cluster, "loss", &mut impairment, &cut);
+    healed_with_others(&mut cluster, &mut impairment, &cut);
     assert_eq!(cluster.rule(link(1, 2)), Rule::BLOCK);
-    healed(&mut cluster, "partition", &mut cut);
+    healed(&mut cluster, &mut cut);
     assert_eq!(cluster.cuts(), "");
 }
 
@@ -244,7 +244,7 @@ fn clients_are_cut_from_the_target_until_the_final_heal() {
     let (receipt, _) = injected(&mut cluster, "partition-clients", &[2]);
     assert_outcome(&receipt, Outcome::Installed, "probe n2→harness: did not arrive");
     assert_eq!(cluster.cuts(), "n2→harness harness→n2");
-    heal::everything(&mut cluster).expect("nothing is refused");
+    heal::everything(&mut cluster, &[].into()).expect("nothing is refused");
     assert_eq!(cluster.cuts(), "");
 }
 
@@ -254,7 +254,7 @@ fn the_final_heal_also_repairs_what_no_active_fault_has_recorded() {
     let (_, _) = injected(&mut cluster, "partition-one-way", &[3]);
     let (_, _) = injected(&mut cluster, "pause", &[1]);
     let (_, _) = injected(&mut cluster, "kill", &[2]);
-    let receipt = heal::everything(&mut cluster).expect("nothing is refused");
+    let receipt = heal::everything(&mut cluster, &[].into()).expect("nothing is refused");
     assert_outcome(&receipt, Outcome::Installed, "probe n3→n1: arrived");
     assert_outcome(&receipt, Outcome::Installed, "0 of 1 threads in state T after SIGCONT");
     assert_eq!(cluster.cuts(), "");
@@ -268,6 +268,6 @@ fn the_final_heal_also_repairs_what_no_active_fault_has_recorded() {
 fn a_final_heal_that_leaves_a_link_cut_is_indeterminate() {
     let mut cluster = TestCluster::new(2).with(Flaw::OpenIgnored);
     let (_, _) = injected(&mut cluster, "partition-one-way", &[1]);
-    let receipt = heal::everything(&mut cluster).expect("nothing is refused");
+    let receipt = heal::everything(&mut cluster, &[].into()).expect("nothing is refused");
     assert_outcome(&receipt, Outcome::Indeterminate, "probe n1→n2: no probe arrived");
 }

@@ -68,7 +68,7 @@ fn a_change_of_version_is_proven_by_the_new_process() {
         let mut cluster = TestCluster::new(2).with(flaw);
         let (_, mut active) = injected(&mut cluster, "change-version", &[2]);
         assert_eq!(cluster.states(), "n1 up, n2 down");
-        assert_outcome(&healed(&mut cluster, "change-version", &mut active), outcome, seen);
+        assert_outcome(&healed(&mut cluster, &mut active), outcome, seen);
         assert_eq!(cluster.states(), "n1 up, n2 up");
     }
 }
@@ -94,7 +94,7 @@ fn all_nodes_start_again_only_if_the_restoration_succeeds() {
         let (_, mut active) = injected(&mut cluster, "lose-majority", &[1, 3]);
         assert_eq!(cluster.states(), "n1 down, n2 up, n3 down");
         cluster.flaw = flaw;
-        assert_outcome(&healed(&mut cluster, "lose-majority", &mut active), outcome, "n2 restoration");
+        assert_outcome(&healed(&mut cluster, &mut active), outcome, "n2 restoration");
         assert_eq!(cluster.states(), states);
     }
 }

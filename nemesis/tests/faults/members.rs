@@ -2,7 +2,7 @@
 
 use checkers::history::{NodeId, Outcome};
 use nemesis::cluster::{Processes, Suffrage};
-use nemesis::faults::{FaultError, heal};
+use nemesis::faults::{FaultError, Needs, heal};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, healed_with_others, inject, injected};
@@ -23,7 +23,7 @@ fn a_node_dies_at_its_failpoint_and_is_started_again() {
     assert_outcome(&receipt, Outcome::Installed, "armed to crash at ");
     assert_outcome(&receipt, Outcome::Installed, "ended");
     assert_eq!(cluster.states(), "n1 up, n2 down");
-    let receipt = healed(&mut cluster, "crash-at", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "started at tick");
     assert_eq!(cluster.states(), "n1 up, n2 up");
     assert!(active.is_empty());
@@ -50,9 +50,15 @@ fn if_the_drawn_failpoint_is_not_reached_any_other_is_used() {
 fn a_system_without_the_required_capability_is_an_error() {
     let mut cluster = TestCluster::new(3);
     cluster.has_system = false;
-    assert!(matches!(inject(&mut cluster, "crash-at", &[1]).0, Err(FaultError::NoFailpoints)));
+    assert!(matches!(
+        inject(&mut cluster, "crash-at", &[1]).0,
+        Err(FaultError::Unsupported(Needs::Failpoints))
+    ));
     for fault in ["remove-member", "transfer-leadership", "wipe"] {
-        assert!(matches!(inject(&mut cluster, fault, &[1]).0, Err(FaultError::NoMembership)), "{fault}");
+        assert!(
+            matches!(inject(&mut cluster, fault, &[1]).0, Err(FaultError::Unsupported(Needs::Membership))),
+            "{fault}"
+        );
     }
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 up");
 }
@@ -66,17 +72,17 @@ fn a_member_is_removed_while_it_runs_and_has_its_vote_again_after_the_heal() {
     assert_eq!((members(&cluster).as_str(), cluster.pid(NodeId(2))), ("n1 n3", before));
 
     let other = active.clone();
-    let receipt = healed_with_others(&mut cluster, "remove-member", &mut active.clone(), &other);
+    let receipt = healed_with_others(&mut cluster, &mut active.clone(), &other);
     assert_outcome(&receipt, Outcome::Installed, "stays removed because of another fault");
     assert_eq!(members(&cluster), "n1 n3");
 
     let (_, mut cut) = injected(&mut cluster, "partition", &[3]);
-    let receipt = healed_with_others(&mut cluster, "remove-member", &mut active.clone(), &cut);
+    let receipt = healed_with_others(&mut cluster, &mut active.clone(), &cut);
     assert_outcome(&receipt, Outcome::Installed, "becomes a voter again in the final heal");
     assert_eq!(members(&cluster), "n1 n3");
-    healed(&mut cluster, "partition", &mut cut);
+    healed(&mut cluster, &mut cut);
 
-    let receipt = healed(&mut cluster, "remove-member", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "n2 members reported by n1 n2 n3: n1 n2 n3");
     assert_eq!(members(&cluster), "n1 n2 n3");
     assert!(active.is_empty());
@@ -88,8 +94,8 @@ fn a_removed_node_is_not_asked_for_the_members() {
     let (_, mut first) = injected(&mut cluster, "remove-member", &[1]);
     let (receipt, mut second) = injected(&mut cluster, "remove-member", &[3]);
     assert_outcome(&receipt, Outcome::Installed, "n3 members reported by n2 n4 n5: n2 n4 n5");
-    healed(&mut cluster, "remove-member", &mut second);
-    let receipt = healed(&mut cluster, "remove-member", &mut first);
+    healed(&mut cluster, &mut second);
+    let receipt = healed(&mut cluster, &mut first);
     assert_outcome(&receipt, Outcome::Installed, "n1 members reported by n1 n2 n3 n4 n5: n1 n2 n3 n4 n5");
 }
 
@@ -102,7 +108,7 @@ fn members_that_do_not_change_are_detected() {
     let mut cluster = TestCluster::new(3);
     let (_, mut active) = injected(&mut cluster, "remove-member", &[2]);
     cluster.flaw = Flaw::MembersFixed;
-    let receipt = healed(&mut cluster, "remove-member", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "not applied within 10000 ms; n1: n1 n3; ");
 }
 
@@ -112,7 +118,7 @@ fn the_final_heal_gives_removed_members_their_vote_back() {
     cluster.members.insert(NodeId(2), Suffrage::Learner);
     cluster.members.remove(&NodeId(3));
     let removed = [NodeId(2), NodeId(3)].into();
-    let receipt = heal::everything_and_members(&mut cluster, &removed).expect("nothing is refused");
+    let receipt = heal::everything(&mut cluster, &removed).expect("nothing is refused");
     assert_outcome(&receipt, Outcome::Installed, "n3 members reported by n1 n2 n3: n1 n2 n3");
 }
 
@@ -122,7 +128,7 @@ fn nodes_that_did_not_receive_their_removal_get_their_vote_back() {
     cluster.members.remove(&NodeId(1));
     cluster.members.remove(&NodeId(2));
     let removed = [NodeId(1), NodeId(2)].into();
-    let receipt = heal::everything_and_members(&mut cluster, &removed).expect("nothing is refused");
+    let receipt = heal::everything(&mut cluster, &removed).expect("nothing is refused");
     assert_outcome(&receipt, Outcome::Installed, "n2 members reported by n1 n2 n3 n4 n5: n1 n2 n3 n4 n5");
 }
 
@@ -181,7 +187,7 @@ fn a_wiped_node_is_removed_and_becomes_a_member_again() {
     assert_outcome(&receipt, Outcome::Installed, "n3 waitid: signal 9 (SIGKILL)");
     assert_eq!((members(&cluster).as_str(), &cluster.wiped), ("n1 n2", &vec![NodeId(3)]));
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 down");
-    healed(&mut cluster, "wipe", &mut active);
+    healed(&mut cluster, &mut active);
     assert_eq!(members(&cluster), "n1 n2 n3");
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 up");
 }

@@ -20,14 +20,14 @@ fn kill_takes_down_exactly_the_targets_and_heal_starts_them() {
     assert_outcome(&receipt, Outcome::Installed, &format!("n2 /proc/{before}/stat: ended"));
     assert_eq!(cluster.states(), "n1 up, n2 down, n3 up");
 
-    let receipt = healed(&mut cluster, "kill", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     let after = cluster.pid(NodeId(2)).expect("n2 is up again");
     assert_outcome(&receipt, Outcome::Installed, &format!("n2 /proc/{after}/stat: state "));
     assert_outcome(&receipt, Outcome::Installed, &format!("before: pid {before}, tick "));
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 up");
 
     assert!(active.is_empty());
-    healed(&mut cluster, "kill", &mut active);
+    healed(&mut cluster, &mut active);
     assert_eq!(cluster.pid(NodeId(2)), Some(after), "healing twice starts nothing twice");
 }
 
@@ -36,7 +36,7 @@ fn a_kill_that_does_nothing_is_indeterminate() {
     let mut cluster = TestCluster::new(1).with(Flaw::KillIgnored);
     let (receipt, mut active) = injected(&mut cluster, "kill", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "still running, state ");
-    let receipt = healed(&mut cluster, "kill", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "started at tick ");
 }
 
@@ -45,7 +45,7 @@ fn a_start_that_does_nothing_is_indeterminate() {
     let mut cluster = TestCluster::new(1);
     let (_, mut active) = injected(&mut cluster, "kill", &[1]);
     cluster.flaw = Flaw::StartIgnored;
-    let receipt = healed(&mut cluster, "kill", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "n1 processes: not running after its start");
 }
 
@@ -66,7 +66,7 @@ fn a_refused_kill_is_still_recorded_as_active() {
     let mut cluster = TestCluster::new(1).with(Flaw::KillRefused);
     let (result, active) = inject(&mut cluster, "kill", &[1]);
     let error = result.expect_err("EPERM");
-    assert!(error.is_trouble());
+    assert!(error.is_fatal());
     assert!(error.to_string().starts_with("failed to kill n1: "), "{error}");
     assert!(active.killed.contains_key(&NodeId(1)));
 }
@@ -75,8 +75,8 @@ fn a_refused_kill_is_still_recorded_as_active() {
 fn a_node_that_died_just_before_its_kill_is_not_an_error_of_harness() {
     let mut cluster = TestCluster::new(1).with(Flaw::KillTooLate);
     let (result, mut active) = inject(&mut cluster, "kill", &[1]);
-    assert!(!result.expect_err("it is down").is_trouble());
-    healed(&mut cluster, "kill", &mut active);
+    assert!(!result.expect_err("it is down").is_fatal());
+    healed(&mut cluster, &mut active);
     assert_eq!(cluster.states(), "n1 up");
 }
 
@@ -92,7 +92,7 @@ fn pause_stops_exactly_the_targets_and_heal_resumes_them() {
     );
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 paused");
 
-    let receipt = healed(&mut cluster, "pause", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "state T, 0 ticks of CPU time while paused");
     assert_outcome(&receipt, Outcome::Installed, "0 of 1 threads in state T after SIGCONT");
     assert_eq!(cluster.states(), "n1 up, n2 up, n3 up");
@@ -107,7 +107,7 @@ fn pause_stops_every_thread() {
     eventually("it has two threads", || proc::threads(pid).expect("/proc is readable").len() == 2);
     let (receipt, mut active) = injected(&mut cluster, "pause", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "2 of 2 threads in state T");
-    let receipt = healed(&mut cluster, "pause", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "0 of 2 threads in state T after SIGCONT");
 }
 
@@ -116,7 +116,7 @@ fn a_pause_that_does_nothing_is_indeterminate() {
     let mut cluster = TestCluster::new(1).with(Flaw::PauseIgnored);
     let (receipt, mut active) = injected(&mut cluster, "pause", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "0 of 1 threads in state T");
-    healed(&mut cluster, "pause", &mut active);
+    healed(&mut cluster, &mut active);
     assert_eq!(cluster.states(), "n1 up");
 }
 
@@ -125,7 +125,7 @@ fn a_resume_that_does_nothing_is_indeterminate() {
     let mut cluster = TestCluster::new(1);
     let (_, mut active) = injected(&mut cluster, "pause", &[1]);
     cluster.flaw = Flaw::ResumeIgnored;
-    let receipt = healed(&mut cluster, "pause", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "1 of 1 threads in state T after SIGCONT");
 }
 
@@ -143,7 +143,7 @@ fn a_pause_that_was_interrupted_is_detected_at_the_heal() {
     cluster.signal(NodeId(1), Signal::SIGSTOP);
     eventually("n1 is stopped again", || cluster.states() == "n1 paused");
 
-    let receipt = healed(&mut cluster, "pause", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "ticks of CPU time while paused");
 }
 
@@ -166,13 +166,13 @@ fn a_paused_node_can_be_killed_and_both_heal_in_any_order() {
         let (receipt, mut killed) = injected(&mut cluster, "kill", &[1]);
         assert_outcome(&receipt, Outcome::Installed, "ended");
         if kill_heals_first {
-            healed(&mut cluster, "kill", &mut killed);
-            let receipt = healed(&mut cluster, "pause", &mut paused);
+            healed(&mut cluster, &mut killed);
+            let receipt = healed(&mut cluster, &mut paused);
             assert_outcome(&receipt, Outcome::Installed, "n1 processes: was restarted and has a new process");
         } else {
-            let receipt = healed(&mut cluster, "pause", &mut paused);
+            let receipt = healed(&mut cluster, &mut paused);
             assert_outcome(&receipt, Outcome::Installed, "n1 processes: down; nothing to resume");
-            healed(&mut cluster, "kill", &mut killed);
+            healed(&mut cluster, &mut killed);
         }
         assert_eq!(cluster.states(), "n1 up");
     }
@@ -183,10 +183,10 @@ fn a_node_stays_paused_for_the_other_fault() {
     let mut cluster = TestCluster::new(1);
     let (_, mut first) = injected(&mut cluster, "pause", &[1]);
     let mut second = first.clone();
-    let receipt = healed_with_others(&mut cluster, "pause", &mut first, &second);
+    let receipt = healed_with_others(&mut cluster, &mut first, &second);
     assert_outcome(&receipt, Outcome::Installed, "n1 nemesis: stays paused because of another fault");
     assert_eq!(cluster.states(), "n1 paused");
-    healed(&mut cluster, "pause", &mut second);
+    healed(&mut cluster, &mut second);
     assert_eq!(cluster.states(), "n1 up");
 }
 
@@ -207,7 +207,7 @@ fn a_storm_restarts_exactly_the_targets_and_leaves_them_running() {
     let second = cluster.pid(NodeId(2));
     assert!(second.is_some() && second != first);
     pulse(&mut cluster, &mut active, 3);
-    let receipt = healed(&mut cluster, "restart-storm", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "restarts: 4, not confirmed: 0");
     assert!(active.is_empty());
     assert_eq!((cluster.states().as_str(), cluster.pid(NodeId(1))), ("n1 up, n2 up", other));
@@ -219,7 +219,7 @@ fn a_storm_that_restarts_nothing_is_indeterminate() {
     let (_, mut active) = injected(&mut cluster, "restart-storm", &[1]);
     cluster.flaw = Flaw::KillIgnored;
     pulse(&mut cluster, &mut active, 2);
-    let receipt = healed(&mut cluster, "restart-storm", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "not confirmed: 2");
 
     let mut cluster = TestCluster::new(1).with(Flaw::KillIgnored);
@@ -234,10 +234,10 @@ fn a_storm_does_not_start_a_node_that_another_fault_has_killed() {
     let (_, mut killed) = injected(&mut cluster, "kill", &[1]);
     pulse(&mut cluster, &mut storm, 1);
     assert_eq!(cluster.states(), "n1 down");
-    let receipt = healed_with_others(&mut cluster, "restart-storm", &mut storm, &killed);
+    let receipt = healed_with_others(&mut cluster, &mut storm, &killed);
     assert_outcome(&receipt, Outcome::Installed, "stays down because of another fault");
     assert_eq!(cluster.states(), "n1 down");
-    healed(&mut cluster, "kill", &mut killed);
+    healed(&mut cluster, &mut killed);
     assert_eq!(cluster.states(), "n1 up");
 }
 
@@ -256,7 +256,7 @@ fn slow_reduces_the_processor_time_of_exactly_the_targets() {
     let (fast, slow) = (ticks(&cluster, 1) - before.0, ticks(&cluster, 2) - before.1);
     assert!(slow < fast, "n2 used {slow} ticks, n1 {fast}");
 
-    let receipt = healed(&mut cluster, "slow", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "0 of 1 threads in state T after SIGCONT");
     assert!(active.is_empty());
     let pid = cluster.pid(NodeId(2)).expect("it is up");
@@ -273,14 +273,14 @@ fn a_node_that_is_not_slowed_or_not_resumed_is_indeterminate() {
     let mut cluster = TestCluster::running(1, Program::Busy);
     let (_, mut active) = injected(&mut cluster, "slow", &[1]);
     active.slowed[&NodeId(1)].throttle.end();
-    let receipt = healed(&mut cluster, "slow", &mut active.clone());
+    let receipt = healed(&mut cluster, &mut active.clone());
     assert_outcome(&receipt, Outcome::Indeterminate, "stopped in 0 of ");
     cluster.signal(NodeId(1), Signal::SIGSTOP);
     // The process stops only when the kernel next schedules it.
     let pid = cluster.pid(NodeId(1)).expect("it is up");
     let stat = || proc::stat(pid).expect("/proc is readable").expect("it is alive");
     eventually("SIGSTOP stops it", || stat().is_stopped());
-    let receipt = healed(&mut cluster, "slow", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "should run for ");
     assert_eq!(cluster.states(), "n1 up");
 }
@@ -290,8 +290,8 @@ fn a_slowed_node_can_be_killed() {
     let mut cluster = TestCluster::new(1);
     let (_, mut slowed) = injected(&mut cluster, "slow", &[1]);
     let (_, mut killed) = injected(&mut cluster, "kill", &[1]);
-    healed(&mut cluster, "kill", &mut killed);
-    let receipt = healed(&mut cluster, "slow", &mut slowed);
+    healed(&mut cluster, &mut killed);
+    let receipt = healed(&mut cluster, &mut slowed);
     assert_outcome(&receipt, Outcome::Installed, "is down, or was restarted and has a new process");
     assert_eq!(cluster.states(), "n1 up");
 }
@@ -301,11 +301,11 @@ fn process_faults_need_no_switch_and_partitions_need_one() {
     let mut cluster = TestCluster::new(2);
     (cluster.has_switch, cluster.has_system) = (false, false);
     for fault in nemesis::faults::FAULTS {
-        let needs = fault.needs();
-        assert_eq!(needs.are_met_by(&mut cluster), needs == Needs::Processes, "{}", fault.name());
+        let needs = fault.needs;
+        assert_eq!(needs.are_met_by(&mut cluster), needs == Needs::Processes, "{}", fault.name);
     }
     let (result, active): (_, ActiveFault) = inject(&mut cluster, "partition", &[1]);
-    assert!(matches!(result, Err(FaultError::NoSwitch)));
+    assert!(matches!(result, Err(FaultError::Unsupported(Needs::Links))));
     assert!(active.is_empty());
 }
 
@@ -315,13 +315,13 @@ fn clients_stay_paused_until_the_last_fault_is_healed() {
     let (receipt, mut active) = injected(&mut cluster, "pause-clients", &[2]);
     assert_outcome(&receipt, Outcome::Installed, "n2 switch counters harness→n2: no packet for 80ms");
     let other = active.clone();
-    healed_with_others(&mut cluster, "pause-clients", &mut active.clone(), &other);
+    healed_with_others(&mut cluster, &mut active.clone(), &other);
     assert_eq!(cluster.paused_clients, [NodeId(2)].into());
-    healed(&mut cluster, "pause-clients", &mut active);
+    healed(&mut cluster, &mut active);
     assert!(cluster.paused_clients.is_empty() && active.is_empty());
 
     injected(&mut cluster, "pause-clients", &[1, 3]);
-    heal::everything(&mut cluster).expect("nothing is refused");
+    heal::everything(&mut cluster, &[].into()).expect("nothing is refused");
     assert!(cluster.paused_clients.is_empty());
 }
 

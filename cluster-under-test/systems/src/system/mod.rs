@@ -147,7 +147,7 @@ pub struct Facts {
     pub version_changes: VersionChanges,
     /// Returns the reason why a fault is opt-in for this system: this system is known not to tolerate the fault,
     /// although other systems do. The harness injects an opt-in fault only if the user names the fault.
-    pub opt_in_reason: fn(&dyn Fault) -> Option<&'static str>,
+    pub opt_in_reason: fn(&Fault) -> Option<&'static str>,
     /// The faults that the harness never injects into this system, not even if the user names them. The system cannot
     /// recover from an excluded fault without an operator. Each key is the name of a fault, and its value is the reason
     /// for the exclusion.

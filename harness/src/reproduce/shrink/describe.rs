@@ -41,7 +41,7 @@ fn describe_step(step: &Step) -> String {
         Some(until) => format!(", then until {} (up to {} ms)", until.when, until.within_ms),
     };
     let params = if step.params.is_empty() { String::new() } else { format!(" ({})", step.params) };
-    let about = faults::find(&step.fault).map(|fault| format!(": {}", fault.about())).unwrap_or_default();
+    let about = faults::find(&step.fault).map(|fault| format!(": {}", fault.about)).unwrap_or_default();
     format!(
         "at {:.1} s{waits}, {}{params} of {} for {:.1} s{until}{about}",
         step.at_ms as f64 / 1000.0,

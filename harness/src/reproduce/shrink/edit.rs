@@ -143,7 +143,7 @@ fn fewer_nodes(plan: &Plan) -> Vec<Edit> {
     let sizes: &[u16] = if plan.nodes > 3 { &[3, 5, 7] } else { &[1] };
     let fitted = |nodes: u16| {
         let steps = plan.schedule.steps.iter().map(|step| {
-            let is_enough = faults::find(&step.fault).is_ok_and(|fault| fault.nodes_min() <= nodes);
+            let is_enough = faults::find(&step.fault).is_ok_and(|fault| fault.nodes_min <= nodes);
             let target = fit(&step.target, plan.nodes, nodes).filter(|_| is_enough)?;
             Some(Step { target, ..step.clone() })
         });

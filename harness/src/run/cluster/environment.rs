@@ -156,7 +156,7 @@ impl Cluster {
 /// Creates one clock per node if the plan contains clock faults. Otherwise returns an empty map, so that the run has no
 /// overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
-    let Some(mut level) = nemesis::faults::clocks_needed_by(&plan.schedule) else {
+    let Some(mut level) = plan.schedule.clock_level() else {
         return Ok(BTreeMap::new());
     };
     if plan.described.is_some() && nemesis::clock::test(Level::Waits).is_ok() {

@@ -72,7 +72,7 @@ impl Planner {
     /// The names of the faults that the search can use.
     fn faults(&self) -> impl Iterator<Item = &str> {
         let names = self.base.faults.iter().map(|choice| choice.fault.as_str());
-        names.filter(|name| faults::find(name).is_ok_and(|fault| fault.nodes_min() <= self.base.nodes))
+        names.filter(|name| faults::find(name).is_ok_and(|fault| fault.nodes_min <= self.base.nodes))
     }
 
     fn pairs(&self) -> Vec<[&str; 2]> {

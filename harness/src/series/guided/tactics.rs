@@ -62,10 +62,10 @@ impl Planner {
         let crashes = self
             .faults()
             .filter_map(|name| faults::find(name).ok())
-            .filter(|fault| fault.takes_down() && fault.targets().contains(&Target::All));
+            .filter(|fault| fault.takes_down && fault.targets.contains(&Target::All));
         let fault = least(
             crashes.collect(),
-            |fault| (coverage.times(Kind::Faults, fault.name()), !fault.loses_unsynced()),
+            |fault| (coverage.times(Kind::Faults, fault.name), !fault.loses_unsynced),
             rng,
         )?;
         Some(self.with_faults(vec![Choice { target: Some(Target::All), ..Choice::any(fault) }], rng))

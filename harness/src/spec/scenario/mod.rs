@@ -306,8 +306,8 @@ impl Scenario {
         let schedule = Schedule { roles: self.roles.clone(), steps: self.steps.clone() };
         schedule.check(usize::from(nodes)).map_err(|error| refused(error.to_string()))?;
         for fault in self.steps.iter().filter_map(|step| faults::find(&step.fault).ok()) {
-            if nodes < fault.nodes_min() {
-                return Err(refused(format!("{} needs at least {} nodes", fault.name(), fault.nodes_min())));
+            if nodes < fault.nodes_min {
+                return Err(refused(format!("{} needs at least {} nodes", fault.name, fault.nodes_min)));
             }
         }
         schedule.check_fits(time_limit).map_err(|error| {

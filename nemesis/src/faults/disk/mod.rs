@@ -15,50 +15,44 @@
 //! disk. A power loss is verified by comparing the files of a node before and after the power loss. During a power
 //! loss, no process is running that could change the files of the node.
 
-mod broken;
-mod power;
-mod rules;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use checkers::history::{NodeId, Receipt};
+use checkers::history::NodeId;
+use checkers::history::Source::{Nemesis, Processes};
 
-use super::FaultError;
-use super::kill::start;
+use super::context::FaultContext;
+use super::error::{FaultError, FaultResult};
+use super::process::kill::start;
 use super::process::running;
-use super::proof::Proof;
+use super::{Fault, Needs, Param, Params, Range};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::disk::{FaultyDisk, FileState, Mode};
-use crate::faults::{Param, Params, Range};
-use crate::os::proc::Identity;
+use crate::disk::{Action, FaultyDisk, FileState, Mode, Operation, Pattern, Rule, RuleId};
 use crate::target::Target;
 
-pub(super) use rules::require_sound;
+pub(super) mod broken;
+pub(super) mod power;
+pub(super) mod rules;
 
-pub(super) const POWER_LOSS: power::PowerFault = power::POWER_LOSS;
-pub(super) const TORN_WRITE: power::PowerFault = power::TORN_WRITE;
-pub(super) const DISK_CRASH: power::PowerFault = power::DISK_CRASH;
-pub(super) const DISK_EIO: rules::RuleFault = rules::DISK_EIO;
-pub(super) const FSYNC_ERROR: rules::RuleFault = rules::FSYNC_ERROR;
-pub(super) const DISK_FULL: rules::RuleFault = rules::DISK_FULL;
-pub(super) const SLOW_FSYNC: rules::RuleFault = rules::SLOW_FSYNC;
-pub(super) const LOST_WRITE: broken::LostWrite = broken::LostWrite;
-pub(super) const BIT_FLIP: broken::BitFlip = broken::BitFlip;
-
-/// The leader is the first target, because it has the newest entries.
-const TARGETS: &[Target] = &[Target::Leader, Target::One, Target::Minority];
+/// The defaults of the disk faults. The leader is the first target, because it has the newest entries.
+const DISK: Fault = Fault {
+    targets: &[Target::Leader, Target::One, Target::Minority],
+    takes_down: true,
+    ..Fault::on(Needs::Disks)
+};
 
 const PATH: Param = Param {
     name: "path",
     about: "the files: a pattern with * and ? for the file name or, if it contains a slash, for the path in the data directory",
     range: Range::Text(&["*"]),
 };
+
 const NTH: Param = Param {
     name: "nth",
     about: "the number of the first matching operation that is affected, counted from the injection",
     range: Range::Number { min: 1, max: 1_000_000, usual: &[1, 2, 7] },
 };
+
 const MODE: Param = Param {
     name: "mode",
     about: "ext4: any fsync makes file names durable; strict: only an fsync of their directory does, as POSIX permits",
@@ -71,85 +65,53 @@ fn mode(params: &Params) -> Mode {
     if params.word("mode") == "strict" { Mode::Strict } else { Mode::Ext4 }
 }
 
-/// The number of matching operations before the first operation that the fault affects.
-fn skip(params: &Params) -> u64 {
-    u64::try_from(params.number("nth") - 1).expect("the range of the parameter begins with 1")
+/// A rule that affects every such operation on the files that the parameter [`PATH`] selects.
+fn always(params: &Params, operation: Operation, action: Action) -> Rule {
+    let path = Pattern::new(params.word(PATH.name));
+    Rule { operations: vec![operation], path, skip: 0, times: None, percent: 100, action, seed: 0 }
 }
 
-fn disk(cluster: &mut dyn Cluster, node: NodeId) -> Result<Arc<dyn FaultyDisk>, FaultError> {
-    Ok(cluster.disks().ok_or(FaultError::NoDisks)?.disk(node))
+/// Like [`always`], but the rule begins with the operation that the parameter [`NTH`] selects.
+fn from_nth(params: &Params, operation: Operation, action: Action, times: Option<u64>) -> Rule {
+    Rule { skip: params.get::<u64>(NTH.name) - 1, times, ..always(params, operation, action) }
 }
 
-/// Heals any disk fault. Removes the rules, flips the bits back, and then starts the nodes that are down.
-fn heal(
-    cluster: &mut dyn Cluster,
-    active: &mut ActiveFault,
-    others: &ActiveFault,
-) -> Result<Receipt, FaultError> {
-    let mut proof = Proof::default();
-    let nodes = nodes_of(active);
-    rules::disarm(cluster, active, others, &mut proof)?;
-    broken::flip_back(cluster, active, &mut proof)?;
-    let mut first_error = None;
-    for node in nodes {
-        let killed = active.killed.get(&node).copied();
-        if others.killed.contains_key(&node) {
-            proof.note("nemesis", Some(node), "stays down because of another fault");
-            active.killed.remove(&node);
-        } else {
-            match revive(cluster, node, killed, &mut proof) {
-                Ok(()) => {
-                    active.killed.remove(&node);
-                }
-                // After an error, the other nodes must still be started.
-                Err(error) => {
-                    first_error.get_or_insert(error);
-                }
-            }
-        }
-    }
-    first_error.map_or(Ok(proof.receipt()), Err)
+fn operation(params: &Params) -> Operation {
+    Operation::find(params.word("operation")).expect("the parameter takes only operations")
 }
 
-fn nodes_of(active: &ActiveFault) -> BTreeSet<NodeId> {
-    let rules = active.disk_rules.keys().map(|&(node, _)| node);
-    let flips = active.flips.iter().map(|flip| flip.node);
-    active.killed.keys().copied().chain(rules).chain(flips).collect()
+fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDisk>> {
+    Ok(cluster.disks().ok_or(Needs::Disks)?.disk(node))
 }
 
-/// Starts a node that was killed, or that stopped by itself because of the disk fault.
-fn revive(
-    cluster: &mut dyn Cluster,
-    node: NodeId,
-    killed: Option<Identity>,
-    proof: &mut Proof,
-) -> Result<(), FaultError> {
-    match (killed, running(cluster, node)?) {
-        (None, Some(_)) => proof.note("processes", Some(node), "kept running"),
-        (None, None) => {
-            proof.note("processes", Some(node), "had stopped by itself");
-            start(cluster, node, None, proof)?;
-        }
-        (Some(_), _) => start(cluster, node, killed, proof)?,
-    }
-    Ok(())
-}
-
-/// Kills a node if it is running. A node that is already down is not an error, because a power loss can still discard
-/// its unsynced data.
-fn kill(
-    cluster: &mut dyn Cluster,
-    node: NodeId,
-    active: &mut ActiveFault,
-    proof: &mut Proof,
-) -> Result<(), FaultError> {
-    let Some((pid, stat)) = running(cluster, node)? else {
-        proof.note("processes", Some(node), "already down");
-        return Ok(());
+/// Arms a rule on the disk of each node, and records it for the heal.
+fn arm(cx: &mut FaultContext<'_>, nodes: &[NodeId], rule: &Rule) -> FaultResult<Vec<(NodeId, RuleId)>> {
+    let arm = |&node: &NodeId| {
+        let id = disk(cx.cluster, node)?.arm(rule.clone());
+        cx.active.disk_rules.insert((node, id), rule.path.clone());
+        Ok((node, id))
     };
-    let identity = Identity { pid, start_ticks: stat.start_ticks };
-    active.killed.insert(node, identity);
-    super::kill::kill(cluster, node, identity, proof)
+    nodes.iter().map(arm).collect()
+}
+
+/// Removes the rules, flips the bits back, and starts the nodes that stopped by themselves because of the fault.
+pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    let nodes = cx.active.effect().faulty_disk;
+    rules::disarm(cx, others)?;
+    broken::flip_back(cx)?;
+    let mut started = Ok(());
+    for node in nodes {
+        if others.killed.contains_key(&node) {
+            cx.proof.note(Nemesis.saw("stays down because of another fault").on(node));
+        } else if running(cx.cluster, node)?.is_some() {
+            cx.proof.note(Processes.saw("kept running").on(node));
+        } else if !cx.active.killed.contains_key(&node) {
+            cx.proof.note(Processes.saw("had stopped by itself").on(node));
+            // After an error, the other nodes must still be started.
+            started = started.and(start(cx, node, None));
+        }
+    }
+    started
 }
 
 /// The size and hash of each file of a node, by path; `None` for files that do not exist. A child process reads the
@@ -158,10 +120,10 @@ type View = BTreeMap<String, Option<FileState>>;
 
 /// Reads all existing files, and all files of an earlier view. The result contains `None` for files that no longer
 /// exist.
-fn look(disk: &dyn FaultyDisk, node: NodeId, earlier: &View) -> Result<View, FaultError> {
+fn look(disk: &dyn FaultyDisk, node: NodeId, earlier: &View) -> FaultResult<View> {
     let mut paths = disk.files().into_keys().collect::<Vec<_>>();
     paths.extend(earlier.keys().filter(|path| !paths.contains(path)).cloned().collect::<Vec<_>>());
-    let seen = disk.look(&paths).map_err(|source| FaultError::Disk { node, source })?;
+    let seen = disk.look(&paths).map_err(FaultError::examining(Needs::Disks, node))?;
     Ok(paths.into_iter().zip(seen).collect())
 }
 

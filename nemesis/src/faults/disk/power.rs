@@ -12,101 +12,79 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Receipt};
+use checkers::history::NodeId;
+use checkers::history::Source::{DiskJournal, DiskLoss, Mount};
 
-use super::{MODE, NTH, PATH, View, changes, disk, kill, look, mode, skip};
+use super::{DISK, MODE, NTH, PATH, View, arm, changes, disk, from_nth, look, mode, operation};
 use crate::Rng;
-use crate::cluster::{ActiveFault, Cluster};
-use crate::disk::{Action, Losses, Mode, Operation, Pattern, Rule, Unsynced};
-use crate::faults::proof::Proof;
-use crate::faults::wait::wait_for;
-use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs, Param, Params, Range};
+use crate::cluster::Cluster;
+use crate::disk::{Action, Losses, Mode, Operation, Rule, Unsynced};
+use crate::faults::context::FaultContext;
+use crate::faults::error::FaultResult;
+use crate::faults::process::kill::kill;
+use crate::faults::{Fault, Mechanism, Param, Params, Range};
 use crate::target::Target;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
 /// files are renamed only with snapshots, which are several seconds apart.
 const OPERATION_WITHIN: Duration = Duration::from_secs(3);
+
 const POLL: Duration = Duration::from_millis(2);
 
-/// A fault that kills nodes and may discard their unsynced data.
-pub(in crate::faults) struct PowerFault {
-    name: &'static str,
-    about: &'static str,
-    params: &'static [Param],
-    targets: &'static [Target],
-    moment: Option<fn(&Params) -> Moment>,
-    unsynced: fn(&Params) -> Loss,
-}
-
-/// The operation before which a node is killed.
-struct Moment {
-    operation: Operation,
-    path: Pattern,
-    skip: u64,
-}
-
-impl Moment {
-    /// The rule that freezes the disk at this moment.
-    fn freeze(&self) -> Rule {
-        Rule {
-            operations: vec![self.operation],
-            path: self.path.clone(),
-            skip: self.skip,
-            times: Some(1),
-            percent: 100,
-            action: Action::Freeze,
-            seed: 0,
-        }
-    }
-}
-
-/// The data that is lost.
-#[derive(Clone, Copy)]
-struct Loss {
-    mode: Mode,
+/// How the power of the targets is cut.
+pub(in crate::faults) struct PowerCut {
+    /// The rule that freezes the disk before the operation at which a node is killed; `None` to kill it at once.
+    pub(in crate::faults) freeze: Option<Rule>,
+    pub(in crate::faults) mode: Mode,
     /// What happens to unsynced data; `None` if it is kept, as with a kill.
-    unsynced: Option<Unsynced>,
+    pub(in crate::faults) unsynced: Option<Unsynced>,
 }
 
-pub(super) const POWER_LOSS: PowerFault = PowerFault {
+/// The defaults of the faults that cut the power before a chosen operation.
+const BEFORE_OPERATION: Fault = Fault {
+    targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
+    waits_for_writes: true,
+    loses_unsynced: true,
+    ..DISK
+};
+
+pub(crate) const POWER_LOSS: Fault = Fault {
     name: "power-loss",
     about: "kill the target nodes and discard their unsynced data, as in a power loss, then restart them",
     params: &[MODE],
     targets: &[Target::Majority, Target::Leader, Target::One, Target::All],
-    moment: None,
-    unsynced: |params| Loss { mode: mode(params), unsynced: Some(Unsynced::Lost) },
+    loses_unsynced: true,
+    mechanism: Mechanism::CutPower(|params| PowerCut {
+        freeze: None,
+        mode: mode(params),
+        unsynced: Some(Unsynced::Lost),
+    }),
+    ..DISK
 };
 
-pub(super) const TORN_WRITE: PowerFault = PowerFault {
+pub(crate) const TORN_WRITE: Fault = Fault {
     name: "torn-write",
     about: "cut the power of the target nodes during a sync, so that only parts of the unsynced data reach the disk",
     params: &[MODE, PATH, NTH, SURVIVE, UNIT],
-    targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
-    moment: Some(|params| moment(Operation::Fsync, params)),
-    unsynced: |params| {
-        let survive_percent = u8::try_from(params.number("survive_percent")).expect("it is at most 100");
-        let unsynced = match params.word("unit") {
+    mechanism: Mechanism::CutPower(|params| {
+        let survive_percent = params.get(SURVIVE.name);
+        let unsynced = match params.word(UNIT.name) {
             "page" => Unsynced::TornPages { survive_percent },
             _ => Unsynced::TornSectors { survive_percent },
         };
-        Loss { mode: mode(params), unsynced: Some(unsynced) }
-    },
+        before(Operation::Fsync, params, Some(unsynced))
+    }),
+    ..BEFORE_OPERATION
 };
 
-pub(super) const DISK_CRASH: PowerFault = PowerFault {
+pub(crate) const DISK_CRASH: Fault = Fault {
     name: "disk-crash",
     about: "kill the target nodes just before a chosen disk operation, with or without losing unsynced data",
     params: &[MODE, PATH, OPERATION, NTH, UNSYNCED],
-    targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
-    moment: Some(|params| {
-        let operation =
-            Operation::find(params.word("operation")).expect("the parameter takes only operations");
-        moment(operation, params)
+    mechanism: Mechanism::CutPower(|params| {
+        before(operation(params), params, params.has_word(UNSYNCED.name, "lost").then_some(Unsynced::Lost))
     }),
-    unsynced: |params| {
-        let unsynced = (params.word("unsynced") == "lost").then_some(Unsynced::Lost);
-        Loss { mode: mode(params), unsynced }
-    },
+    ..BEFORE_OPERATION
 };
 
 const SURVIVE: Param = Param {
@@ -114,11 +92,13 @@ const SURVIVE: Param = Param {
     about: "the probability with which each unsynced unit reaches the disk",
     range: Range::Number { min: 0, max: 100, usual: &[20, 50, 80] },
 };
+
 const UNIT: Param = Param {
     name: "unit",
     about: "the unit that is written completely or not at all: a page of 4096 bytes or a sector of 512 bytes",
     range: Range::Word(&["page", "sector"]),
 };
+
 const OPERATION: Param = Param {
     name: "operation",
     about: "the operation before which the node is killed",
@@ -128,171 +108,80 @@ const OPERATION: Param = Param {
         usual: &["write", "fsync"],
     },
 };
+
 const UNSYNCED: Param = Param {
     name: "unsynced",
     about: "lost: unsynced data is lost, as in a power loss; kept: it is kept, as with a kill",
     range: Range::Word(&["lost", "kept"]),
 };
 
-fn moment(operation: Operation, params: &Params) -> Moment {
-    Moment { operation, path: Pattern::new(params.word("path")), skip: skip(params) }
+fn before(operation: Operation, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
+    let freeze = Some(from_nth(params, operation, Action::Freeze, Some(1)));
+    PowerCut { freeze, mode: mode(params), unsynced }
 }
 
-impl Fault for PowerFault {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn about(&self) -> &'static str {
-        self.about
-    }
-
-    fn needs(&self) -> Needs {
-        Needs::Disks
-    }
-
-    fn targets(&self) -> &'static [Target] {
-        self.targets
-    }
-
-    fn params(&self) -> &'static [Param] {
-        self.params
-    }
-
-    fn waits_for_writes(&self) -> bool {
-        self.moment.is_some()
-    }
-
-    fn loses_unsynced(&self) -> bool {
-        true
-    }
-
-    fn takes_down(&self) -> bool {
-        true
-    }
-
-    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Option<Model> {
-        let Loss { mode, unsynced } = (self.unsynced)(injection.params);
-        let after = self.moment.map(|moment| (moment(injection.params).freeze(), 1));
-        Some(Model::PowerLoss { after, mode, unsynced })
-    }
-
-    fn inject(
-        &self,
-        cluster: &mut dyn Cluster,
-        injection: &InjectionParams<'_>,
-        rng: &mut Rng,
-        active: &mut ActiveFault,
-    ) -> Result<Receipt, FaultError> {
-        let mut proof = Proof::default();
-        let nodes = match self.moment.map(|moment| moment(injection.params)) {
-            None => injection.targets.to_vec(),
-            Some(moment) => {
-                let reached = stop_before(&moment, cluster, injection.targets, active)?;
-                for (&node, seen) in &reached {
-                    proof.note("disk", Some(node), format!("stopped before {seen}"));
-                }
-                for &node in injection.targets.iter().filter(|node| !reached.contains_key(node)) {
-                    proof.note("disk", Some(node), missed(&moment));
-                }
-                if reached.is_empty() {
-                    return Ok(proof.skipped());
-                }
-                reached.into_keys().collect()
-            }
-        };
-        let cut = cut_power(cluster, &nodes, (self.unsynced)(injection.params), rng, active, &mut proof);
-        // The frozen disks must be thawed even if an error occurred.
-        for &node in &nodes {
-            disk(cluster, node)?.thaw();
-        }
-        cut?;
-        Ok(proof.receipt())
-    }
-
-    fn heal(
-        &self,
-        cluster: &mut dyn Cluster,
-        active: &mut ActiveFault,
-        others: &ActiveFault,
-    ) -> Result<Receipt, FaultError> {
-        super::heal(cluster, active, others)
-    }
-}
-
-/// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this operation, each
-/// with a description of the operation.
-fn stop_before(
-    moment: &Moment,
-    cluster: &mut dyn Cluster,
+pub(in crate::faults) fn inject(
+    cx: &mut FaultContext<'_>,
     targets: &[NodeId],
-    active: &mut ActiveFault,
-) -> Result<BTreeMap<NodeId, String>, FaultError> {
-    let mut armed = Vec::new();
-    for &node in targets {
-        let id = disk(cluster, node)?.arm(moment.freeze());
-        active.disk_rules.insert((node, id), moment.path.clone());
-        armed.push((node, id));
+    cut: &PowerCut,
+    rng: &mut Rng,
+) -> FaultResult {
+    let nodes = cut.freeze.as_ref().map_or(Ok(targets.to_vec()), |rule| stop_before(cx, targets, rule))?;
+    if nodes.is_empty() {
+        return Ok(());
     }
+    cx.acts_now();
+    let mut result = nodes.iter().try_for_each(|&node| kill(cx, node));
+    if let (Ok(()), Some(unsynced)) = (&result, cut.unsynced) {
+        result = nodes.iter().try_for_each(|&node| lose_power(cx, node, cut.mode, unsynced, rng));
+    }
+    // The frozen disks must be thawed even if an error occurred.
+    for &node in &nodes {
+        disk(cx.cluster, node)?.thaw();
+    }
+    result
+}
+
+/// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this operation.
+fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &Rule) -> FaultResult<Vec<NodeId>> {
+    let armed = arm(cx, targets, freeze)?;
     let mut reached = BTreeMap::new();
     let mut look = |cluster: &mut dyn Cluster| {
-        for &(node, _) in &armed {
+        for &node in targets {
             if let Some((operation, path)) = disk(cluster, node)?.wait_until_frozen(Duration::ZERO) {
-                reached.entry(node).or_insert_with(|| format!("{operation} of {path}"));
+                reached.entry(node).or_insert_with(|| format!("stopped before {operation} of {path}"));
             }
         }
-        Ok((reached.len() == armed.len()).then_some(()))
+        Ok((reached.len() == targets.len()).then_some(()))
     };
-    wait_for(cluster, active, OPERATION_WITHIN, POLL, &mut look)?;
-    for &(node, id) in &armed {
-        disk(cluster, node)?.disarm(id);
-        active.disk_rules.remove(&(node, id));
+    cx.wait_for(OPERATION_WITHIN, POLL, &mut look)?;
+    for (node, id) in armed {
+        disk(cx.cluster, node)?.disarm(id);
+        cx.active.disk_rules.remove(&(node, id));
     }
     // A disk may have been frozen between the last check and the removal of the rule.
-    look(cluster)?;
-    Ok(reached)
-}
-
-fn missed(moment: &Moment) -> String {
-    let Moment { operation, path, skip } = moment;
-    format!("{operation} number {} of `{path}` did not occur within {OPERATION_WITHIN:?}", skip + 1)
-}
-
-/// Kills the nodes and then discards their unsynced data, unless `loss` keeps it.
-fn cut_power(
-    cluster: &mut dyn Cluster,
-    nodes: &[NodeId],
-    loss: Loss,
-    rng: &mut Rng,
-    active: &mut ActiveFault,
-    proof: &mut Proof,
-) -> Result<(), FaultError> {
-    active.acts_from(cluster.now());
-    for &node in nodes {
-        kill(cluster, node, active, proof)?;
+    look(cx.cluster)?;
+    let (operation, nth, path) = (freeze.operations[0], freeze.skip + 1, &freeze.path);
+    let missed = format!("{operation} number {nth} of `{path}` did not occur within {OPERATION_WITHIN:?}");
+    for &node in targets {
+        cx.proof.note(DiskJournal.saw(reached.get(&node).unwrap_or(&missed)).on(node));
     }
-    let Some(unsynced) = loss.unsynced else { return Ok(()) };
-    for &node in nodes {
-        lose_power(cluster, node, loss.mode, unsynced, rng, active, proof)?;
-    }
-    Ok(())
+    Ok(reached.into_keys().collect())
 }
 
 /// Discards the unsynced data of a node that is down, and verifies that it is lost.
 pub(super) fn lose_power(
-    cluster: &mut dyn Cluster,
+    cx: &mut FaultContext<'_>,
     node: NodeId,
     mode: Mode,
     unsynced: Unsynced,
     rng: &mut Rng,
-    active: &mut ActiveFault,
-    proof: &mut Proof,
-) -> Result<(), FaultError> {
-    let disk = disk(cluster, node)?;
+) -> FaultResult {
+    let disk = disk(cx.cluster, node)?;
     let before = look(&*disk, node, &BTreeMap::new())?;
     let losses = disk.lose_power(mode, unsynced, rng);
     let after = look(&*disk, node, &before)?;
-    proof.note("disk journal", Some(node), losses.to_string());
+    cx.proof.note((if losses.is_empty() { DiskJournal } else { DiskLoss }).saw(losses.to_string()).on(node));
     let changed = changes(&before, &after);
     let seen = if changed.is_empty() {
         format!("{} files, none changed", before.len())
@@ -300,16 +189,16 @@ pub(super) fn lose_power(
         changed.values().cloned().collect::<Vec<_>>().join("; ")
     };
     let shown = agrees(&losses, &changed.into_keys().collect(), &after);
-    proof.require(shown, "files through the mount", Some(node), seen);
+    cx.proof.require(shown, Mount.saw(seen).on(node));
     if losses.is_empty() {
-        proof.note("disk journal", Some(node), "the power loss had the same effect as a kill");
+        cx.proof.note(DiskJournal.saw("the power loss had the same effect as a kill").on(node));
     } else {
-        active.lost_unsynced.insert(node);
+        cx.active.lost_unsynced.insert(node);
     }
     if !losses.by_strict_mode.is_empty() {
         let names = losses.by_strict_mode.join(", ");
-        proof.note("disk journal", Some(node), format!("lost only because of mode=strict: {names}"));
-        active.lost_by_strict_mode.insert(node);
+        cx.proof.note(DiskLoss.saw(format!("lost only because of mode=strict: {names}")).on(node));
+        cx.active.lost_by_strict_mode.insert(node);
     }
     Ok(())
 }

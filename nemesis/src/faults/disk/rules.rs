@@ -8,78 +8,69 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Receipt};
+use checkers::history::NodeId;
+use checkers::history::Source::{DiskJournal, DiskProbe, Nemesis};
 use nix::errno::Errno;
 use rand::RngExt;
 
-use super::{NTH, PATH, TARGETS, disk, skip};
+use super::{DISK, NTH, PATH, always, arm, disk, from_nth, operation};
 use crate::Rng;
-use crate::cluster::{ActiveFault, Cluster};
+use crate::cluster::{ActiveFault, Answer};
 use crate::disk::{Action, FaultyDisk, Operation, Pattern, Probe, Rule};
-use crate::faults::proof::Proof;
-use crate::faults::wait::on_own_thread;
-use crate::faults::{Fault, FaultError, InjectionParams, Model, Needs, Param, Params, Range};
-use crate::target::Target;
+use crate::faults::context::{FaultContext, Proof};
+use crate::faults::error::{FaultError, FaultResult};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
 
 /// The minimum of the parameter `delay_ms`.
 const DELAY_MIN: Duration = Duration::from_millis(10);
+
 /// The maximum number of probes until one of them shows a sync without delay. Without a rule, a sync takes
 /// microseconds, but on a busy machine some syncs take longer.
 const PROBES_MAX: usize = 5;
 
-/// A fault that arms a rule on the disks of its targets.
-pub(in crate::faults) struct RuleFault {
-    name: &'static str,
-    about: &'static str,
-    params: &'static [Param],
-    /// Creates the rule from the settings. The injection sets the seed of the rule.
-    rule: fn(&Params) -> Rule,
-}
-
-pub(super) const DISK_EIO: RuleFault = RuleFault {
+pub(crate) const DISK_EIO: Fault = Fault {
     name: "disk-eio",
     about: "make disk operations of the target nodes fail with EIO",
     params: &[PATH, OPERATION, NTH, TIMES, PERCENT],
-    rule: |params| {
-        let operation =
-            Operation::find(params.word("operation")).expect("the parameter takes only operations");
-        let percent = u8::try_from(params.number("percent")).expect("it is at most 100");
-        Rule { percent, ..with_occurrences(params, operation, Action::Fail(Errno::EIO)) }
-    },
+    mechanism: Mechanism::DiskRule(|params| {
+        let rule = with_occurrences(params, operation(params), Action::Fail(Errno::EIO));
+        Rule { percent: params.get(PERCENT.name), ..rule }
+    }),
+    ..DISK
 };
 
-pub(super) const FSYNC_ERROR: RuleFault = RuleFault {
+pub(crate) const FSYNC_ERROR: Fault = Fault {
     name: "fsync-error",
     about: "make fsync fail with EIO on the target nodes, and optionally drop the unsynced pages",
     params: &[PATH, NTH, TIMES, PAGES],
-    rule: |params| {
-        let action = match params.word("pages") {
-            "clean" => Action::FailAndForget(Errno::EIO),
-            _ => Action::Fail(Errno::EIO),
-        };
-        with_occurrences(params, Operation::Fsync, action)
-    },
+    mechanism: Mechanism::DiskRule(|params| {
+        let fail = if params.has_word(PAGES.name, "clean") { Action::FailAndForget } else { Action::Fail };
+        with_occurrences(params, Operation::Fsync, fail(Errno::EIO))
+    }),
+    ..DISK
 };
 
-pub(super) const DISK_FULL: RuleFault = RuleFault {
+pub(crate) const DISK_FULL: Fault = Fault {
     name: "disk-full",
     about: "make writes of the target nodes fail with ENOSPC, as on a full disk",
     params: &[PATH],
-    rule: |params| {
+    mechanism: Mechanism::DiskRule(|params| {
         let operations = vec![Operation::Write, Operation::Create];
         Rule { operations, ..always(params, Operation::Write, Action::Fail(Errno::ENOSPC)) }
-    },
+    }),
+    ..DISK
 };
 
-pub(super) const SLOW_FSYNC: RuleFault = RuleFault {
+pub(crate) const SLOW_FSYNC: Fault = Fault {
     name: "slow-fsync",
     about: "delay each fsync of the target nodes",
     params: &[PATH, DELAY],
-    rule: |params| {
-        let delay_ms =
-            u64::try_from(params.number("delay_ms")).expect("the range of the parameter is positive");
-        always(params, Operation::Fsync, Action::Delay(Duration::from_millis(delay_ms)))
-    },
+    // A slow disk does not make a node stop.
+    takes_down: false,
+    mechanism: Mechanism::DiskRule(|params| {
+        always(params, Operation::Fsync, Action::Delay(params.millis(DELAY.name)))
+    }),
+    ..DISK
 };
 
 const OPERATION: Param = Param {
@@ -88,112 +79,60 @@ const OPERATION: Param = Param {
     // `read` is not drawn, because running nodes rarely read from the disk, so the fault would have no effect.
     range: Range::Choice { words: &["read", "write", "fsync"], usual: &["write", "fsync"] },
 };
+
 const TIMES: Param = Param {
     name: "times",
     about: "the number of operations that fail; 0: all",
     range: Range::Number { min: 0, max: 1_000_000, usual: &[0, 1, 3] },
 };
+
 const PERCENT: Param = Param {
     name: "percent",
     about: "the probability with which each of them fails",
     range: Range::Number { min: 1, max: 100, usual: &[100, 20] },
 };
+
 const PAGES: Param = Param {
     name: "pages",
     about: "clean: the next sync succeeds without writing the unsynced pages, as on Linux; dirty: it writes them",
     range: Range::Word(&["clean", "dirty"]),
 };
+
 const DELAY: Param = Param {
     name: "delay_ms",
     about: "the additional time of each fsync",
     range: Range::Number { min: 10, max: 10_000, usual: &[50, 200, 800] },
 };
 
-fn always(params: &Params, operation: Operation, action: Action) -> Rule {
-    let path = Pattern::new(params.word("path"));
-    Rule { operations: vec![operation], path, skip: 0, times: None, percent: 100, action, seed: 0 }
-}
-
 fn with_occurrences(params: &Params, operation: Operation, action: Action) -> Rule {
-    let times = u64::try_from(params.number("times")).expect("the range of the parameter begins with 0");
-    let times = Some(times).filter(|&times| times > 0);
-    Rule { skip: skip(params), times, ..always(params, operation, action) }
+    from_nth(params, operation, action, Some(params.get(TIMES.name)).filter(|&times| times > 0))
 }
 
-impl Fault for RuleFault {
-    fn name(&self) -> &'static str {
-        self.name
+/// Arms the rule on the disk of each target, with its own seed, and verifies the rule with a probe.
+pub(in crate::faults) fn inject(
+    cx: &mut FaultContext<'_>,
+    targets: &[NodeId],
+    rule: &Rule,
+    rng: &mut Rng,
+) -> FaultResult {
+    cx.active.sync_delay_ms = rule.delay_ms();
+    let delay = Duration::from_millis(rule.delay_ms().unwrap_or(0));
+    for &node in targets {
+        arm(cx, &[node], &Rule { seed: rng.random(), ..rule.clone() })?;
+        let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
+        let mut probe = Answer::of(move || match disk.probe(&path, delay) {
+            // When a node ends, all delayed syncs on its disk fail, including that of the probe.
+            Ok(Probe { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => Ok(disk.probe(&path, delay)),
+            probe => Ok(probe),
+        });
+        let Some(probe) = cx.answer(&mut probe) else {
+            cx.proof.require(false, DiskProbe.saw("did not finish before the fault had to end").on(node));
+            continue;
+        };
+        let probe = probe?.map_err(FaultError::examining(Needs::Disks, node))?;
+        cx.proof.require(shows(rule, &probe), DiskProbe.saw(in_words(&probe)).on(node));
     }
-
-    fn about(&self) -> &'static str {
-        self.about
-    }
-
-    fn needs(&self) -> Needs {
-        Needs::Disks
-    }
-
-    fn targets(&self) -> &'static [Target] {
-        TARGETS
-    }
-
-    fn params(&self) -> &'static [Param] {
-        self.params
-    }
-
-    fn takes_down(&self) -> bool {
-        // A slow disk does not make a node stop.
-        self.name != SLOW_FSYNC.name
-    }
-
-    fn model(&self, _: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
-        Some(Model::Disk(Rule { seed: rng.random(), ..(self.rule)(injection.params) }))
-    }
-
-    fn inject(
-        &self,
-        cluster: &mut dyn Cluster,
-        injection: &InjectionParams<'_>,
-        rng: &mut Rng,
-        active: &mut ActiveFault,
-    ) -> Result<Receipt, FaultError> {
-        let mut proof = Proof::default();
-        for &node in injection.targets {
-            let disk = disk(cluster, node)?;
-            let rule = Rule { seed: rng.random(), ..(self.rule)(injection.params) };
-            let id = disk.arm(rule.clone());
-            active.disk_rules.insert((node, id), rule.path.clone());
-            active.sync_delay_ms = rule.delay_ms();
-            let delay = Duration::from_millis(rule.delay_ms().unwrap_or(0));
-            let path = rule.path.clone();
-            let probe = move || match disk.probe(&path, delay)? {
-                // When a node ends, all delayed syncs on its disk fail, including that of the probe.
-                Probe { sync: Err(Errno::EIO), .. } if !delay.is_zero() => disk.probe(&path, delay),
-                probe => Ok(probe),
-            };
-            let Some(probe) = on_own_thread(cluster, active, probe) else {
-                proof.require(
-                    false,
-                    "probe on the disk",
-                    Some(node),
-                    "did not finish before the fault had to end",
-                );
-                continue;
-            };
-            let probe = probe.map_err(|source| FaultError::Disk { node, source })?;
-            proof.require(shows(&rule, &probe), "probe on the disk", Some(node), in_words(&probe));
-        }
-        Ok(proof.receipt())
-    }
-
-    fn heal(
-        &self,
-        cluster: &mut dyn Cluster,
-        active: &mut ActiveFault,
-        others: &ActiveFault,
-    ) -> Result<Receipt, FaultError> {
-        super::heal(cluster, active, others)
-    }
+    Ok(())
 }
 
 /// Whether the result of a probe shows that the rule is in force.
@@ -232,27 +171,23 @@ fn in_words(probe: &Probe) -> String {
 }
 
 /// Removes the rules of a fault, and verifies with probes that the disks work normally.
-pub(super) fn disarm(
-    cluster: &mut dyn Cluster,
-    active: &mut ActiveFault,
-    others: &ActiveFault,
-    proof: &mut Proof,
-) -> Result<(), FaultError> {
+pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
     let mut paths = BTreeMap::new();
-    while let Some(((node, id), path)) = active.disk_rules.pop_first() {
-        let disk = disk(cluster, node)?;
+    while let Some(((node, id), path)) = cx.active.disk_rules.pop_first() {
+        let disk = disk(cx.cluster, node)?;
         let hits = disk.disarm(id);
         disk.thaw();
         let no_effect = if hits == 0 { ", so the fault had no effect" } else { "" };
-        proof.note("disk journal", Some(node), format!("affected operations of the node: {hits}{no_effect}"));
+        cx.proof
+            .note(DiskJournal.saw(format!("affected operations of the node: {hits}{no_effect}")).on(node));
         paths.insert(node, path);
     }
     for (node, path) in paths {
         if others.disk_rules.keys().any(|&(other, _)| other == node) {
-            proof.note("nemesis", Some(node), "the disk is still affected by another fault");
+            cx.proof.note(Nemesis.saw("the disk is still affected by another fault").on(node));
             continue;
         }
-        require_sound(&*disk(cluster, node)?, node, &path, proof)?;
+        require_sound(&*disk(cx.cluster, node)?, node, &path, &mut cx.proof)?;
     }
     Ok(())
 }
@@ -263,8 +198,8 @@ pub(in crate::faults) fn require_sound(
     node: NodeId,
     path: &Pattern,
     proof: &mut Proof,
-) -> Result<(), FaultError> {
-    let failed = |source| FaultError::Disk { node, source };
+) -> FaultResult {
+    let failed = FaultError::examining(Needs::Disks, node);
     let mut best = disk.probe(path, Duration::ZERO).map_err(failed)?;
     for _ in 1..PROBES_MAX {
         if best.sync_time < DELAY_MIN {
@@ -275,6 +210,6 @@ pub(in crate::faults) fn require_sound(
     }
     let all_done = [best.create, best.write, best.sync, best.read].iter().all(Result::is_ok);
     let shown = all_done && best.sync_time < DELAY_MIN;
-    proof.require(shown, "probe on the disk", Some(node), in_words(&best));
+    proof.require(shown, DiskProbe.saw(in_words(&best)).on(node));
     Ok(())
 }

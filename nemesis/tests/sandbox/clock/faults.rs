@@ -203,23 +203,19 @@ const ALL: &[&str] = &[
 ];
 
 fn every_clock_fault_takes_effect_and_heals() {
-    for fault in FAULTS.iter().filter(|fault| fault.needs() == Needs::Clocks) {
-        assert!(
-            ALL.iter().any(|text| text.split(':').next() == Some(fault.name())),
-            "{} is tried",
-            fault.name()
-        );
+    for fault in FAULTS.iter().filter(|fault| fault.needs == Needs::Clocks) {
+        assert!(ALL.iter().any(|text| text.split(':').next() == Some(fault.name)), "{} is tried", fault.name);
     }
     let mut cluster = TestCluster::new(Flaw::None);
     for text in ALL {
         let (receipt, mut active) = injected(&mut cluster, text, &[1]);
         assert_outcome(&receipt, Outcome::Installed, "maps the control page");
         assert_eq!(active.effect(), FaultEffect { skewed: [N1].into(), ..FaultEffect::default() }, "{text}");
-        let receipt = healed(&mut cluster, text, &mut active);
+        let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "after the heal");
         assert!(active.is_empty());
         cluster.assert_not_skewed(N1);
-        healed(&mut cluster, text, &mut active);
+        healed(&mut cluster, &mut active);
     }
 }
 
@@ -229,7 +225,7 @@ fn receipts_contain_the_readings() {
     let (receipt, mut active) = injected(&mut cluster, rate, &[1]);
     assert_outcome(&receipt, Outcome::Installed, "n1 probe monotonic: runs at 1");
     assert_outcome(&receipt, Outcome::Installed, "n1 probe monotonic, a wait: 900.0ms took ");
-    let receipt = healed(&mut cluster, "clock-rate", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "n1 probe monotonic: ran at 1");
 
     let (receipt, _) = injected(&mut cluster, "clock-freeze:clock=both", &[2]);
@@ -256,7 +252,7 @@ fn a_heal_that_does_nothing_is_indeterminate() {
         let mut cluster = TestCluster::new(Flaw::None);
         let (_, mut active) = injected(&mut cluster, text, &[1]);
         cluster.flaw = Flaw::HealIgnored;
-        assert_outcome(&healed(&mut cluster, text, &mut active), Outcome::Indeterminate, "after the heal");
+        assert_outcome(&healed(&mut cluster, &mut active), Outcome::Indeterminate, "after the heal");
     });
 }
 
@@ -270,7 +266,7 @@ fn a_fault_that_ended_early_is_detected() {
         // If a small change of the rate ends early, this is measurable only after the clock has run at its normal rate
         // for a while.
         std::thread::sleep(Duration::from_millis(500));
-        assert_outcome(&healed(&mut cluster, text, &mut active), Outcome::Indeterminate, "until the heal");
+        assert_outcome(&healed(&mut cluster, &mut active), Outcome::Indeterminate, "until the heal");
     });
 }
 
@@ -286,7 +282,7 @@ fn a_clock_skewed_by_another_fault_is_not_changed() {
     let (receipt, second) = injected(&mut cluster, "clock-step:clock=both:offset_ms=500", &[1]);
     assert_outcome(&receipt, Outcome::Skipped, "its realtime clock is already skewed by another fault");
     assert!(second.is_empty());
-    assert_outcome(&healed(&mut cluster, "clock-rate", &mut first), Outcome::Installed, "ran at ");
+    assert_outcome(&healed(&mut cluster, &mut first), Outcome::Installed, "ran at ");
     cluster.assert_not_skewed(N1);
 }
 
@@ -295,9 +291,9 @@ fn a_restart_does_not_heal_clock_faults() {
     let rate = "clock-rate:clock=both:rate_percent=200";
     let (_, mut clock) = injected(&mut cluster, rate, &[1]);
     let (_, mut kill) = injected(&mut cluster, "kill", &[1]);
-    assert_outcome(&healed(&mut cluster, "kill", &mut kill), Outcome::Installed, "before: pid ");
+    assert_outcome(&healed(&mut cluster, &mut kill), Outcome::Installed, "before: pid ");
     assert!(Clocks::is_hooked(&cluster, N1).expect("readable"), "the new process is hooked as well");
-    assert_outcome(&healed(&mut cluster, "clock-rate", &mut clock), Outcome::Installed, "until the heal");
+    assert_outcome(&healed(&mut cluster, &mut clock), Outcome::Installed, "until the heal");
     cluster.assert_not_skewed(N1);
 }
 
@@ -309,8 +305,8 @@ fn pause_and_clock_faults_can_overlap() {
         let rate = "clock-rate:clock=monotonic:rate_percent=200";
         let (receipt, mut clock) = injected(&mut cluster, rate, &[1]);
         assert_outcome(&receipt, Outcome::Installed, "maps the control page");
-        assert_outcome(&healed(&mut cluster, "clock-rate", &mut clock), Outcome::Installed, "after the heal");
-        let receipt = healed(&mut cluster, "pause", &mut pause);
+        assert_outcome(&healed(&mut cluster, &mut clock), Outcome::Installed, "after the heal");
+        let receipt = healed(&mut cluster, &mut pause);
         assert_outcome(&receipt, Outcome::Installed, "0 ticks of CPU time while paused");
     }
 }
@@ -320,7 +316,7 @@ fn the_final_heal_restores_every_clock() {
     // Heal without the state of the active faults, because a crash of the nemesis would lose this state.
     let (_, _lost) = injected(&mut cluster, "clock-strobe", &[1]);
     let (_, _lost) = injected(&mut cluster, "clock-freeze:clock=both", &[2]);
-    let receipt = faults::heal::everything(&mut cluster).expect("the cluster does not refuse");
+    let receipt = faults::heal::everything(&mut cluster, &[].into()).expect("the cluster does not refuse");
     assert_outcome(&receipt, Outcome::Installed, "n2 probe monotonic: runs at ");
     cluster.assert_not_skewed(N1);
     cluster.assert_not_skewed(N2);
@@ -334,10 +330,10 @@ fn without_clocks_the_fault_is_refused() {
         children: BTreeMap::new(),
     };
     cluster.start(N1).expect("it starts");
-    for fault in FAULTS.iter().filter(|fault| fault.needs() == Needs::Clocks) {
-        assert!(!fault.needs().are_met_by(&mut cluster));
-        let (refused, _) = inject(&mut cluster, fault.name(), &[1]);
-        assert!(matches!(refused, Err(FaultError::NoClocks)), "{refused:?}");
+    for fault in FAULTS.iter().filter(|fault| fault.needs == Needs::Clocks) {
+        assert!(!fault.needs.are_met_by(&mut cluster));
+        let (refused, _) = inject(&mut cluster, fault.name, &[1]);
+        assert!(matches!(refused, Err(FaultError::Unsupported(Needs::Clocks))), "{refused:?}");
     }
 }
 

@@ -253,7 +253,7 @@ fn a_power_loss_discards_data_that_was_never_synced(_: &Sandbox) {
     assert_outcome(&receipt, Outcome::Installed, &format!("n2 /proc/{before}/stat: ended"));
     assert_eq!((cluster.log_bytes(1), cluster.log_bytes(2)), (0, 0));
     assert!(cluster.log_bytes(3) > 0, "n3 was no target");
-    let receipt = healed(&mut cluster, "power-loss", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, &format!("before: pid {before}, tick "));
     assert!(active.is_empty());
     cluster.wait_for_writes();
@@ -305,7 +305,7 @@ fn a_torn_write_stops_the_node_during_a_sync(_: &Sandbox) {
         assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: data/log: 1 unsynced page");
         let bytes = cluster.log_bytes(1);
         assert_eq!(bytes % 16, 0, "records are complete, because sectors contain complete ones: {outcome}");
-        healed(&mut cluster, "torn-write", &mut active);
+        healed(&mut cluster, &mut active);
         cluster.wait_for_writes();
     }
 }
@@ -317,7 +317,7 @@ fn a_crash_stops_the_node_before_the_selected_operation(_: &Sandbox) {
     assert_outcome(&receipt, Outcome::Installed, "n1 disk: stopped before write of log");
     assert_outcome(&receipt, Outcome::Installed, "n1 waitid: signal 9 (SIGKILL)");
     let bytes = cluster.log_bytes(1);
-    healed(&mut cluster, "disk-crash", &mut active);
+    healed(&mut cluster, &mut active);
     assert!(active.is_empty());
     cluster.wait_for_writes();
     assert!(cluster.log_bytes(1) > bytes, "the node continues to write");
@@ -344,7 +344,7 @@ fn a_node_that_stops_on_an_error_is_started_by_the_heal(_: &Sandbox) {
         eventually("its end", || {
             !proc::stat(pid).expect("/proc is readable").is_some_and(proc::Stat::is_alive)
         });
-        let receipt = healed(&mut cluster, text, &mut active);
+        let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: affected operations of the node: 1");
         assert_outcome(&receipt, Outcome::Installed, "n1 processes: had stopped by itself");
         assert_outcome(&receipt, Outcome::Installed, "n1 probe on the disk: create ok, write ok, fsync ok");
@@ -370,7 +370,7 @@ fn every_rule_is_verified_after_injection_and_heal(_: &Sandbox) {
         let (receipt, mut active) = injected(&mut cluster, text, &[2]);
         assert_outcome(&receipt, Outcome::Installed, seen);
         assert!(receipt.evidence.iter().all(|evidence| evidence.node == Some(NodeId(2))));
-        let receipt = healed(&mut cluster, text, &mut active);
+        let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "of the node: 0, so the fault had no effect");
         assert_outcome(&receipt, Outcome::Installed, "n2 probe on the disk: create ok, write ok, fsync ok");
         assert_outcome(&receipt, Outcome::Installed, "n2 processes: kept running");
@@ -390,9 +390,9 @@ fn a_rule_that_stays_is_indeterminate_and_removed_by_the_final_heal(_: &Sandbox)
     for (text, seen) in RULES {
         let mut cluster = TestCluster::new(1, SYNCS, Flaw::DisarmIgnored);
         let (_, mut active) = injected(&mut cluster, text, &[1]);
-        let receipt = healed(&mut cluster, text, &mut active);
+        let receipt = healed(&mut cluster, &mut active);
         assert_outcome(&receipt, Outcome::Indeterminate, seen);
-        let receipt = heal::everything(&mut cluster).expect("the cluster does not refuse");
+        let receipt = heal::everything(&mut cluster, &[].into()).expect("the cluster does not refuse");
         assert_outcome(&receipt, Outcome::Installed, "remaining fault rules that were removed: 1");
         let probe = cluster.disks[&NodeId(1)].probe(&Pattern::new("x*"), Duration::ZERO).expect("it answers");
         assert_eq!((probe.create, probe.write, probe.sync, probe.read), (Ok(()), Ok(()), Ok(()), Ok(())));
@@ -403,11 +403,11 @@ fn a_disk_stays_faulty_for_the_other_fault(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let (_, mut first) = injected(&mut cluster, "fsync-error:path=x*", &[1]);
     let (_, mut second) = injected(&mut cluster, "disk-full:path=x*", &[1]);
-    let receipt = healed_with_others(&mut cluster, "fsync-error", &mut first, &second);
+    let receipt = healed_with_others(&mut cluster, &mut first, &second);
     assert_outcome(&receipt, Outcome::Installed, "n1 nemesis: the disk is still affected by another fault");
     let probe = cluster.disks[&NodeId(1)].probe(&Pattern::new("x*"), Duration::ZERO).expect("it answers");
     assert_eq!(probe.create, Err(nix::errno::Errno::ENOSPC));
-    healed(&mut cluster, "disk-full", &mut second);
+    healed(&mut cluster, &mut second);
 }
 
 fn a_node_in_a_slow_sync_is_killed_at_once(_: &Sandbox) {
@@ -421,9 +421,9 @@ fn a_node_in_a_slow_sync_is_killed_at_once(_: &Sandbox) {
     eventually("a slow sync", || disk.hits(id) > 0);
     let (receipt, mut killed) = injected(&mut cluster, "kill", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "n1 waitid: signal 9 (SIGKILL)");
-    healed(&mut cluster, "kill", &mut killed);
+    healed(&mut cluster, &mut killed);
     eventually("a slow sync", || disk.hits(id) > 1);
-    let receipt = healed(&mut cluster, "slow-fsync", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "n1 processes: kept running");
     cluster.wait_for_writes();
 }
@@ -433,7 +433,7 @@ fn lost_writes_are_missing_after_the_power_loss(_: &Sandbox) {
     let (receipt, mut active) = injected(&mut cluster, "lost-write:syncs=10:path=*:mode=ext4", &[1]);
     assert_outcome(&receipt, Outcome::Installed, " syncs of the node wrote nothing");
     assert_outcome(&receipt, Outcome::Installed, "n1 files through the mount: data/log: ");
-    healed(&mut cluster, "lost-write", &mut active);
+    healed(&mut cluster, &mut active);
     assert!(active.is_empty());
     cluster.wait_for_writes();
 
@@ -452,7 +452,7 @@ fn a_flipped_bit_is_restored(_: &Sandbox) {
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
     assert_eq!(disk.byte("data/log", flip.offset).expect("it is read"), flip.turned);
     assert_ne!(cluster.pid(NodeId(1)), Some(before), "it was restarted, so that it reads the changed file");
-    let receipt = healed(&mut cluster, "bit-flip", &mut active);
+    let receipt = healed(&mut cluster, &mut active);
     assert_outcome(&receipt, Outcome::Installed, &format!("byte {} {:#04x} → ", flip.offset, flip.turned));
     let expected = b"0123456789abcdef"[(flip.offset % 16) as usize];
     assert_eq!(disk.byte("data/log", flip.offset).expect("it is read"), expected);
@@ -468,7 +468,7 @@ fn a_flipped_bit_is_restored_in_its_file_after_a_rename(_: &Sandbox) {
     let flip = active.flips.first().expect("a bit is turned").clone();
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
     disk.mounted.run("cp log new; mv log old; mv new log");
-    healed(&mut cluster, "bit-flip", &mut active);
+    healed(&mut cluster, &mut active);
     let byte = |path| disk.byte(path, flip.offset).expect("it is read");
     assert_eq!((byte("data/old"), byte("data/log")), (flip.turned ^ (1 << flip.bit), flip.turned));
 }
@@ -484,11 +484,11 @@ fn a_bit_that_is_not_flipped_is_indeterminate(_: &Sandbox) {
 fn disk_faults_need_disks(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     cluster.has_disks = false;
-    let on_disks = FAULTS.iter().filter(|fault| fault.needs() == Needs::Disks).collect::<Vec<_>>();
+    let on_disks = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks).collect::<Vec<_>>();
     assert_eq!(on_disks.len(), 9);
     for fault in on_disks {
-        assert!(!fault.needs().are_met_by(&mut cluster));
-        let (result, _) = inject(&mut cluster, fault.name(), &[1]);
-        assert!(matches!(result, Err(FaultError::NoDisks)), "{}", fault.name());
+        assert!(!fault.needs.are_met_by(&mut cluster));
+        let (result, _) = inject(&mut cluster, fault.name, &[1]);
+        assert!(matches!(result, Err(FaultError::Unsupported(Needs::Disks))), "{}", fault.name);
     }
 }

@@ -250,13 +250,13 @@ const WEATHER: &[&str] = &[
 
 fn every_partition_takes_effect_and_heals(sandbox: &Sandbox) {
     let mut nodes = Nodes::new(sandbox, 5);
-    for fault in FAULTS.iter().filter(|fault| fault.group() == "partitions") {
-        let (receipt, mut active) = injected(&mut nodes, fault.name(), &[1]);
+    for fault in FAULTS.iter().filter(|fault| fault.group == "partitions") {
+        let (receipt, mut active) = injected(&mut nodes, fault.name, &[1]);
         assert_outcome(&receipt, Outcome::Installed, "");
-        assert_eq!(nodes.changed_links().split(' ').count(), active.cut.len(), "{}", fault.name());
-        let receipt = healed(&mut nodes, fault.name(), &mut active);
+        assert_eq!(nodes.changed_links().split(' ').count(), active.cut.len(), "{}", fault.name);
+        let receipt = healed(&mut nodes, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "");
-        assert_eq!(nodes.changed_links(), "", "{}", fault.name());
+        assert_eq!(nodes.changed_links(), "", "{}", fault.name);
     }
 }
 
@@ -276,7 +276,7 @@ fn slow_tcp_is_installed_only_if_the_kernel_shows_it(sandbox: &Sandbox) {
     let (receipt, mut active) = injected(&mut nodes, "slow-tcp:initial_window=2", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "window 2");
     assert_eq!(active.effect().impaired, [N1].into());
-    assert_outcome(&healed(&mut nodes, "slow-tcp", &mut active), Outcome::Installed, "window 10");
+    assert_outcome(&healed(&mut nodes, &mut active), Outcome::Installed, "window 10");
 }
 
 fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {
@@ -285,17 +285,13 @@ fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {
         injected(&mut nodes, "delay:delay_ms=300:jitter_ms=0:ramp_ms=100:direction=out", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "expected 300 ± 0 ms");
     let (_, mut cut) = injected(&mut nodes, "partition", &[1]);
-    assert_outcome(
-        &healed_with_others(&mut nodes, "partition", &mut cut, &delay),
-        Outcome::Installed,
-        "arrived after",
-    );
+    assert_outcome(&healed_with_others(&mut nodes, &mut cut, &delay), Outcome::Installed, "arrived after");
 }
 
 fn every_impairment_is_tested(_: &Sandbox) {
-    for fault in FAULTS.iter().filter(|fault| fault.group() == "packets" && fault.takes_links()) {
-        let is_it = |impairment: &&str| impairment.split(':').next() == Some(fault.name());
-        assert!(WEATHER.iter().any(is_it), "{} is not in the list", fault.name());
+    for fault in FAULTS.iter().filter(|fault| fault.group == "packets" && fault.takes_links) {
+        let is_it = |impairment: &&str| impairment.split(':').next() == Some(fault.name);
+        assert!(WEATHER.iter().any(is_it), "{} is not in the list", fault.name);
     }
 }
 
@@ -304,7 +300,7 @@ fn every_impairment_takes_effect_and_heals(sandbox: &Sandbox, impairment: &str) 
     let (receipt, mut active) = injected(&mut nodes, impairment, &[1]);
     assert_outcome(&receipt, Outcome::Installed, "");
     assert_eq!(nodes.changed_links().split(' ').count(), active.impairment.len());
-    let receipt = healed(&mut nodes, impairment, &mut active);
+    let receipt = healed(&mut nodes, &mut active);
     assert_outcome(&receipt, Outcome::Installed, "");
     assert!(active.is_empty());
     assert_eq!(nodes.changed_links(), "");
@@ -337,7 +333,7 @@ fn impairment_that_stays_after_the_heal_is_indeterminate(sandbox: &Sandbox, impa
     let mut nodes = Nodes::new(sandbox, 3);
     let (_, mut active) = injected(&mut nodes, impairment, &[1]);
     nodes.flaw = Flaw::HealIgnored;
-    let receipt = healed(&mut nodes, impairment, &mut active);
+    let receipt = healed(&mut nodes, &mut active);
     assert_outcome(&receipt, Outcome::Indeterminate, "");
 }
 
@@ -349,11 +345,11 @@ fn two_impairments_on_a_link_take_effect_together(sandbox: &Sandbox) {
     assert_outcome(&receipt, Outcome::Installed, "");
     let (receipt, mut more) = injected(&mut nodes, "loss:percent=50:burst=1:direction=out", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "");
-    healed_with_others(&mut nodes, "loss", &mut loss, &ActiveFault::union([&delay, &more]));
-    healed_with_others(&mut nodes, "loss", &mut more, &delay);
+    healed_with_others(&mut nodes, &mut loss, &ActiveFault::union([&delay, &more]));
+    healed_with_others(&mut nodes, &mut more, &delay);
     let rule = nodes.network.rule(N1, N2);
     assert_eq!(rule, Rule { delay: Duration::from_millis(50), ..Rule::OPEN }, "the delay stays");
-    let receipt = healed(&mut nodes, "delay", &mut delay);
+    let receipt = healed(&mut nodes, &mut delay);
     assert_outcome(&receipt, Outcome::Installed, "");
     assert_eq!(nodes.changed_links(), "");
 }
@@ -499,7 +495,7 @@ fn an_isolated_node_is_unreachable_for_clients_but_still_observed(sandbox: &Sand
     inside.read_exact(&mut reply).expect("the node answers");
     let harness = Link::new(Endpoint::Harness, N1);
     assert!(!nodes.probe(harness, Duration::from_millis(30)).expect("sockets open"));
-    healed(&mut nodes, "partition-island", &mut active);
+    healed(&mut nodes, &mut active);
     drop(nodes.connect(Endpoint::Harness, N1));
 }
 

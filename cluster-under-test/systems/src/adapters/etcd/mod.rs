@@ -88,7 +88,7 @@ impl System for Etcd {
             version_changes: VersionChanges::NextMinor,
             // Source: Rebello and others, "Can Applications Recover from fsync Failures?", 2020.
             opt_in_reason: |fault| {
-                (fault.name() == "fsync-error").then_some(
+                (fault.name == "fsync-error").then_some(
                     "after a failed fsync, etcd restarts with data that is only in memory, and loses it in a power failure",
                 )
             },

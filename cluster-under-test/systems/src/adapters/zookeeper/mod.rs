@@ -106,7 +106,7 @@ impl System for ZooKeeper {
             client_endpoint: Some(ClientEndpoint::Tcp(CLIENT_PORT)),
             opt_in_reason: |fault| {
                 let reason = "ZooKeeper does not sync the directory after it renames its epoch file";
-                fault.loses_unsynced().then_some(reason)
+                fault.loses_unsynced.then_some(reason)
             },
             ..Facts::default()
         }

@@ -1,0 +1,151 @@
+//! The receipt of an injection or a heal: its outcome, and the observations that show the outcome.
+
+use std::fmt::Display;
+
+use serde::{Deserialize, Serialize};
+
+use super::NodeId;
+
+/// The outcome of an injection or heal, with evidence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// Whether the injection or heal worked.
+    pub outcome: Outcome,
+    /// Observations that show the outcome, from sources other than the code that injected the fault.
+    pub evidence: Vec<Observation>,
+}
+
+/// Whether an injection or heal worked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// The evidence shows that the injection or heal worked.
+    Installed,
+    /// The injection or heal was not attempted. The evidence contains the reason (no such target, node already down,
+    /// …).
+    Skipped,
+    /// The injection or heal was attempted, but the evidence does not show that it worked.
+    Indeterminate,
+}
+
+/// One observation about the outcome of an injection or heal. Only `source` may influence a decision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    /// Where the observation comes from.
+    pub source: Source,
+    /// The part of the source that was observed, such as `/proc/1234/stat` or `n1→n2`; may be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    /// The observed node, if the observation concerns only one node.
+    pub node: Option<NodeId>,
+    /// The observed value.
+    pub seen: String,
+}
+
+/// Where an observation comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Source {
+    /// The target of the step, and the nodes to which it was resolved.
+    Target,
+    /// The settings of the fault.
+    Params,
+    /// The condition for the start of the step.
+    Trigger,
+    /// The condition for the end of the step.
+    Until,
+    /// A remark of the nemesis, such as the reason why it skipped a node.
+    Nemesis,
+    /// The reason why an earlier attempt had no effect.
+    Retry,
+    /// Whether a correct system can serve clients during a partition.
+    Shape,
+    /// The error that ended the injection or heal.
+    Error,
+    /// The harness's list of the processes of a node.
+    Processes,
+    /// The wait status of a process.
+    Waitid,
+    /// A file, usually in `/proc`.
+    File,
+    /// The packet counters of the switch.
+    SwitchCounters,
+    /// The rules of the switch.
+    SwitchRules,
+    /// Datagrams that the harness sent over a link.
+    LinkProbe,
+    /// A process of the harness that has the clocks of the node.
+    ClockProbe,
+    /// A process of the harness that uses the disk of the node.
+    DiskProbe,
+    /// The state that the kernel reports for a new connection.
+    TcpInfo,
+    /// The files of the node, as a process of the harness reads them.
+    Mount,
+    /// The journal of the faulty disk.
+    DiskJournal,
+    /// The data that the faulty disk discarded in a power loss.
+    DiskLoss,
+    /// The members that the nodes report.
+    MemberList,
+    /// The response of a node to a request of the nemesis.
+    Response,
+    /// The traces of the nodes.
+    Traces,
+    /// The simulated cluster.
+    Simulation,
+}
+
+impl Source {
+    /// Returns an observation from this source.
+    pub fn saw(self, seen: impl Into<String>) -> Observation {
+        Observation { source: self, subject: String::new(), node: None, seen: seen.into() }
+    }
+
+    /// Whether the source is a probe, whose result does not depend on the system under test.
+    pub fn is_probe(self) -> bool {
+        matches!(self, Self::LinkProbe | Self::ClockProbe | Self::DiskProbe)
+    }
+}
+
+impl Observation {
+    /// Sets the subject.
+    #[must_use]
+    pub fn of(self, subject: impl Display) -> Self {
+        Self { subject: subject.to_string(), ..self }
+    }
+
+    /// Sets the node.
+    #[must_use]
+    pub fn on(self, node: NodeId) -> Self {
+        Self { node: Some(node), ..self }
+    }
+
+    /// The source and the subject as text: `switch counters n1→n2`.
+    pub fn label(&self) -> String {
+        let source = match self.source {
+            Source::Target => "target",
+            Source::Params => "params",
+            Source::Trigger => "trigger",
+            Source::Until => "until",
+            Source::Nemesis | Source::Retry => "nemesis",
+            Source::Shape => "shape",
+            Source::Error => "error",
+            Source::Processes => "processes",
+            Source::Waitid => "waitid",
+            Source::File => "",
+            Source::SwitchCounters => "switch counters",
+            Source::SwitchRules => "switch rules",
+            Source::LinkProbe | Source::ClockProbe => "probe",
+            Source::DiskProbe => "probe on the disk",
+            Source::TcpInfo => "TCP_INFO of a new connection",
+            Source::Mount => "files through the mount",
+            Source::DiskJournal | Source::DiskLoss => "disk journal",
+            Source::MemberList => "members",
+            Source::Response => "response",
+            Source::Traces => "traces",
+            Source::Simulation => "simulation",
+        };
+        format!("{source} {}", self.subject).trim().to_owned()
+    }
+}

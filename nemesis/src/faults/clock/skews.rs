@@ -1,0 +1,131 @@
+//! The clock faults: their parameters, and the changes of the clocks that result from them.
+
+use crate::clock::{Change, Clock, Level};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
+use crate::target::Target;
+
+/// The defaults of the clock faults. The leader is the first target, because its clock determines when its lease expires
+/// and when it steps down. The clock of a follower determines when the follower campaigns.
+const CLOCKS: Fault = Fault {
+    targets: &[Target::Leader, Target::One, Target::Minority, Target::All],
+    ..Fault::on(Needs::Clocks)
+};
+
+/// The parameter that selects the clocks to skew.
+const CLOCK: Param = Param {
+    name: "clock",
+    about: "realtime: the time of day; monotonic: the clock of timeouts and waits; or both",
+    // The value `both` affects every system, no matter which clock the system uses. The value `realtime` is not drawn,
+    // because the fault `clock-strobe` always skews this clock.
+    range: Range::Choice { words: &["realtime", "monotonic", "both"], usual: &["both", "monotonic"] },
+};
+
+/// Steps clocks, like an operator who sets a clock.
+///
+/// The time of day steps forward or backward. The clock MONOTONIC never goes backward on any kernel, so it always steps
+/// forward, even if the offset is negative. When MONOTONIC steps forward, every timeout that has less time left than
+/// the offset ends immediately.
+pub(crate) const CLOCK_STEP: Fault = Fault {
+    name: "clock-step",
+    about: "step the clocks of the target nodes by an offset",
+    params: &[
+        CLOCK,
+        Param {
+            name: "offset_ms",
+            about: "the offset of the time of day; the monotonic clock always steps forward by this time",
+            range: Range::Number {
+                min: -86_400_000,
+                max: 86_400_000,
+                usual: &[-60_000, -5_000, -500, 500, 5_000, 60_000],
+            },
+        },
+    ],
+    mechanism: Mechanism::Skew(|params| {
+        let offset_ns = params.number("offset_ms") * 1_000_000;
+        selected(params, Change::Step { offset_ns }, Change::Step { offset_ns: offset_ns.abs() })
+    }),
+    ..CLOCKS
+};
+
+/// Makes clocks run faster or slower.
+///
+/// A follower with a fast monotonic clock campaigns although the leader works. A leader with a slow clock still
+/// considers its lease valid when the lease has already expired for the other nodes. So a leader with a slow clock may
+/// serve stale reads.
+pub(crate) const CLOCK_RATE: Fault = Fault {
+    name: "clock-rate",
+    about: "make the clocks of the target nodes run faster or slower",
+    params: &[
+        CLOCK,
+        Param {
+            name: "rate_percent",
+            about: "the rate of the clocks; 100 is the correct rate",
+            // The usual rates are far from 100, so that the election timeouts of two nodes differ by more than the
+            // randomization of these timeouts.
+            range: Range::Number { min: 10, max: 1_500, usual: &[10, 25, 400, 1_500] },
+        },
+    ],
+    mechanism: Mechanism::Skew(|params| at_rate(params, params.number("rate_percent"))),
+    ..CLOCKS
+};
+
+/// Stops clocks.
+///
+/// A node whose monotonic clock is stopped answers all messages, but its timers never fire. A leader with a stopped
+/// clock sends no heartbeats and never steps down. A follower with a stopped clock never campaigns. Unlike a paused
+/// node, a node with a stopped clock looks healthy to the other nodes.
+pub(crate) const CLOCK_FREEZE: Fault = Fault {
+    name: "clock-freeze",
+    about: "stop the clocks of the target nodes",
+    params: &[CLOCK],
+    mechanism: Mechanism::Skew(|params| at_rate(params, 0)),
+    ..CLOCKS
+};
+
+/// Strobes the time of day: switches it repeatedly between the correct time and a time that is off by an offset.
+///
+/// In practice, a clock strobes when two time sources that disagree set it alternately. Strobing exposes programs that
+/// compute a duration from two readings of the time of day. The clock MONOTONIC never goes backward, so it cannot
+/// strobe.
+pub(crate) const CLOCK_STROBE: Fault = Fault {
+    name: "clock-strobe",
+    about: "switch the time of day of the target nodes between the correct time and an offset, repeatedly",
+    params: &[
+        Param {
+            name: "offset_ms",
+            about: "the offset of the time of day",
+            range: Range::Number { min: -86_400_000, max: 86_400_000, usual: &[-5_000, -200, 200, 5_000] },
+        },
+        Param {
+            name: "period_ms",
+            about: "the time between two changes of the clock",
+            range: Range::Number { min: 1, max: 10_000, usual: &[10, 100, 500] },
+        },
+    ],
+    mechanism: Mechanism::Skew(|params| {
+        let (offset_ns, period) = (params.number("offset_ms") * 1_000_000, params.millis("period_ms"));
+        vec![(Clock::Realtime, Change::Strobe { offset_ns, period })]
+    }),
+    ..CLOCKS
+};
+
+fn at_rate(params: &Params, percent: i64) -> Vec<(Clock, Change)> {
+    selected(params, Change::Rate { percent }, Change::Rate { percent })
+}
+
+/// The changes of the clocks that the parameter [`CLOCK`] selects.
+fn selected(params: &Params, realtime: Change, monotonic: Change) -> Vec<(Clock, Change)> {
+    match params.word(CLOCK.name) {
+        "realtime" => vec![(Clock::Realtime, realtime)],
+        "monotonic" => vec![(Clock::Monotonic, monotonic)],
+        _ => vec![(Clock::Realtime, realtime), (Clock::Monotonic, monotonic)],
+    }
+}
+
+/// The level of clock control that a fault with these settings requires; `None` if it is not a clock fault.
+pub(crate) fn level(fault: &Fault, params: &Params) -> Option<Level> {
+    // If the plan does not specify the clock, the clock is drawn when the step begins, and the choice may be MONOTONIC.
+    let is_realtime = fault.name == CLOCK_STROBE.name || params.has_word(CLOCK.name, "realtime");
+    let clock = if is_realtime { Clock::Realtime } else { Clock::Monotonic };
+    (fault.needs == Needs::Clocks).then(|| Level::needed_by(clock))
+}

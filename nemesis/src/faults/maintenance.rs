@@ -1,0 +1,245 @@
+//! The faults that perform the procedures of an operator: compaction, change of version, and restoration from a backup.
+
+use std::fs;
+use std::mem::take;
+use std::path::Path;
+use std::time::Duration;
+
+use checkers::history::Source::{File, Nemesis, Processes, Response};
+use checkers::history::{Backup, NodeId};
+use nix::unistd::Pid;
+
+use super::context::FaultContext;
+use super::error::FaultResult;
+use super::process::kill::{kill, start};
+use super::process::running;
+use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Maintenance, VersionChange};
+use crate::target::Target;
+
+/// Discards the old revisions of all keys, again and again.
+///
+/// Each compaction keeps only the current revision, so it overtakes every watch that is behind. Such a watch must report
+/// the compaction, and must not skip events. The evidence is that the node refuses a read at a discarded revision.
+pub(super) const COMPACT: Fault = Fault {
+    name: "compact",
+    about: "repeatedly discard all revisions before the current one, by requests to the target node",
+    targets: &[Target::One, Target::Leader],
+    params: &[Param {
+        name: "period_ms",
+        about: "the time between two compactions",
+        range: Range::Number { min: 50, max: 600_000, usual: &[200, 500, 1000] },
+    }],
+    affected_nodes: |_, _| 0,
+    mechanism: Mechanism::Custom(compact, None),
+    repeat: Some(compact_again),
+    ..Fault::on(Needs::Compaction)
+};
+
+/// Kills nodes and restarts them as another version of the system, with their data.
+///
+/// A run has two versions, and each injection moves its targets to the version that they do not run. The heal does not
+/// undo this change, so later faults act on a cluster of mixed versions. If the system does not support a change, the
+/// node keeps running. The evidence is that `/proc` shows the new program in a process of the node.
+pub(super) const CHANGE_VERSION: Fault = Fault {
+    name: "change-version",
+    about: "kill the target nodes, then restart them as the other version (`--other-version`, `--other-binary`)",
+    targets: &[Target::One, Target::Leader, Target::Minority],
+    takes_down: true,
+    mechanism: Mechanism::Custom(replace, None),
+    ..Fault::on(Needs::Versions)
+};
+
+/// Destroys a majority of the nodes with their data, and restores the cluster from a backup.
+///
+/// ```text
+/// inject   take a backup · clients continue for `backup_age_ms` · kill the targets and delete their data
+/// heal     kill the other nodes and delete their data · restore all nodes from the backup · start them
+/// ```
+///
+/// The remaining nodes can neither commit nor add members, so only a new cluster can serve again. The history records the
+/// period of the backup, from which the checkers derive the updates that must survive.
+pub(super) const LOSE_MAJORITY: Fault = Fault {
+    name: "lose-majority",
+    about: "take a backup, destroy a majority of the nodes with their data, then restore all nodes from the backup",
+    opt_in_reason: Some("the updates that were acknowledged after the backup are lost"),
+    targets: &[Target::Majority, Target::All],
+    params: &[Param {
+        name: "backup_age_ms",
+        about: "the time between the backup and the loss; at most the rest of the step",
+        range: Range::Number { min: 0, max: 600_000, usual: &[200, 500, 1000] },
+    }],
+    affected_nodes: |size, _| size,
+    takes_down: true,
+    mechanism: Mechanism::Custom(lose, None),
+    ..Fault::on(Needs::Backups)
+};
+
+/// The time between a refused request and the request to the next node.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// The time within which a node must run its program. A script may prepare the node first.
+const RUNS_WITHIN: Duration = Duration::from_secs(10);
+
+const POLL: Duration = Duration::from_millis(10);
+
+fn maintenance(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Maintenance> {
+    Ok(cluster.maintenance().ok_or(Needs::Backups)?)
+}
+
+fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    // A compaction affects the whole cluster, so any node can replace a target that another fault has taken down.
+    let others = cx.cluster.nodes().into_iter().filter(|node| !injection.targets.contains(node));
+    for node in injection.targets.iter().copied().chain(others) {
+        let request = maintenance(cx.cluster)?.compact(node);
+        let discarded = match cx.answered(request) {
+            Ok(revision) => revision.saturating_sub(1),
+            Err(reason) => {
+                cx.proof.note(Response.saw(reason).on(node));
+                if cx.wait(RETRY_DELAY) {
+                    continue;
+                }
+                break;
+            }
+        };
+        cx.active.compacting.insert(node);
+        let read = maintenance(cx.cluster)?.is_compacted(node, discarded);
+        let is_refused = cx.answered(read);
+        let seen = match &is_refused {
+            Ok(true) => "refused, because the revision is compacted",
+            Ok(false) => "still possible",
+            Err(reason) => reason,
+        };
+        cx.proof.require(
+            is_refused == Ok(true),
+            Response.saw(seen).of(format!("to a read at revision {discarded}")).on(node),
+        );
+        return Ok(());
+    }
+    Ok(())
+}
+
+fn compact_again(cx: &mut FaultContext<'_>) -> FaultResult {
+    for &node in &cx.active.compacting {
+        // The answer is ignored: other faults may prevent a compaction, and the first one is already proven.
+        drop(maintenance(cx.cluster)?.compact(node));
+    }
+    Ok(())
+}
+
+fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    for &node in injection.targets {
+        if running(cx.cluster, node)?.is_none() {
+            cx.proof.note(Processes.saw("already down").on(node));
+            continue;
+        }
+        match maintenance(cx.cluster)?.change_version(node) {
+            Ok(change) => {
+                cx.proof.note(Nemesis.saw(format!("changes from {} to {}", change.from, change.to)).on(node));
+                cx.active.versions.insert(node, change);
+                kill(cx, node)?;
+            }
+            Err(refusal) => cx.proof.note(Nemesis.saw(refusal.to_string())),
+        }
+    }
+    Ok(())
+}
+
+/// Ends the compactions. Verifies that the nodes that the heal has started run their new version.
+pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    if !take(&mut cx.active.compacting).is_empty() {
+        cx.proof.note(Nemesis.saw("no more compactions are requested"));
+    }
+    let changes = take(&mut cx.active.versions).into_iter();
+    for (node, VersionChange { to, location, .. }) in
+        changes.filter(|(node, _)| !others.killed.contains_key(node))
+    {
+        let found = cx.wait_for(RUNS_WITHIN, POLL, |cluster| {
+            Ok(cluster.processes().pids(node)?.into_iter().find_map(|pid| uses(pid, &location)))
+        })?;
+        let observation = match &found {
+            Some((source, path)) => File.saw(format!("version {to}: {path}")).of(source),
+            None => File.saw(format!("no process uses {}", location.display())).of("/proc"),
+        };
+        cx.proof.require(found.is_some(), observation.on(node));
+    }
+    Ok(())
+}
+
+/// Finds a path at or below `location` that the process uses. Returns the file in `/proc` that shows it, and the path.
+/// The program of an interpreter is not its executable, but an argument or a part of a search path.
+fn uses(pid: Pid, location: &Path) -> Option<(String, String)> {
+    ["exe", "cmdline", "environ"].into_iter().find_map(|name| {
+        let source = format!("/proc/{pid}/{name}");
+        let text = match name {
+            "exe" => fs::read_link(&source).ok()?.display().to_string(),
+            _ => String::from_utf8_lossy(&fs::read(&source).ok()?).into_owned(),
+        };
+        let mut paths = text.split(['\0', ':', '=']).chain(text.split('\0'));
+        paths.find(|path| Path::new(path).starts_with(location)).map(|path| (source, path.to_owned()))
+    })
+}
+
+fn lose(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    if 2 * injection.targets.len() <= cx.cluster.nodes().len() {
+        cx.proof.note(Nemesis.saw("the targets are not a majority; use the target `majority` or `all`"));
+        return Ok(());
+    }
+    let asked = injection.targets[0];
+    let request = maintenance(cx.cluster)?.back_up(asked);
+    let backup = match cx.answered(request) {
+        Ok(backup) => backup,
+        Err(reason) => {
+            cx.proof.note(Response.saw(reason).of("to the backup").on(asked));
+            return Ok(());
+        }
+    };
+    let took_ms = (backup.ended_ns - backup.began_ns) / 1_000_000;
+    cx.proof.note(Response.saw(format!("taken in {took_ms} ms")).of("to the backup").on(asked));
+    // If the step ends during this wait, the nodes are lost earlier. The rest of the injection does not wait.
+    cx.wait(injection.params.millis("backup_age_ms"));
+    cx.acts_now();
+    cx.active.backup = Some(backup);
+    destroy(cx, injection.targets)?;
+    Ok(())
+}
+
+/// Destroys the remaining nodes, and starts all nodes as a new cluster from the backup.
+pub(super) fn restore_backup(cx: &mut FaultContext<'_>, backup: Backup) -> FaultResult {
+    let nodes = cx.cluster.nodes();
+    let survivors = nodes.iter().copied().filter(|node| !cx.active.wiped.contains(node)).collect::<Vec<_>>();
+    destroy(cx, &survivors)?;
+    let procedures = maintenance(cx.cluster)?;
+    let requests = nodes.iter().map(|&node| (node, procedures.restore(node, backup))).collect::<Vec<_>>();
+    for (node, request) in requests {
+        let failure = cx.answered(request).err();
+        cx.proof.require(
+            failure.is_none(),
+            Response.saw(failure.as_deref().unwrap_or("complete")).of("to the restoration").on(node),
+        );
+    }
+    if cx.proof.is_missing() {
+        return Ok(());
+    }
+    // The restored nodes are new machines, so they start even if another fault has killed their predecessors.
+    for node in nodes {
+        let before = cx.active.killed.remove(&node);
+        start(cx, node, before)?;
+    }
+    Ok(())
+}
+
+/// Kills the nodes, deletes their data, and verifies that the data is gone.
+fn destroy(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
+    nodes.iter().try_for_each(|&node| kill(cx, node))?;
+    for &node in nodes {
+        let exists = maintenance(cx.cluster)?.destroy(node)?.exists();
+        cx.active.wiped.insert(node);
+        cx.proof.require(
+            !exists,
+            File.saw(if exists { "still exists" } else { "does not exist" }).of("data directory").on(node),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,227 @@
+//! Changes the membership of the cluster for all membership faults. Each change is requested repeatedly until the
+//! cluster has applied the change, or until a time limit.
+//!
+//! A membership change requires a leader and a quorum. The answer to a request may be lost, so answers are not used as
+//! evidence. The configuration that a single node reports is not evidence either, because this configuration may never
+//! be committed. For instance, a leader that is cut off already uses a configuration that no other log contains. So a
+//! change counts as applied only when a majority of the members report the new configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use checkers::history::NodeId;
+use checkers::history::Source::MemberList;
+
+use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
+use crate::faults::Needs;
+use crate::faults::context::FaultContext;
+use crate::faults::error::FaultResult;
+
+/// The time limit for a membership change. This limit includes time for an election, and time for a learner to catch up
+/// with the log.
+pub(in crate::faults) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The interval at which the nemesis checks for answers.
+const POLL: Duration = Duration::from_millis(10);
+
+/// The minimum interval between two requests to the same node.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The members of the cluster, as reported by one node.
+type Members = BTreeMap<NodeId, Suffrage>;
+
+pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Membership> {
+    Ok(cluster.membership().ok_or(Needs::Membership)?)
+}
+
+/// Collects the configurations that the nodes report. All nodes are asked independently, so a node that is paused or
+/// cut off does not delay the others.
+#[derive(Default)]
+struct Survey {
+    asked: BTreeMap<NodeId, Answer<Members>>,
+    asked_at: BTreeMap<NodeId, Duration>,
+    reported: BTreeMap<NodeId, Members>,
+    /// Nodes that have answered at least one request, or for which at least one request has failed.
+    completed: BTreeSet<NodeId>,
+}
+
+impl Survey {
+    /// Handles the answers that have arrived, and sends a new request to each node without a pending request.
+    fn poll(&mut self, cluster: &mut dyn Cluster) -> FaultResult {
+        let now = cluster.now();
+        for node in cluster.nodes() {
+            let is_due = self.asked_at.get(&node).is_none_or(|asked_at| now >= *asked_at + REQUEST_INTERVAL);
+            if is_due && !self.asked.contains_key(&node) {
+                self.asked.insert(node, membership(cluster)?.members(node));
+                self.asked_at.insert(node, now);
+            }
+            let Some(answer) = self.asked.get_mut(&node).and_then(Answer::take) else { continue };
+            self.asked.remove(&node);
+            self.completed.insert(node);
+            match answer {
+                Ok(members) => {
+                    self.reported.insert(node, members);
+                }
+                Err(ClusterError::Refused { .. } | ClusterError::Down(_)) => {
+                    self.reported.remove(&node);
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// The reports of those nodes that list themselves as members. Other reports are ignored, because a removed node
+    /// does not receive later configurations.
+    fn by_members(&self) -> impl Iterator<Item = (NodeId, &Members)> {
+        self.reported
+            .iter()
+            .map(|(&by, members)| (by, members))
+            .filter(|(by, members)| members.contains_key(by))
+    }
+
+    /// Searches for a configuration for which `wanted` returns true. A majority of the voters in this configuration
+    /// must also report a configuration for which `wanted` returns true. Returns these voters and the configuration.
+    fn majority(&self, wanted: impl Fn(&Members) -> bool) -> Option<(Vec<NodeId>, &Members)> {
+        let agreeing = || self.by_members().filter(|(_, members)| wanted(members));
+        let voters =
+            |members: &Members| members.values().filter(|suffrage| **suffrage == Suffrage::Voter).count();
+        agreeing().find_map(|(_, members)| {
+            let by = agreeing().map(|(by, _)| by).filter(|by| members.get(by) == Some(&Suffrage::Voter));
+            let by = by.collect::<Vec<_>>();
+            (2 * by.len() > voters(members)).then_some((by, members))
+        })
+    }
+
+    /// The configuration that a majority of its voters report. The report of a single node is not sufficient, because a
+    /// node that was removed while it was cut off still reports the old configuration.
+    fn in_force(&self) -> Option<&Members> {
+        self.by_members().find_map(|(_, members)| {
+            self.majority(|reported| reported == members).map(|(_, in_force)| in_force)
+        })
+    }
+
+    /// The reports of all nodes, for a receipt: `n1: n1 n2 n3; n2: n1 n2`.
+    fn in_words(&self) -> String {
+        if self.reported.is_empty() {
+            return "no node reports the members".to_owned();
+        }
+        let reports = self.reported.iter().map(|(by, members)| format!("{by}: {}", in_words(members)));
+        reports.collect::<Vec<_>>().join("; ")
+    }
+}
+
+/// The members as text: `n1 n2 n3 (n4 is a learner)`.
+fn in_words(members: &Members) -> String {
+    let words = members.iter().map(|(node, suffrage)| match suffrage {
+        Suffrage::Voter => node.to_string(),
+        Suffrage::Learner => format!("({node} is a learner)"),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// Whether a majority of the members report that the node is a voter.
+pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<bool> {
+    let mut survey = Survey::default();
+    let seen = cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
+        survey.poll(cluster)?;
+        let is_voter = survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter)).is_some();
+        Ok((is_voter || survey.completed.len() == cluster.nodes().len()).then_some(is_voter))
+    })?;
+    Ok(seen.unwrap_or(false))
+}
+
+/// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration
+/// without this node.
+pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
+    until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.remove(node))
+}
+
+/// Adds a removed node as a learner, and verifies that a majority of the members report this.
+pub(super) fn add_learner(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    let applied: Applied =
+        |survey, node| survey.majority(|members| members.get(&node) == Some(&Suffrage::Learner));
+    until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.add(node))
+}
+
+/// Makes the node a voter again. Verifies that a majority of the members report the node as a voter, and that no member
+/// reports otherwise. A member that reports otherwise could be a former leader whose log still contains the removal of
+/// the node.
+pub(in crate::faults) fn make_voter(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    deadline: Duration,
+) -> FaultResult {
+    let applied: Applied = |survey, node| {
+        let is_voter = |members: &Members| members.get(&node) == Some(&Suffrage::Voter);
+        let (by, members) = survey.majority(is_voter)?;
+        let mut others = survey.by_members().filter(|(by, _)| members.contains_key(by));
+        others.all(|(_, members)| is_voter(members)).then_some((by, members))
+    };
+    let limit = deadline.saturating_sub(cx.cluster.now());
+    until(cx, node, limit, applied, &|membership, members| match members.get(&node) {
+        None => membership.add(node),
+        // The system refuses the promotion until the node has caught up with the log.
+        Some(_) => membership.promote(node, &members.keys().copied().collect()),
+    })
+}
+
+/// Finds the voters that report a change of this node as applied, and their configuration.
+type Applied = fn(&Survey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
+
+/// Repeats a request until the change is applied, or until the time limit.
+fn until(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    limit: Duration,
+    applied: Applied,
+    request: &dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
+) -> FaultResult {
+    let began = cx.cluster.now();
+    let (mut survey, mut requested, mut refusal) = (Survey::default(), None::<Answer<()>>, None);
+    let mut asked = None;
+    let mut again_at = began;
+    let seen = cx.wait_for(limit, POLL, |cluster| {
+        survey.poll(cluster)?;
+        if let Some((by, members)) = applied(&survey, node) {
+            return Ok(Some((by, in_words(members))));
+        }
+        match requested.as_mut().and_then(Answer::take) {
+            Some(Ok(())) => requested = None,
+            Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
+                (requested, refusal) = (None, Some(error.to_string()));
+            }
+            Some(Err(error)) => return Err(error.into()),
+            None => (),
+        }
+        // If the leader that was asked is cut off, its answer may arrive very late. So when there is a new leader, the
+        // old request is abandoned, and the new leader is asked immediately.
+        let leader = cluster.leader();
+        if requested.is_some() && leader.is_some() && leader != asked {
+            (requested, again_at) = (None, cluster.now());
+        }
+        if requested.is_none()
+            && cluster.now() >= again_at
+            && let Some(members) = survey.in_force()
+        {
+            asked = leader;
+            requested = Some(request(membership(cluster)?, members));
+            again_at = cluster.now() + REQUEST_INTERVAL;
+        }
+        Ok(None)
+    })?;
+    match seen {
+        Some((by, members)) => {
+            let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+            cx.proof.note(MemberList.saw(members).of(format!("reported by {by}")).on(node));
+        }
+        None => {
+            let waited_ms = cx.cluster.now().saturating_sub(began).as_millis();
+            let refusal = refusal.map(|refusal| format!("; last error: {refusal}")).unwrap_or_default();
+            let seen = format!("not applied within {waited_ms} ms; {}{refusal}", survey.in_words());
+            cx.proof.require(false, MemberList.saw(seen).on(node));
+        }
+    }
+    Ok(())
+}

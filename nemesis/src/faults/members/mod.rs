@@ -1,0 +1,131 @@
+//! The faults that remove nodes from the cluster and add them again.
+
+use checkers::history::NodeId;
+use checkers::history::Source::{MemberList, Nemesis, Processes};
+
+use super::context::FaultContext;
+use super::error::{FaultError, FaultResult};
+use super::process::kill::send_sigkill;
+use super::process::running;
+use super::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Range};
+use crate::Rng;
+use crate::cluster::{ActiveFault, ClusterError};
+use crate::target::Target;
+use changes::{APPLIED_WITHIN, add_learner, is_voter, make_voter, remove};
+
+pub(super) mod changes;
+pub(super) mod transfer;
+
+/// Removes nodes from the cluster, and adds them again.
+///
+/// The process of a removed node continues to run. If a removed node has not received the log entry about its removal,
+/// it campaigns (Raft thesis, §4.2.3). A leader that is removed must first commit its own removal (§4.2.2). The heal
+/// adds the node with its old data, so the node still has its term, vote and log. The node is first a learner, and
+/// becomes a voter when it has caught up with the log (§4.2.1).
+///
+/// Some systems stop a removed node, and later add it as a new member with an empty disk. The empty disk is safe in
+/// this case, because a new member has not voted before.
+pub(crate) const REMOVE_MEMBER: Fault = Fault {
+    name: "remove-member",
+    about: "remove the target nodes from the cluster, then add them again",
+    targets: &[Target::Leader, Target::One],
+    params: &[STAY],
+    nodes_min: 3,
+    mechanism: Mechanism::Custom(remove_all, Some(model)),
+    ..Fault::on(Needs::Membership)
+};
+
+const STAY: Param = Param {
+    name: "stay",
+    about: "removed: the nodes are no members until the heal; learner: they are added as learners at once",
+    range: Range::Choice { words: &["removed", "learner"], usual: &["removed"] },
+};
+
+/// Replaces a node by an empty one: removes the node from the cluster, kills it, deletes its data, and adds it as a new
+/// member.
+///
+/// Raft does not guarantee safety if a node loses its data but keeps its id. The node also loses its votes, so it may
+/// vote twice in the same term, and this term may then have two leaders. A second vote is unlikely, because the node is
+/// removed first and becomes a voter again only after it has caught up with the log. But only a new id would make a
+/// second vote impossible. So this fault is opt-in, and a violation in a run with this fault does not prove a bug in
+/// the system. The checkers do not report the loss of the deleted data itself, but they report a node that votes twice
+/// in a term.
+pub(crate) const WIPE: Fault = Fault {
+    name: "wipe",
+    about: "remove the target nodes from the cluster, delete their data, then add them as new members",
+    opt_in_reason: Some("a node that loses its votes but keeps its id may vote twice in a term"),
+    targets: &[Target::One, Target::Leader],
+    nodes_min: 3,
+    takes_down: true,
+    mechanism: Mechanism::Custom(wipe, Some(|_, _, _| Model::Wipe)),
+    ..Fault::on(Needs::Membership)
+};
+
+fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Model {
+    if injection.params.has_word(STAY.name, "learner") { Model::Demote } else { Model::Remove }
+}
+
+fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    if injection.targets.len() == cx.cluster.nodes().len() {
+        cx.proof.note(Nemesis.saw("all nodes are targets, so no member would be left"));
+        return Ok(());
+    }
+    for &node in injection.targets {
+        if !is_voter(cx, node)? {
+            cx.proof.note(MemberList.saw("no majority reports that it is a voter").on(node));
+            continue;
+        }
+        cx.acts_now();
+        cx.active.removed.insert(node);
+        remove(cx, node)?;
+        if injection.params.has_word(STAY.name, "learner") && !cx.proof.is_missing() {
+            add_learner(cx, node)?;
+        }
+    }
+    Ok(())
+}
+
+fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    for &node in injection.targets {
+        let Some((identity, _)) = running(cx.cluster, node)? else {
+            cx.proof.note(Processes.saw("already down").on(node));
+            continue;
+        };
+        cx.active.removed.insert(node);
+        remove(cx, node)?;
+        if cx.proof.is_missing() {
+            // The node may still be a member of the cluster. The data of a member must not be deleted, because a
+            // member must not lose its votes.
+            break;
+        }
+        cx.active.killed.insert(node, identity);
+        match send_sigkill(cx, node, identity) {
+            // Some systems stop a node when it is removed.
+            Err(FaultError::Cluster(ClusterError::Down(_))) => {
+                cx.proof.note(Processes.saw("ended when it was removed").on(node));
+            }
+            killed => killed?,
+        }
+        cx.cluster.processes().wipe(node)?;
+        cx.active.wiped.insert(node);
+    }
+    Ok(())
+}
+
+/// Makes the removed nodes voters again.
+pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    let deadline = cx.cluster.now() + APPLIED_WITHIN;
+    for node in cx.active.removed.clone() {
+        if others.removed.contains(&node) {
+            cx.proof.note(Nemesis.saw("stays removed because of another fault").on(node));
+        } else if !others.is_empty() && !cx.active.wiped.contains(&node) {
+            // The node must catch up with the log before it becomes a voter, and other faults may prevent this.
+            let seen = "becomes a voter again in the final heal, because other faults are in force";
+            cx.proof.note(Nemesis.saw(seen).on(node));
+        } else {
+            make_voter(cx, node, deadline)?;
+        }
+        cx.active.removed.remove(&node);
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! Transfers leadership to another node, as an operator would before maintenance (Raft thesis, §3.10).
+//!
+//! A transfer ends when the new leader is elected, or when the old leader aborts the transfer. So the fault does not
+//! have to be healed. In a transfer, the chosen node campaigns immediately and without PreVote, and the other nodes
+//! vote for it although they have a leader. Transfers are tested because they are an exception to the normal rules for
+//! elections.
+//!
+//! The chosen node may also become the leader in a normal election after the transfer was aborted. So the former leader
+//! must confirm that the chosen node is its successor. If the leader refuses the transfer, for instance because the
+//! chosen node is down or not a member, another node is chosen.
+
+use std::time::Duration;
+
+use checkers::history::Source::{Nemesis, Response, Traces};
+use rand::seq::SliceRandom;
+
+use super::changes::membership;
+use crate::Rng;
+use crate::cluster::{Answer, Cluster, ClusterError};
+use crate::faults::context::FaultContext;
+use crate::faults::error::FaultResult;
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs};
+use crate::target::Target;
+
+pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
+    name: "transfer-leadership",
+    about: "transfer leadership from the leader to another node",
+    targets: &[Target::Leader],
+    nodes_min: 2,
+    mechanism: Mechanism::Custom(transfer, Some(|_, _, _| Model::Transfer)),
+    ..Fault::on(Needs::Membership)
+};
+
+/// The time limit within which the former leader must confirm the transfer. A single transfer succeeds or is aborted
+/// within an election timeout, but several nodes may have to be tried.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The time limit within which the traces must show the new leader.
+const TRACED_WITHIN: Duration = Duration::from_secs(1);
+
+const POLL: Duration = Duration::from_millis(10);
+
+fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
+    let mut others =
+        cx.cluster.nodes().into_iter().filter(|node| !injection.targets.contains(node)).collect::<Vec<_>>();
+    others.shuffle(rng);
+    let mut successors = others.iter().copied().cycle();
+    let Some(mut to) = successors.next() else {
+        cx.proof.note(Nemesis.saw("there is no other node"));
+        return Ok(());
+    };
+    let (mut requested, mut sent_at, mut refusal) = (None::<Answer<()>>, None, None);
+    let confirmed = cx.wait_for(CONFIRMED_WITHIN, POLL, |cluster| {
+        match requested.as_mut().and_then(Answer::take) {
+            Some(Ok(())) => return Ok(Some(true)),
+            Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
+                (requested, refusal) = (None, Some((to, error.to_string())));
+                to = successors.next().expect("the iterator is cyclic");
+            }
+            Some(Err(error)) => return Err(error.into()),
+            None => (),
+        }
+        match cluster.leader() {
+            // Another leader was elected and no request is pending, so the target can no longer transfer
+            // leadership.
+            Some(leader) if !injection.targets.contains(&leader) && requested.is_none() => {
+                return Ok(Some(false));
+            }
+            Some(_) if requested.is_none() => {
+                sent_at = Some(cluster.now());
+                requested = Some(membership(cluster)?.transfer(to));
+            }
+            Some(_) | None => (),
+        }
+        Ok(None)
+    })?;
+    let Some(sent_at) = sent_at else {
+        cx.proof.note(Nemesis.saw("there was no leader that could transfer leadership to it").on(to));
+        return Ok(());
+    };
+    cx.active.acts_from.get_or_insert(sent_at);
+    if confirmed != Some(true) {
+        let (to, seen) = refusal.unwrap_or_else(|| (to, "no answer".to_owned()));
+        cx.proof.require(false, Response.saw(seen).of("of the former leader").on(to));
+        return Ok(());
+    }
+    let leads = |cluster: &mut dyn Cluster| Ok(cluster.leader().filter(|leader| *leader == to));
+    cx.wait_for(TRACED_WITHIN, POLL, leads)?;
+    let leader = cx.cluster.leader();
+    let seen = leader.map_or("no node leads".to_owned(), |leader| format!("{leader} leads"));
+    cx.proof.require(leader == Some(to), Traces.saw(seen).on(to));
+    Ok(())
+}

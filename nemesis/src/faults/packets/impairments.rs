@@ -1,0 +1,242 @@
+//! The packet faults: their parameters, and the rule for the switch that results from them.
+
+use super::{DIRECTION, RAMP};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
+use crate::net::{Flap, Rule, Spread};
+use crate::target::Target;
+
+/// The defaults of the packet faults.
+const PACKETS: Fault = Fault {
+    group: "packets",
+    targets: &[Target::Leader, Target::All, Target::One, Target::Minority],
+    takes_links: true,
+    nodes_min: 2,
+    ..Fault::on(Needs::Links)
+};
+
+/// Delays packets by a fixed or random time.
+///
+/// With jitter, packets overtake each other, as in networks with several routes. TCP may consider a packet lost if
+/// later packets overtake it. With `order=fifo`, each packet waits for the previous packet, as behind a single slow
+/// router.
+///
+/// A delay that begins at once interrupts the stream of packets for its whole length, which looks like a short
+/// partition. With `ramp_ms`, the delay grows linearly, so a leader keeps receiving responses, which become older.
+pub(crate) const DELAY: Fault = Fault {
+    name: "delay",
+    about: "delay packets on the links of the target nodes",
+    params: &[
+        Param {
+            name: "delay_ms",
+            about: "the mean delay of a packet",
+            range: Range::Number { min: 10, max: 10_000, usual: &[20, 50, 100] },
+        },
+        Param {
+            name: "jitter_ms",
+            about: "the variation of the delay: the maximum deviation if uniform, otherwise the standard deviation",
+            range: Range::Number { min: 0, max: 10_000, usual: &[0, 5, 20] },
+        },
+        Param {
+            name: "spread",
+            about: "the distribution of the delays; with pareto, few packets are very late",
+            range: Range::Word(&["uniform", "normal", "pareto"]),
+        },
+        Param {
+            name: "order",
+            about: "any: packets may overtake each other; fifo: they stay in order",
+            range: Range::Word(&["any", "fifo"]),
+        },
+        DIRECTION,
+        RAMP,
+    ],
+    mechanism: Mechanism::Impair(|params| {
+        let spread = match params.word("spread") {
+            "normal" => Spread::Normal,
+            "pareto" => Spread::Pareto,
+            _ => Spread::Uniform,
+        };
+        Rule {
+            delay: params.millis("delay_ms"),
+            jitter: params.millis("jitter_ms"),
+            spread,
+            fifo: params.word("order") == "fifo",
+            ..Rule::OPEN
+        }
+    }),
+    ..PACKETS
+};
+
+/// Drops packets, individually or in bursts.
+///
+/// TCP recovers quickly from the loss of a single packet, but slowly from a burst of losses. If all segments in flight
+/// are lost, TCP waits for its retransmission timeout, which doubles with each further loss. A link that loses 20 % of
+/// its packets still works, but slowly.
+pub(crate) const LOSS: Fault = Fault {
+    name: "loss",
+    about: "drop packets at random on the links of the target nodes, individually or in bursts",
+    params: &[
+        Param {
+            name: "percent",
+            about: "the percentage of packets that are dropped",
+            range: Range::Number { min: 1, max: 100, usual: &[5, 10, 20] },
+        },
+        Param {
+            name: "burst",
+            about: "the mean number of packets dropped in succession; 1: each packet independently",
+            range: Range::Number { min: 1, max: 10, usual: &[1, 1, 4] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule {
+        loss: share(params),
+        loss_burst: params.get("burst"),
+        ..Rule::OPEN
+    }),
+    ..PACKETS
+};
+
+/// Duplicates packets.
+///
+/// TCP discards the copy of a packet. Programs that use UDP receive both packets.
+pub(crate) const DUPLICATE: Fault = Fault {
+    name: "duplicate",
+    about: "duplicate packets on the links of the target nodes",
+    params: &[
+        Param {
+            name: "percent",
+            about: "the percentage of packets that are duplicated",
+            range: Range::Number { min: 1, max: 100, usual: &[5, 20, 50] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule { duplicate: share(params), ..Rule::OPEN }),
+    ..PACKETS
+};
+
+/// Holds back some packets, so that later packets overtake them.
+///
+/// If a packet is held back for more than a few milliseconds, TCP considers the packet lost and retransmits it
+/// unnecessarily.
+pub(crate) const REORDER: Fault = Fault {
+    name: "reorder",
+    about: "hold back some packets on the links of the target nodes, so that later packets overtake them",
+    params: &[
+        Param {
+            name: "percent",
+            about: "the percentage of packets that are held back",
+            // The maximum is 50, because few packets are overtaken if most packets are held back.
+            range: Range::Number { min: 1, max: 50, usual: &[5, 10, 25] },
+        },
+        Param {
+            name: "gap_ms",
+            about: "the time for which they are held back",
+            range: Range::Number { min: 2, max: 1000, usual: &[5, 10, 20] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule {
+        reorder: share(params),
+        reorder_gap: params.millis("gap_ms"),
+        ..Rule::OPEN
+    }),
+    ..PACKETS
+};
+
+/// Corrupts packets without correcting their checksums.
+///
+/// The kernel of the receiver silently discards packets with a wrong checksum. For TCP and for programs, the effect is
+/// the same as packet loss, but no network device counts the packets as dropped. To corrupt the data that programs
+/// receive, use [`CORRUPT_DATA`].
+pub(crate) const CORRUPT: Fault = Fault {
+    name: "corrupt",
+    about: "corrupt packets on the links of the target nodes; the receivers detect the wrong checksum and discard them",
+    params: &[
+        Param {
+            name: "percent",
+            about: "the percentage of packets that are corrupted",
+            range: Range::Number { min: 1, max: 100, usual: &[2, 5, 10] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule { corrupt: share(params), ..Rule::OPEN }),
+    ..PACKETS
+};
+
+/// Corrupts data in packets and corrects the checksums, so that the network does not detect the corruption.
+///
+/// In practice, broken memory in a router or a network card can corrupt data in this way. TCP delivers the corrupt
+/// data. Programs detect the corruption only if their own messages have checksums, as in TLS. A system without such
+/// checksums accepts a corrupt term, index or value, and may lose any data. Raft does not claim to tolerate corrupt
+/// messages, so the selection `all` does not include this fault. The fault is useful for systems that claim to detect
+/// corrupt messages.
+pub(crate) const CORRUPT_DATA: Fault = Fault {
+    name: "corrupt-data",
+    about: "corrupt data on the links of the target nodes and correct the checksums, so that programs receive it",
+    opt_in_reason: Some("only systems with checksums in their own messages can detect the corrupt data"),
+    params: &[
+        Param {
+            name: "percent",
+            about: "the percentage of packets whose data is corrupted",
+            range: Range::Number { min: 1, max: 100, usual: &[1, 2, 5] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule { alter: share(params), ..Rule::OPEN }),
+    ..PACKETS
+};
+
+/// Limits the bandwidth of links.
+///
+/// Up to 128 KiB of packets are queued on each link; further packets are dropped. Heartbeats arrive late, because they
+/// wait in the same queue behind large transfers such as snapshots.
+pub(crate) const BANDWIDTH: Fault = Fault {
+    name: "bandwidth",
+    about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
+    params: &[
+        Param {
+            name: "kbit_s",
+            about: "the bandwidth of each link in each direction, including IP headers",
+            // If the bandwidth were higher, a limited link could not be distinguished from a busy machine.
+            range: Range::Number { min: 64, max: 20_000, usual: &[1000, 4000, 16_000] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| {
+        let kbit_s: u64 = params.get("kbit_s");
+        Rule { bandwidth: Some(kbit_s * 1000), ..Rule::OPEN }
+    }),
+    ..PACKETS
+};
+
+/// Takes links down and up again, repeatedly.
+///
+/// If a link is down for less than an election timeout, only some heartbeats are lost. If a link is down for longer
+/// than an election timeout, the effect is a partition that ends before the cluster has adapted to it. Each direction
+/// of each link flaps independently. In each direction, the first period begins with the first packet.
+pub(crate) const FLAP: Fault = Fault {
+    name: "flap",
+    about: "take the links of the target nodes down and up again, repeatedly",
+    params: &[
+        Param {
+            name: "down_ms",
+            about: "the time for which a link is down",
+            range: Range::Number { min: 10, max: 2000, usual: &[100, 200, 300] },
+        },
+        Param {
+            name: "up_ms",
+            about: "the time for which it is up before it goes down again",
+            range: Range::Number { min: 10, max: 2000, usual: &[300, 500] },
+        },
+        DIRECTION,
+    ],
+    mechanism: Mechanism::Impair(|params| Rule {
+        flap: Some(Flap { down: params.millis("down_ms"), up: params.millis("up_ms") }),
+        ..Rule::OPEN
+    }),
+    ..PACKETS
+};
+
+/// The parameter `percent` as a probability.
+fn share(params: &Params) -> f64 {
+    params.number("percent") as f64 / 100.0
+}

@@ -1,0 +1,159 @@
+//! Kills nodes with SIGKILL and restarts them, once or repeatedly.
+
+use std::mem::take;
+
+use checkers::history::NodeId;
+use checkers::history::Source::{Processes, Waitid};
+
+use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running};
+use crate::Rng;
+use crate::cluster::{ActiveFault, ClusterError, Storm};
+use crate::faults::context::FaultContext;
+use crate::faults::error::{FaultError, FaultResult};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param, Range};
+use crate::os::proc::Identity;
+use crate::target::Target;
+
+/// Kills nodes with SIGKILL and restarts them.
+///
+/// A killed node loses its memory, but keeps all data that it has written. Even unsynced data is kept, because the page
+/// cache belongs to the kernel. The kernel closes the connections of the killed node, so the other nodes notice the
+/// crash.
+pub(crate) const KILL: Fault = Fault {
+    name: "kill",
+    about: "kill the target nodes with SIGKILL, then restart them",
+    targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority, Target::All],
+    takes_down: true,
+    mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| Model::Kill)),
+    ..PROCESS
+};
+
+/// Kills nodes repeatedly and restarts them immediately.
+///
+/// A restart storm tests two properties that a single kill does not test. First, a node that restarts before the other
+/// nodes notice the crash must still have its term, vote and log. Second, if a node is killed while it starts, its next
+/// start must succeed.
+pub(crate) const RESTART_STORM: Fault = Fault {
+    name: "restart-storm",
+    about: "kill the target nodes with SIGKILL and restart them at once, repeatedly",
+    params: &[Param {
+        name: "period_ms",
+        about: "the time between two restarts of a node",
+        range: Range::Number { min: 50, max: 60_000, usual: &[200, 500, 1_200] },
+    }],
+    takes_down: true,
+    mechanism: Mechanism::Custom(begin_storm, Some(|_, _, _| Model::Restart)),
+    repeat: Some(continue_storm),
+    ..PROCESS
+};
+
+fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+    if crate::mutant::is("nemesis-only-reports-success") {
+        cx.acts_now();
+        return Ok(());
+    }
+    injection.targets.iter().try_for_each(|&node| kill(cx, node))
+}
+
+fn begin_storm(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+    for &node in injection.targets {
+        if running(cx.cluster, node)?.is_none() {
+            cx.proof.note(Processes.saw("already down").on(node));
+            continue;
+        }
+        cx.active.storms.insert(node, Storm::default());
+        restart(cx, node)?;
+    }
+    Ok(())
+}
+
+fn continue_storm(cx: &mut FaultContext<'_>) -> FaultResult {
+    for node in cx.active.storms.clone().into_keys() {
+        match restart(cx, node) {
+            // The node is down because of another fault or a crash. The heal will start the node.
+            Ok(()) | Err(FaultError::Cluster(ClusterError::Down(_))) => (),
+            Err(error) => return Err(error),
+        }
+        cx.active.storms.entry(node).or_default().unconfirmed += u64::from(take(&mut cx.proof).is_missing());
+    }
+    Ok(())
+}
+
+/// Kills and starts the node once, unless it is down.
+fn restart(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    let Some((before, _)) = running(cx.cluster, node)? else { return Ok(()) };
+    send_sigkill(cx, node, before)?;
+    start(cx, node, Some(before))?;
+    cx.active.storms.entry(node).or_default().restarts += 1;
+    Ok(())
+}
+
+/// Starts the nodes that the fault has killed. A node that another fault has killed stays down. If another restart
+/// storm affects the same node, the node is still started.
+pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    heal_each(cx, |active| &mut active.storms, &others.killed, "down", &|cx, node, storm: Storm| {
+        let seen = format!("restarts: {}, not confirmed: {}", storm.restarts, storm.unconfirmed);
+        cx.proof.require(storm.unconfirmed == 0, Waitid.saw(seen).of("and /proc").on(node));
+        start(cx, node, None)
+    })?;
+    heal_each(cx, |active| &mut active.killed, &others.killed, "down", &|cx, node, killed| {
+        start(cx, node, Some(killed))
+    })
+}
+
+/// Kills a node if it is running, and records it for the heal.
+pub(in crate::faults) fn kill(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    let Some((process, _)) = running(cx.cluster, node)? else {
+        cx.proof.note(Processes.saw("already down").on(node));
+        return Ok(());
+    };
+    cx.active.killed.insert(node, process);
+    send_sigkill(cx, node, process)
+}
+
+/// Kills a node. Verifies that SIGKILL ended the main process of the node, and that all other processes of the node
+/// have ended as well.
+pub(in crate::faults) fn send_sigkill(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    process: Identity,
+) -> FaultResult {
+    let others = all_running(cx.cluster, node)?.into_iter().map(|(other, _)| other);
+    let all = std::iter::once(process).chain(others.filter(|&other| other != process)).collect::<Vec<_>>();
+    let status = cx.cluster.processes().kill(node)?;
+    // If the node crashed just before the kill, it is down, but SIGKILL did not end it.
+    cx.proof.require(status.contains("SIGKILL"), Waitid.saw(status).on(node));
+    require_ended(node, &all, &mut cx.proof)
+}
+
+/// Starts a node if it is down. Verifies that the new main process of the node is not the former process `before`.
+pub(in crate::faults) fn start(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    before: Option<Identity>,
+) -> FaultResult {
+    let mut started = cx.cluster.processes().start(node);
+    if matches!(started, Err(ClusterError::Up(_))) && running(cx.cluster, node)?.is_none() {
+        // The node is exiting: its main thread has ended, but not yet all others. `kill` waits for them.
+        match cx.cluster.processes().kill(node) {
+            Ok(_) | Err(ClusterError::Down(_)) => started = cx.cluster.processes().start(node),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    match started {
+        Ok(_) | Err(ClusterError::Up(_)) => (),
+        Err(error) => return Err(error.into()),
+    }
+    let Some((identity, stat)) = running(cx.cluster, node)? else {
+        cx.proof.require(false, Processes.saw("not running after its start").on(node));
+        return Ok(());
+    };
+
+    let seen = format!("state {}, started at tick {}", stat.state, stat.start_ticks);
+    let seen = match before {
+        Some(before) => format!("{seen}; before: pid {}, tick {}", before.pid, before.start_ticks),
+        None => seen,
+    };
+    cx.proof.require(before != Some(identity), in_stat(node, identity, seen));
+    Ok(())
+}

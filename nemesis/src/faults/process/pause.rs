@@ -1,0 +1,149 @@
+//! Pauses nodes with SIGSTOP and resumes them with SIGCONT.
+//!
+//! A paused node keeps its memory and its sockets. So when a leader is resumed, it still considers itself the leader.
+//! Until the socket buffers are full, the kernel continues to acknowledge messages to the paused node. So the paused
+//! node seems slow and not dead to the other nodes.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use checkers::history::NodeId;
+use checkers::history::Source::{File, Processes};
+use nix::unistd::Pid;
+
+use super::{PROCESS, all_running, heal_each, in_stat, running};
+use crate::Rng;
+use crate::cluster::{ActiveFault, Cluster, Paused};
+use crate::faults::context::FaultContext;
+use crate::faults::error::{FaultError, FaultResult};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs};
+use crate::os::proc::{self, Stat};
+use crate::target::Target;
+
+pub(crate) const PAUSE: Fault = Fault {
+    name: "pause",
+    about: "pause the target nodes with SIGSTOP, then resume them with SIGCONT",
+    targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
+    mechanism: Mechanism::Custom(pause, Some(|_, _, _| Model::Pause)),
+    ..PROCESS
+};
+
+/// The time limit within which a signal must take effect. This time limit is long, because on a busy machine the kernel
+/// may schedule a thread late.
+const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
+
+fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    for &node in injection.targets {
+        let Some((identity, stat)) = running(cx.cluster, node)? else {
+            cx.proof.note(Processes.saw("down").on(node));
+            continue;
+        };
+        if stat.is_stopped() && stays_stopped(cx.cluster, node)? {
+            cx.proof.note(in_stat(node, identity, "already paused"));
+            continue;
+        }
+        cx.active.paused.insert(node, Paused { identity, cpu_ticks: cpu_ticks(cx.cluster, node)? });
+        // SIGSTOP is sent repeatedly until all processes are stopped, because the first signal may miss a process
+        // that is just being started.
+        let all = eventually(|| {
+            cx.cluster.processes().pause(node)?;
+            stays_stopped(cx.cluster, node)
+        })?;
+        let (pids, threads) = threads(cx.cluster, node)?;
+        let stopped = threads.iter().filter(|thread| thread.is_stopped()).count();
+        // A thread that waits for a slow disk stops only when its system call returns, but cannot run before.
+        let waiting = threads.iter().filter(|thread| thread.state == 'D').count();
+        let is_held = stopped > 0 && waiting > 0 && stopped + waiting == threads.len();
+        let others = if is_held { ", the others wait for the disk" } else { "" };
+        let seen = format!("{stopped} of {} threads in state T{others}", threads.len());
+        cx.proof.require(all || is_held, File.saw(seen).of(task_source(&pids)).on(node));
+        cx.active.paused.insert(node, Paused { identity, cpu_ticks: cpu_ticks(cx.cluster, node)? });
+    }
+    Ok(())
+}
+
+pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    heal_each(cx, |active| &mut active.paused, &others.paused, "paused", &resume_held)
+}
+
+/// Verifies that the node has been paused since the injection, and then resumes it.
+fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> FaultResult {
+    let Some((identity, stat)) = running(cx.cluster, node)? else {
+        cx.proof.note(Processes.saw("down; nothing to resume").on(node));
+        return Ok(());
+    };
+    if identity == paused.identity {
+        // The process state `T` does not show for how long the node has been stopped. But the CPU time shows whether
+        // the node has run since the injection.
+        let ran = cpu_ticks(cx.cluster, node)?.saturating_sub(paused.cpu_ticks);
+        let seen = format!("state {}, {ran} ticks of CPU time while paused", stat.state);
+        let was_paused = stat.is_stopped() && ran == 0;
+        cx.proof.require(was_paused, in_stat(node, identity, seen));
+    } else {
+        cx.proof.note(Processes.saw("was restarted and has a new process").on(node));
+    }
+    resume(cx, node)
+}
+
+/// Sends SIGCONT to all processes of a node, and verifies that each of their threads has resumed.
+pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+    cx.cluster.processes().resume(node)?;
+    let (mut pids, mut after) = (Vec::new(), Vec::new());
+    // A traced thread stops briefly at each wait, so a busy node may have some stopped thread at every instant.
+    let (mut resumed, mut stopped) = (BTreeSet::new(), 0);
+    let all = eventually(|| {
+        (pids, after) = threads(cx.cluster, node)?;
+        resumed.extend(after.iter().filter(|thread| !thread.is_stopped()).map(|thread| thread.id));
+        stopped = after.iter().filter(|thread| !resumed.contains(&thread.id)).count();
+        Ok(!after.is_empty() && stopped == 0)
+    })?;
+    let seen = format!("{stopped} of {} threads in state T after SIGCONT", after.len());
+    cx.proof.require(all, File.saw(seen).of(task_source(&pids)).on(node));
+    Ok(())
+}
+
+/// The total CPU time of all processes of the node, in clock ticks.
+fn cpu_ticks(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<u64> {
+    Ok(all_running(cluster, node)?.iter().map(|(_, stat)| stat.cpu_ticks).sum())
+}
+
+/// All processes of the node, and the state of all their threads.
+fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(Vec<Pid>, Vec<Stat>)> {
+    let pids = cluster.processes().pids(node)?;
+    let threads = pids.iter().map(|&pid| proc::threads(pid)).collect::<std::io::Result<Vec<_>>>();
+    let threads = threads.map_err(FaultError::examining(Needs::Processes, node))?;
+    Ok((pids, threads.concat()))
+}
+
+/// Calls `holds` repeatedly until it returns true, but at most for [`SIGNAL_EFFECT_MAX`]. Returns the last result.
+fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultResult<bool> {
+    let deadline = Instant::now() + SIGNAL_EFFECT_MAX;
+    loop {
+        let answer = holds()?;
+        if answer || Instant::now() >= deadline {
+            return Ok(answer);
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn are_stopped(threads: &[Stat]) -> bool {
+    !threads.is_empty() && threads.iter().all(|thread| thread.is_stopped())
+}
+
+/// Whether all threads are stopped in three successive checks. A single check is not enough: if the waits of a process
+/// are traced, its threads are also stopped for some microseconds at each wait.
+fn stays_stopped(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
+    for _ in 0..3 {
+        if !are_stopped(&threads(cluster, node)?.1) {
+            return Ok(false);
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    Ok(true)
+}
+
+fn task_source(pids: &[Pid]) -> String {
+    pids.iter().map(|pid| format!("/proc/{pid}/task/*/stat")).collect::<Vec<_>>().join(", ")
+}
