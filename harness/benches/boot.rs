@@ -23,8 +23,7 @@ use harness::results::run_dir::{Purpose, RunDir};
 use harness::run::cluster::Cluster;
 use harness::spec::RunConfig;
 use nemesis::net::{self, Request, Sandbox};
-use systems::{ClientOptions, NodeSpec};
-use systems::{Reads, Settings};
+use systems::{ClientOptions, NodeSpec, Reads, Settings};
 
 mod loopback;
 

@@ -109,7 +109,7 @@ fn puts(
             &harness::plan::consent::Admitted::plan(plan.clone(), false)?,
             &run,
             network,
-            &Progress::new(),
+            &Progress::new("drive", 0),
             &Stop::default(),
         )
         .await?;

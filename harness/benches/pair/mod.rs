@@ -14,8 +14,9 @@ use tokio::time::sleep;
 
 mod load;
 
-use crate::loopback::Loopback;
 use load::{Figures, Kind};
+
+use crate::loopback::Loopback;
 
 const NODES: u16 = 3;
 /// The minimum number of rounds for which the median has a 95 % confidence interval.

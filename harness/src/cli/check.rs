@@ -270,11 +270,8 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// Judges a history whenever it has grown. Returns the last judgement when the history is invalid or complete, or when the
 /// user presses Ctrl-C.
 fn watch(path: &Path, args: &Args) -> Result<Judged> {
-    let stop = Stop::default();
-    let runtime = super::runtime()?;
-    runtime
-        .block_on(async { stop.on_signals() })
-        .map_err(|error| Error::harness(format!("failed to handle signals: {error}")))?;
+    let runtime = crate::os::runtime()?;
+    let stop = Stop::on_signals(&runtime)?;
     if path.join("findings.json").is_file() {
         return judge(path, args);
     }

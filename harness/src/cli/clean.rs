@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use crate::error::Result;
-use crate::report::{counted, index};
+use crate::report::index;
+use checkers::text::count;
 
 #[derive(clap::Args)]
 pub(super) struct Args {
@@ -25,7 +26,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     for entry in &deleted {
         text.push_str(&format!("  {}\n", super::short_path(&entry.path)));
     }
-    let runs = counted(deleted.len() as u64, "run");
+    let runs = count(deleted.len(), "run");
     let what = if args.dry_run { "would be deleted" } else { "deleted" };
     text.push_str(&format!("  {runs} {what}; saved failures and runs without a verdict are kept\n"));
     super::print(&text)?;

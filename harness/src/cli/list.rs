@@ -191,7 +191,7 @@ fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
                 item(name, &format!("{about} ({values}; default: {})", default.0))
             })
             .collect(),
-        Kind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name(), workload.about())).collect(),
+        Kind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
         Kind::Scenarios => SCENARIOS
             .iter()
             .map(|built_in| {

@@ -235,16 +235,6 @@ fn short_path(path: &Path) -> String {
     if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
-/// The runtime for clients. Call this only inside the sandbox, because a process with several threads cannot enter a
-/// sandbox.
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))
-}
-
 /// Parses the path of a directory.
 fn directory(text: &str) -> std::result::Result<PathBuf, String> {
     if text.is_empty() { Err("the path is empty".to_owned()) } else { Ok(text.into()) }

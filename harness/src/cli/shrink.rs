@@ -9,9 +9,10 @@ use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::files::judge_run;
+use crate::report::print_progress;
 use crate::reproduce::shrink::{Effort, shrink};
 use crate::results::run_dir::RunDir;
-use crate::run::child::{Runner, print_progress};
+use crate::run::child::Runner;
 use crate::simulation;
 use crate::spec::Span;
 

@@ -80,10 +80,10 @@ impl Args {
             &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
         )?;
         crate::run::self_check::test_checkers()?;
-        let (results, progress) = (&self.series.place.results, Progress::new());
+        let (results, progress) = (&self.series.place.results, Progress::new("drive", 0));
         progress.phase("plan", &describe(plan));
         let run = simulation::save_in(&results.join("simulated"), plan)?;
-        run.make_latest(results).unwrap_or_else(|error| progress.phase("warning", &error.message));
+        run.make_latest(results).unwrap_or_else(|error| progress.warn(&error.message));
         self.conclude(&judge_run(&run)?, &run, plan)
     }
 }
@@ -155,9 +155,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let results = &place.results;
     let directory = RunDir::create(results, &plan, Purpose::Test)?;
     log_to(&directory)?;
-    let progress = Progress::new();
+    let progress = Progress::new("drive", 0);
     if let Err(error) = directory.make_latest(results) {
-        progress.phase("warning", &error.message);
+        progress.warn(&error.message);
     }
     progress.phase("plan", &describe(&plan));
     if let Some(other) = &plan.other_program {
@@ -167,22 +167,19 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         plan.commands().iter().for_each(|command| progress.phase("program", command));
     }
     if rebuilt {
-        progress.phase("warning", "the program file has changed since this plan was drawn");
+        progress.warn("the program file has changed since this plan was drawn");
     }
     if args.spec.swarm {
         progress.phase("swarm", &describe_settings(&plan));
     }
     progress.phase("sandbox", &sandbox.privileges().to_string());
     for warning in &sandbox.warnings {
-        progress.phase("warning", warning);
+        progress.warn(warning);
     }
-    let runtime = super::runtime()?;
-    let judgement = runtime.block_on(async {
-        let stop = Stop::default();
-        stop.on_signals().map_err(|error| Error::harness(format!("failed to watch for signals: {error}")))?;
-        let options = Options { keep_pcap: args.pcap, keep_going: args.keep_going };
-        run::run(&plan, &directory, &sandbox, options, &progress, &stop).await
-    });
+    let runtime = crate::os::runtime()?;
+    let (stop, options) =
+        (Stop::on_signals(&runtime)?, Options { keep_pcap: args.pcap, keep_going: args.keep_going });
+    let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     args.conclude(&judgement?, &directory, &plan)
 }

@@ -13,8 +13,10 @@ use nemesis::net::{self, Request};
 use tokio::net::TcpListener;
 
 use super::place::Place;
-use crate::error::{Error, Result};
-use crate::os::forward::{Limits, forward};
+use crate::error::Error;
+use crate::error::Result;
+use crate::os::forward::forward;
+use crate::os::forward::ConnectionLimits;
 use crate::os::stop::Stop;
 use crate::plan::consent::Admitted;
 use crate::plan::plan;
@@ -68,9 +70,8 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?.program()?;
     let idle = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
     // The clients that check whether nodes are ready need a workload that the system supports.
-    let workload = workload::known_to(system)
-        .next()
-        .map_or(idle.workload.clone(), |workload| workload.name().to_owned());
+    let workload =
+        workload::known_to(system).next().map_or(idle.workload.clone(), |workload| workload.name.to_owned());
     let plan = plan(
         &RunConfig { program, described: system.facts().described.cloned(), workload, ..idle },
         args.seed.unwrap_or_else(super::fresh_seed),
@@ -86,14 +87,13 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 
     let directory = RunDir::create(&args.place.results, &plan, Purpose::Up)?;
     super::test::log_to(&directory)?;
-    let runtime = super::runtime()?;
+    let runtime = crate::os::runtime()?;
+    let stop = Stop::on_signals(&runtime)?;
     runtime.block_on(async {
-        let stop = Stop::default();
-        stop.on_signals().map_err(|error| Error::harness(format!("failed to watch for signals: {error}")))?;
-        let progress = Progress::new();
+        let progress = Progress::new("drive", 0);
         let network = run::network(&plan, &directory, &sandbox, None)?;
         let cluster = boot(&plan, &directory, network, &progress, &stop).await?;
-        let limits = Limits::for_each_of(listeners.len());
+        let limits = ConnectionLimits::for_each_of(listeners.len());
         for (node, (listener, &address)) in
             cluster.node_ids().into_iter().zip(listeners.into_iter().zip(&request.host_listeners))
         {
@@ -101,7 +101,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
                 listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)).map_err(
                     |error| Error::harness(format!("failed to listen on {address} for {node}: {error}")),
                 )?;
-            tokio::spawn(forward(listener, (cluster.address(node), client_endpoint.port()).into(), limits));
+            tokio::spawn(forward(
+                listener,
+                (cluster.spec(node).address, client_endpoint.port()).into(),
+                limits,
+            ));
             super::print(&format!("  {node}       {}\n", client_endpoint.written(address)))?;
         }
         for (number, command) in system.examples(args.listen, plan.program.as_ref()).iter().enumerate() {

@@ -82,11 +82,7 @@ impl BoundedLog {
             self.growth.push((monotonic_ns(), length));
         }
         if self.growth.len() > GROWTH_MAX {
-            let mut is_kept = false;
-            self.growth.retain(|_| {
-                is_kept = !is_kept;
-                is_kept
-            });
+            self.growth = self.growth.iter().copied().step_by(2).collect();
         }
         self.length = length;
         Ok(())
@@ -102,27 +98,18 @@ impl BoundedLog {
     }
 
     fn try_finish(&self) -> io::Result<()> {
-        let Ok(mut log) = File::open(&self.path) else { return Ok(()) };
-        let length = log.metadata()?.len();
+        let Ok(length) = self.path.metadata().map(|log| log.len()) else { return Ok(()) };
         if length <= HEAD_BYTES + TAIL_BYTES + DELETE_BYTES_MIN {
             return self.write_growth(|length| length);
         }
-        let mut head = Vec::new();
-        (&log).take(HEAD_BYTES).read_to_end(&mut head)?;
+        let mut head = read_range(&self.path, 0, HEAD_BYTES)?;
         head.truncate(head.iter().rposition(|&byte| byte == b'\n').map_or(head.len(), |end| end + 1));
-        let mut tail = Vec::new();
-        log.seek(SeekFrom::Start(length - TAIL_BYTES))?;
-        log.read_to_end(&mut tail)?;
+        let tail = read_range(&self.path, length - TAIL_BYTES, length)?;
         let tail = &tail[tail.iter().position(|&byte| byte == b'\n').map_or(0, |end| end + 1)..];
 
         let dropped = length - (head.len() + tail.len()) as u64;
-        let temporary = self.path.with_added_extension("new");
-        let mut new_log = File::create(&temporary)?;
-        new_log.write_all(&head)?;
         let note = format!("--- the harness deleted {dropped} bytes of this log here ---\n");
-        new_log.write_all(note.as_bytes())?;
-        new_log.write_all(tail)?;
-        fs::rename(&temporary, &self.path)?;
+        systems::file::replace(&self.path, &[&head, note.as_bytes(), tail].concat())?;
         let head = head.len() as u64;
         self.write_growth(|length| match length {
             _ if length <= head => length,
@@ -136,6 +123,14 @@ impl BoundedLog {
         let lines = self.growth.iter().map(|&(at, length)| format!("{at} {}\n", convert(length)));
         fs::write(times_path(&self.path), lines.collect::<String>())
     }
+}
+
+/// Reads the bytes of a log between two offsets, as far as they exist.
+fn read_range(path: &Path, from: u64, until: u64) -> io::Result<Vec<u8>> {
+    let (mut log, mut bytes) = (File::open(path)?, Vec::new());
+    log.seek(SeekFrom::Start(from))?;
+    log.take(until.saturating_sub(from)).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn times_path(log: &Path) -> PathBuf {
@@ -159,16 +154,12 @@ fn read_growth(log: &Path) -> Vec<Growth> {
 ///
 /// Fails if the log cannot be read, or the copy cannot be written.
 pub(crate) fn copy_around(log: &Path, to: &Path, at_ns: u64) -> io::Result<()> {
-    let (growth, mut source) = (read_growth(log), File::open(log)?);
-    let length = source.metadata()?.len();
+    let (growth, length) = (read_growth(log), log.metadata()?.len());
     let at = growth.iter().find(|(noticed, _)| *noticed >= at_ns).map_or(length, |(_, length)| *length);
     // The cause of a failure is written before it, so most of the copy comes from there.
     let end = at.saturating_add(COPY_BYTES / 4).max(COPY_BYTES).min(length);
     let start = end.saturating_sub(COPY_BYTES);
-    let mut bytes = Vec::new();
-    source.seek(SeekFrom::Start(start))?;
-    source.take(end - start).read_to_end(&mut bytes)?;
-    systems::file::replace(to, &bytes)?;
+    systems::file::replace(to, &read_range(log, start, end)?)?;
     let kept = growth.iter().filter(|(_, length)| *length > start);
     let times = kept.map(|&(at, length)| format!("{at} {}\n", length.min(end) - start)).collect::<String>();
     if times.is_empty() { Ok(()) } else { systems::file::replace(&times_path(to), times.as_bytes()) }
@@ -182,14 +173,7 @@ pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, St
     let end = growth.partition_point(|(at, _)| *at <= until);
     let Some(&(_, length)) = growth[..end].last().filter(|_| first < end) else { return Vec::new() };
     let mut start = if first == 0 { 0 } else { growth[first - 1].1 };
-    let mut text = Vec::new();
-    let read = File::open(log).and_then(|mut log| {
-        log.seek(SeekFrom::Start(start))?;
-        log.take(length.saturating_sub(start)).read_to_end(&mut text)
-    });
-    if read.is_err() {
-        return Vec::new();
-    }
+    let text = read_range(log, start, length).unwrap_or_default();
     let mut lines = Vec::new();
     for line in String::from_utf8_lossy(&text).lines() {
         start += line.len() as u64 + 1;
@@ -205,12 +189,9 @@ pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, St
 ///
 /// Fails if the log cannot be read.
 pub(crate) fn last_lines(path: &Path, length: u64, count: usize) -> io::Result<Vec<String>> {
-    let mut log = File::open(path)?;
-    let length = length.min(log.metadata()?.len());
+    let length = length.min(path.metadata()?.len());
     let from = length.saturating_sub(LAST_LINES_BYTES);
-    log.seek(SeekFrom::Start(from))?;
-    let mut bytes = Vec::new();
-    log.take(length - from).read_to_end(&mut bytes)?;
+    let bytes = read_range(path, from, length)?;
     let text = String::from_utf8_lossy(&bytes);
     let mut lines = text.lines().collect::<Vec<_>>();
     if from > 0 && lines.len() > 1 {
@@ -222,6 +203,7 @@ pub(crate) fn last_lines(path: &Path, length: u64, count: usize) -> io::Result<V
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
     use std::os::unix::fs::MetadataExt;
 
     use super::*;

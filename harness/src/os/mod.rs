@@ -4,6 +4,28 @@ pub(crate) mod clock;
 pub(crate) mod forward;
 pub(crate) mod logs;
 pub mod output;
+pub(crate) mod periodic;
 pub(crate) mod pool;
 pub(crate) mod sparse;
 pub mod stop;
+
+use std::path::Path;
+
+use crate::error::{Error, Result};
+
+/// The runtime for clients and signals. A run must call this inside the sandbox, because a process with several threads cannot enter a
+/// sandbox.
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))
+}
+
+/// Replaces a file atomically, and without following a link. Creates its directory if necessary.
+pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
+    let created = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let written = created.and_then(|()| systems::file::replace(path, text.as_bytes()));
+    written.map_err(|error| Error::io("write", path, &error))
+}

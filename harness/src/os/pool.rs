@@ -1,11 +1,9 @@
 //! The pool of threads on which all runs are performed, real and simulated.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::thread;
-
-const UNPOISONED: &str = "a panic ends all threads";
 
 /// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it returns one.
 ///
@@ -13,7 +11,7 @@ const UNPOISONED: &str = "a panic ends all threads";
 /// when its parent thread ends (`PR_SET_PDEATHSIG`).
 pub(crate) fn work_on<T>(items: impl Iterator<Item = T> + Send, jobs: usize, work: impl Fn(T) + Sync) {
     let items = Mutex::new(items.fuse());
-    let next = || items.lock().expect(UNPOISONED).next();
+    let next = || items.lock().next();
     thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| std::iter::from_fn(next).for_each(&work));
@@ -31,9 +29,9 @@ pub fn sweep<T: Send>(seeds: Range<u64>, run: impl Fn(u64) -> T + Sync) -> BTree
     let results = Mutex::new(BTreeMap::new());
     work_on(seeds, cores(), |seed| {
         let result = run(seed);
-        results.lock().expect(UNPOISONED).insert(seed, result);
+        results.lock().insert(seed, result);
     });
-    results.into_inner().expect(UNPOISONED)
+    results.into_inner()
 }
 
 #[cfg(test)]

@@ -6,50 +6,38 @@
 //! signal of Ctrl-C twice. The terminal sends this signal to every foreground process, and the sandbox also forwards it
 //! to the run.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::error::{Error, Result};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// Two signals within this time are treated as one request.
 const SAME_REQUEST: Duration = Duration::from_secs(1);
 
 /// A request to end the run. All clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct Stop {
-    inner: Arc<Inner>,
-}
-
-#[derive(Debug, Default)]
-struct Inner {
-    is_requested: AtomicBool,
-    notify: Notify,
-}
+pub struct Stop(watch::Sender<bool>);
 
 impl Stop {
     /// Requests the end of the run.
     pub fn request(&self) {
-        self.inner.is_requested.store(true, Ordering::SeqCst);
-        self.inner.notify.notify_waiters();
+        self.0.send_replace(true);
     }
 
     /// Whether the end of the run was requested.
     pub fn requested(&self) -> bool {
-        self.inner.is_requested.load(Ordering::SeqCst)
+        *self.0.borrow()
     }
 
     /// Waits until the end of the run is requested.
     pub async fn wait(&self) {
-        let notified = self.inner.notify.notified();
-        tokio::pin!(notified);
-        // Register for the notification before reading the flag, so that a request between these two steps is not
-        // missed.
-        notified.as_mut().enable();
-        if !self.requested() {
-            notified.await;
-        }
+        self.0
+            .subscribe()
+            .wait_for(|is_requested| *is_requested)
+            .await
+            .expect("the sender outlives this future");
     }
 
     /// Sleeps for this time, or until the end of the run is requested. Returns `false` if the end was requested.
@@ -60,29 +48,27 @@ impl Stop {
         }
     }
 
-    /// Treats SIGINT and SIGTERM as requests to end the run, as long as the Tokio runtime exists.
-    pub fn on_signals(&self) -> std::io::Result<()> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        let stop = self.clone();
-        tokio::spawn(async move {
-            let mut first: Option<Instant> = None;
+    /// Returns a request that SIGINT and SIGTERM make, as long as the runtime exists.
+    pub fn on_signals(runtime: &Runtime) -> Result<Self> {
+        let _entered = runtime.enter();
+        let failed = |error| Error::harness(format!("failed to watch for signals: {error}"));
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
+        let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
+        let (stop, mut first) = (Self::default(), None);
+        let requested = stop.clone();
+        runtime.spawn(async move {
             loop {
                 tokio::select! {
                     _ = interrupt.recv() => (),
                     _ = terminate.recv() => (),
                 }
-                match first {
-                    None => {
-                        first = Some(Instant::now());
-                        stop.request();
-                    }
-                    Some(at) if at.elapsed() < SAME_REQUEST => (),
-                    Some(_) => std::process::exit(255),
+                if first.get_or_insert_with(Instant::now).elapsed() >= SAME_REQUEST {
+                    std::process::exit(255);
                 }
+                requested.request();
             }
         });
-        Ok(())
+        Ok(stop)
     }
 }
 

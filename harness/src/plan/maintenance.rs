@@ -92,7 +92,7 @@ fn check_restoration(config: &RunConfig, schedule: &Schedule) -> Result<()> {
         );
     }
     let has_owners = matches!(Object::of_workload(&config.workload), Object::Lock | Object::Election);
-    if has_owners || workload::find(&config.workload)?.lease().is_some() {
+    if has_owners || workload::find(&config.workload)?.lease.is_some() {
         return refuse(
             format!(
                 "a backup of the workload {} contains locks that no client would release",

@@ -286,8 +286,8 @@ impl Plan {
             timeout: Duration::from_millis(self.operation_timeout_ms),
             reads: self.settings.reads,
             object: Object::of_workload(&self.workload),
-            guard: workload::find(&self.workload).map_or(Guard::Revision, Workload::guard),
-            lease: workload::find(&self.workload).ok().and_then(Workload::lease),
+            guard: workload::find(&self.workload).map_or(Guard::Revision, |workload| workload.guard),
+            lease: workload::find(&self.workload).ok().and_then(|workload| workload.lease),
             wait_replicas: self.settings.parameters.get("wait_replicas").unwrap_or(0),
         }
     }
@@ -330,8 +330,12 @@ impl Plan {
     ///
     /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<()> {
-        let text = serde_json::to_string_pretty(self).expect("a plan has only string keys") + "\n";
-        file::replace(path, text.as_bytes()).map_err(|error| Error::io("write", path, &error))
+        crate::os::write(path, &self.to_json())
+    }
+
+    /// The text of `plan.json`.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string_pretty(self).expect("a plan has only string keys") + "\n"
     }
 }
 
@@ -389,7 +393,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     check_failpoints(&schedule, system)?;
     let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.has_check_quorum();
     let mut left_out = left_out(config, &schedule, is_leader_visible);
-    for kind in workload.operation_kinds().iter().filter(|kind| !operation_kinds.contains(kind)) {
+    for kind in workload.operation_kinds.iter().filter(|kind| !operation_kinds.contains(kind)) {
         left_out.add(
             Kind::Operation,
             kind.name(),
@@ -465,26 +469,26 @@ fn raft_settings(system: &str, settings: &Settings, punctual: bool) -> RaftSetti
 
 /// Returns the system, the workload, and those operations of the workload that the clients of the system support. Fails
 /// if the system does not support the settings or the workload.
-fn check_system(config: &RunConfig) -> Result<(&'static dyn System, &'static dyn Workload, Vec<OpKind>)> {
+fn check_system(config: &RunConfig) -> Result<(&'static dyn System, &'static Workload, Vec<OpKind>)> {
     let system = systems::of(&config.system, config.described.as_ref())?;
     config.settings.parameters.check(system, config.nodes)?;
     system.check(config.nodes, config.program.as_ref(), &config.settings)?;
     let workload = workload::find(&config.workload)?;
     let facts = system.facts();
     let refuse = |reason: &str, others: &str| {
-        let message = format!("--workload {}: {} {reason}", workload.name(), system.name());
+        let message = format!("--workload {}: {} {reason}", workload.name, system.name());
         Err(Error::usage(message).help(format!("choose --system etcd, or --workload {others}")))
     };
-    if workload.lease().is_some() && !facts.has_leases {
+    if workload.lease.is_some() && !facts.has_leases {
         return refuse("has no leases", "lock");
     }
-    if workload.guard() == Guard::Unguarded && !facts.has_unguarded_updates {
+    if workload.guard == Guard::Unguarded && !facts.has_unguarded_updates {
         return refuse("has a client that guards every update of a list or counter", "append or counter");
     }
-    if workload.operation_kinds().contains(&OpKind::Watch) && !system.supports(OpKind::Watch) {
+    if workload.operation_kinds.contains(&OpKind::Watch) && !system.supports(OpKind::Watch) {
         return refuse("has no client that watches from a revision", "register");
     }
-    if workload.guard() == Guard::Range && !facts.compares_ranges {
+    if workload.guard == Guard::Range && !facts.compares_ranges {
         return refuse("has no transactions that compare ranges of keys", "register");
     }
     Ok((system, workload, workload::operation_kinds(workload, system)?))
@@ -552,7 +556,7 @@ fn check_consistency(config: &RunConfig) -> Result<()> {
         return Err(Error::usage(message).help("choose --workload election"));
     }
     if config.consistency == Consistency::AtLeastOnce
-        && workload::find(&config.workload)?.consistency() != config.consistency
+        && workload::find(&config.workload)?.consistency != config.consistency
     {
         let message = format!(
             "--consistency at-least-once: the workload {} does not wait for redeliveries",
@@ -579,7 +583,7 @@ fn majority_service(
     config: &RunConfig,
     schedule: &Schedule,
     system: &dyn System,
-    workload: &dyn Workload,
+    workload: &Workload,
     is_check_quorum_drawn_off: bool,
 ) -> MajorityService {
     if is_check_quorum_drawn_off {
@@ -588,9 +592,8 @@ fn majority_service(
                 .to_owned(),
         );
     }
-    if workload.lease().is_some() {
-        let reason =
-            format!("updates of {} fail without a lease, also in a healthy cluster", workload.name());
+    if workload.lease.is_some() {
+        let reason = format!("updates of {} fail without a lease, also in a healthy cluster", workload.name);
         return MajorityService::NotJudged(reason);
     }
     let stated_ms = config.described.as_ref().and_then(|file| file.description.settings.failover_ms);

@@ -1,14 +1,13 @@
-//! Progress of a run on standard error: a progress bar on a terminal, otherwise plain lines.
+//! Progress of a run or of many runs on standard error: a progress bar on a terminal, otherwise plain lines.
 
-use std::cell::Cell;
 use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use checkers::text::count;
 use checkers::history::NodeId;
 use checkers::plain::one_line;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-
-use super::counted;
+use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 
 /// Time between two progress lines if standard error is not a terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
@@ -18,13 +17,12 @@ const LABEL_COLUMNS: usize = 9;
 /// Maximum number of nodes in the live view.
 const NODES_MAX: usize = 15;
 
-/// Shows the progress of a run.
+/// Shows the progress of a run, or of many runs.
 pub struct Progress {
     /// The progress bar. `None` if standard error is not a terminal.
     bar: Option<ProgressBar>,
-    last_line: Cell<Option<Instant>>,
-    /// Whether the progress bar is on the screen.
-    is_drawn: Cell<bool>,
+    /// The number of periods of the drive phase for which a line was printed.
+    printed_periods: AtomicU64,
 }
 
 /// The state of the run during the drive phase.
@@ -60,26 +58,43 @@ impl DriveState {
 }
 
 impl Progress {
-    /// Creates a progress bar if standard error is a terminal. Otherwise, progress is printed as lines.
-    pub fn new() -> Self {
+    /// Creates a progress bar with a label, which is full after `parts` parts. It is drawn from its first update on.
+    pub fn new(label: &str, parts: u64) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
             let style = ProgressStyle::with_template("  {prefix:<8} {bar:24} {msg}")
                 .expect("the template is a constant")
                 .progress_chars("█▉ ");
-            bar.set_style(style);
-            bar
+            ProgressBar::new(parts).with_style(style).with_prefix(label.to_owned())
         });
-        Self { bar, last_line: Cell::new(None), is_drawn: Cell::new(false) }
+        Self { bar, printed_periods: AtomicU64::new(0) }
     }
 
     /// Prints a line that stays on the screen above the progress bar.
-    pub fn phase(&self, label: &str, text: &str) {
-        let line = format!("  {label:<LABEL_COLUMNS$}{}", one_line(text));
+    pub fn line(&self, text: &str) {
         match &self.bar {
-            Some(bar) if self.is_drawn.get() => bar.suspend(|| print_line(&line)),
             // `suspend` would draw an empty bar below the line if the bar has not been drawn yet.
-            Some(_) | None => print_line(&line),
+            Some(bar) if !bar.message().is_empty() && !bar.is_finished() => {
+                bar.suspend(|| print_progress(text))
+            };
+            Some(_) | None => print_progress(text),
+        }
+    }
+
+    /// Prints a line with a label.
+    pub fn phase(&self, label: &str, text: &str) {
+        self.line(&format!("{label:<LABEL_COLUMNS$}{text}"));
+    }
+
+    /// Prints a warning.
+    pub fn warn(&self, text: &str) {
+        self.phase("warning", text);
+    }
+
+    /// Updates the position and the text of the progress bar.
+    pub fn at(&self, part: u64, text: &str) {
+        if let Some(bar) = &self.bar {
+            bar.set_position(part);
+            bar.set_message(format!("{} · {text}", FormattedDuration(bar.elapsed())));
         }
     }
 
@@ -87,23 +102,21 @@ impl Progress {
     pub fn drive(&self, state: &DriveState) {
         let seconds = state.elapsed.as_secs_f64();
         let rate = if seconds > 0.0 { state.ok as f64 / seconds } else { 0.0 };
-        let changes = counted(state.leader_changes, "leader change");
+        let changes = count(state.leader_changes as usize, "leader change");
         let text = format!("{seconds:4.0} s · {} ops ({rate:.0}/s)", state.ok);
+        let periods = state.elapsed.as_secs() / LINE_PERIOD.as_secs();
         if let Some(bar) = &self.bar {
             let nodes =
                 state.roles.iter().take(NODES_MAX).map(|(node, role)| state.node(*node, role.as_ref()));
-            let text = format!("{text} · {changes}{}", nodes.collect::<String>());
-            bar.set_length(millis(state.time_limit));
-            bar.set_position(millis(state.elapsed).min(millis(state.time_limit)));
-            bar.set_prefix("drive");
-            bar.set_message(text);
-            self.is_drawn.set(true);
-        } else if self.last_line.get().map_or(state.elapsed, |at| at.elapsed()) >= LINE_PERIOD {
-            self.last_line.set(Some(Instant::now()));
+            bar.set_length(state.time_limit.as_millis() as u64);
+            bar.set_position(state.elapsed.as_millis() as u64);
+            bar.set_message(format!("{text} · {changes}{}", nodes.collect::<String>()));
+        } else if self.printed_periods.swap(periods, Ordering::Relaxed) < periods {
             let leader = match state.leader {
                 Some((node, term)) => format!("{node} leads term {term}"),
                 None => "no leader".to_owned(),
             };
+            let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
             let faults = state.in_force.iter().map(|(fault, nodes)| format!(" · {fault} {}", names(nodes)));
             let text = format!("{text} · {leader} · {changes}{}", faults.collect::<String>());
             self.phase("drive", &text);
@@ -114,26 +127,11 @@ impl Progress {
     pub fn clear(&self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
-            self.is_drawn.set(false);
         }
     }
 }
 
-impl Default for Progress {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Errors such as a closed pipe are ignored, because they must not end the run.
-fn print_line(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+/// Prints a line to standard error. Errors such as a closed pipe are ignored, because they must not end a run.
+pub fn print_progress(text: &str) {
+    let _ = writeln!(std::io::stderr(), "  {}", one_line(text));
 }

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use checkers::plain::one_line;
 use checkers::{Finding, NotChecked, Verdict};
 
-use super::counted;
 use crate::results::judgement::Judgement;
 use crate::spec::left_out::LeftOut;
+use checkers::text::count;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
@@ -91,7 +91,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             let held = match (run, judgement.findings.as_slice()) {
                 // For a history, the summary shows what was checked.
                 (None, [finding]) => finding.summary.clone(),
-                (_, findings) => format!("{} found no violation", counted(findings.len() as u64, "checker")),
+                (_, findings) => format!("{} found no violation", count(findings.len(), "checker")),
             };
             match &not_checked(&judgement.findings)[..] {
                 [] => line(text, "VALID", &held),
@@ -182,15 +182,20 @@ fn run_summary(judgement: &Judgement) -> String {
     let operations = &summary.operations;
     let mut text = format!(
         "{} ({} ok, {} failed, {} unknown)",
-        counted(operations.ok + operations.fail + operations.info, "operation"),
+        count((operations.ok + operations.fail + operations.info) as usize, "operation"),
         operations.ok,
         operations.fail,
         operations.info,
     );
     // If the traces contain no term, they do not show the leaders either, so "0 leader changes" would be wrong.
     if summary.terms > 0 {
-        write!(text, " · {} · term {}", counted(summary.leader_changes, "leader change"), summary.terms)
-            .expect("writing to a string does not fail");
+        write!(
+            text,
+            " · {} · term {}",
+            count(summary.leader_changes as usize, "leader change"),
+            summary.terms
+        )
+        .expect("writing to a string does not fail");
     }
     // A violation ends the run, so the faults that were planned for later do not matter.
     let is_invalid = judgement.verdict == Verdict::Invalid;

@@ -47,7 +47,7 @@ pub async fn boot(
     let began = Instant::now();
     let in_order = cluster.system().facts().starts_in_order;
     if !in_order {
-        cluster.start_all()?;
+        cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
     }
     for node in cluster.node_ids() {
         if in_order {
@@ -80,7 +80,7 @@ pub async fn boot(
 async fn wait_until_serving(
     plan: &Plan,
     cluster: &Cluster,
-    workload: &dyn Workload,
+    workload: &Workload,
     node: NodeId,
     began: Instant,
     stop: &Stop,
@@ -118,11 +118,7 @@ async fn wait_until_serving(
 
 /// Executes operations of the workload on this key, to check whether the client's node serves requests. An error
 /// contains the failed operation and the reason.
-async fn probe(
-    client: &mut dyn Client,
-    workload: &dyn Workload,
-    key: &str,
-) -> std::result::Result<(), String> {
+async fn probe(client: &mut dyn Client, workload: &Workload, key: &str) -> std::result::Result<(), String> {
     for op in workload::probe(workload, key) {
         if let Completion::Fail { reason } | Completion::Info { reason } = client.invoke(&op).await {
             return Err(format!("{op} on {key}: {}", printable(&reason, REASON_CHARS)));

@@ -11,17 +11,16 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use checkers::plain::one_line;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::error::{Error, Result};
@@ -91,7 +90,7 @@ impl Runner {
         let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
         pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), jobs as usize, |nth| {
             let ran = self.run_child(&children, plan);
-            let (judge, result) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (judge, result) = &mut *state.lock();
             if children.is_cancelled() {
                 return drop(ran.and_then(|ran| ran.run.remove()));
             }
@@ -101,35 +100,35 @@ impl Runner {
             }
             children.cancel();
         });
-        state.into_inner().unwrap_or_else(PoisonError::into_inner).1
+        state.into_inner().1
     }
 
     fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
-        std::fs::create_dir_all(&self.results).map_err(|error| Error::io("create", &self.results, &error))?;
-        let file = PlanFile::create(&self.results, plan)?;
         let mut command = this_program();
-        command.args(["test", "--json", "--allow-programs"]).arg("--plan").arg(&file.0);
+        command.args(["test", "--json", "--allow-programs", "--plan", "/dev/stdin"]);
         command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
         if self.keep_going {
             command.arg("--keep-going");
         }
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
         // when the thread that started the child process ends. This thread waits for the child process, so the thread
         // ends earlier only if the whole harness process dies.
         unsafe { command.pre_exec(|| set_pdeathsig(Signal::SIGTERM).map_err(Into::into)) };
-        let child =
+        let mut child =
             command.spawn().map_err(|error| Error::harness(format!("failed to start a run: {error}")))?;
         let pid = Pid::from_raw(child.id().cast_signed());
         [children, &ALL].iter().for_each(|group| group.add(pid));
+        // If the child ends before it has read its plan, its exit status reports the error.
+        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(plan.to_json().as_bytes()));
         let output = child.wait_with_output();
         [children, &ALL].iter().for_each(|group| group.remove(pid));
         let cpu_s = reaped_cpu_s();
         let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
         if !matches!(output.status.code(), Some(0..=2)) {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            let last = stderr.lines().rev().take(12).collect::<Vec<_>>();
-            let last = last.into_iter().rev().collect::<Vec<_>>().join("\n");
+            let last =
+                stderr.lines().skip(stderr.lines().count().saturating_sub(12)).collect::<Vec<_>>().join("\n");
             let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
             return Err(Error::harness(message).help(last));
         }
@@ -173,13 +172,8 @@ impl ChildProcesses {
         Self(Mutex::new(ChildPids { pids: BTreeSet::new(), is_cancelled: false }))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, ChildPids> {
-        // A poisoned lock can be ignored, because the pids are consistent after every single change.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, pid: Pid) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         running.pids.insert(pid);
         if running.is_cancelled {
             terminate(pid);
@@ -189,18 +183,18 @@ impl ChildProcesses {
     /// Removes the pid of a child process that has been reaped. The kernel may give this pid to another process, which
     /// the harness must not terminate.
     fn remove(&self, pid: Pid) {
-        self.lock().pids.remove(&pid);
+        self.0.lock().pids.remove(&pid);
     }
 
     /// Terminates all runs in progress, and all runs that are added later.
     fn cancel(&self) {
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         running.is_cancelled = true;
         running.pids.iter().copied().for_each(terminate);
     }
 
     fn is_cancelled(&self) -> bool {
-        self.lock().is_cancelled
+        self.0.lock().is_cancelled
     }
 }
 
@@ -211,10 +205,8 @@ pub(crate) fn is_interrupted() -> bool {
 
 /// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have ended.
 pub(crate) fn cancel_on_signals() -> Result<()> {
-    let failed = |error: std::io::Error| Error::harness(format!("failed to watch for signals: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let stop = Stop::default();
-    runtime.block_on(async { stop.on_signals() }).map_err(failed)?;
+    let runtime = crate::os::runtime()?;
+    let stop = Stop::on_signals(&runtime)?;
     // This thread ends with the process.
     std::thread::spawn(move || {
         runtime.block_on(stop.wait());
@@ -228,29 +220,4 @@ pub(crate) fn cancel_on_signals() -> Result<()> {
 fn terminate(pid: Pid) {
     // An error means that the child process has just ended by itself.
     let _ = kill(pid, Signal::SIGTERM);
-}
-
-/// A temporary file that passes a plan to a child process. The file is removed when this value is dropped.
-struct PlanFile(PathBuf);
-
-impl PlanFile {
-    fn create(results: &Path, plan: &Plan) -> Result<Self> {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = results.join(format!(".plan-{}-{number}.json", std::process::id()));
-        plan.write(&path)?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for PlanFile {
-    fn drop(&mut self) {
-        // Ignore the error: a plan file that remains is hidden and does no harm.
-        let _ = std::fs::remove_file(&self.0);
-    }
-}
-
-/// Prints a progress line to standard error. Write errors are ignored, because they must not end the runs.
-pub(crate) fn print_progress(text: &str) {
-    let _ = writeln!(std::io::stderr(), "  {}", one_line(text));
 }

@@ -14,27 +14,27 @@
 //! because its last operation may still take effect.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId, Op, Phase};
 use checkers::{Consistency, overload};
 use nemesis::schedule::Schedule;
 use nemesis::{actor, mutant};
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
+use systems::ClientOptions;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
 use crate::os::stop::Stop;
 use crate::plan::Plan;
 use crate::report::Progress;
 use crate::run::cluster::Cluster;
-use crate::run::overload::Monitor;
 use crate::run::recorder::Recorder;
 use crate::spec::OPERATION_TIMEOUT_MS;
-use crate::workload::{self, ClientSlot, Generator, has_written};
+use crate::workload::{ClientSlot, Generator, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
 /// clients of this node would then retry in a busy loop.
@@ -47,205 +47,296 @@ const FINAL_READ_ATTEMPTS: u32 = 5;
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(5);
 const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
-/// Runs the clients and the nemesis through all phases of a run. Returns the number of packets that the nodes sent to
-/// each other until the last fault was healed. When this function returns, all faults are healed, even after an error.
-pub(crate) async fn drive(
-    plan: &Plan,
-    cluster: &Cluster,
-    recorder: &Arc<Recorder>,
-    progress: &Progress,
-    stop: &Stop,
-) -> Result<u64> {
-    let generator = workload::of_system(&plan.workload, cluster.system())?;
-    let clients = Clients::start(plan, cluster, recorder, &generator);
-    let shown = show_progress(plan, cluster, recorder, progress);
+/// What all phases and client tasks of a run share.
+pub(super) struct Driver {
+    pub(super) plan: Plan,
+    pub(super) cluster: Cluster,
+    pub(super) recorder: Arc<Recorder>,
+    pub(super) generator: Mutex<Box<dyn Generator>>,
+    pub(super) stop: Stop,
+}
 
-    recorder.phase(Phase::Drive);
-    let monitor = Monitor::start(Arc::clone(recorder))?;
-    let sent_before = packets_sent(cluster);
-    let nemesis_done = nemesis(plan, cluster, recorder, progress, stop);
-    let healed = tokio::select! {
-        healed = nemesis_done => healed,
-        () = shown => unreachable!("`show_progress` never returns"),
-    };
-    healed?;
-    let packets = packets_sent(cluster) - sent_before;
-    if stop.requested() {
-        clients.finish().await;
-        read_again(plan, cluster, recorder, &generator).await;
-        return Ok(packets);
-    }
+impl Driver {
+    /// Runs the clients and the nemesis through all phases of a run. Returns the number of packets that the nodes sent to
+    /// each other until the last fault was healed. When this function returns, all faults are healed, even after an error.
+    pub(super) async fn drive(self: Arc<Self>, progress: &Progress) -> Result<u64> {
+        let Self { plan, recorder, stop, .. } = &*self;
+        let end_of_clients = Stop::default();
+        let clients = self.start_clients(&end_of_clients);
 
-    let healed = if plan.schedule.steps.is_empty() { "" } else { "all faults are healed; " };
-    progress.phase("recover", &format!("{healed}waiting until every node serves"));
-    recorder.phase(Phase::Recovery);
-    probe_all_nodes(plan, cluster, recorder, &generator, stop).await;
-    clients.finish().await;
-    if stop.requested() {
-        read_again(plan, cluster, recorder, &generator).await;
-        return Ok(packets);
-    }
+        recorder.phase(Phase::Drive);
+        let monitor = super::overload::monitor(Arc::clone(recorder))?;
+        let sent_before = self.packets_sent();
+        tokio::select! {
+            healed = self.nemesis(progress) => healed?,
+            () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
+        }
+        let packets = self.packets_sent() - sent_before;
+        if !stop.requested() {
+            let healed = if plan.schedule.steps.is_empty() { "" } else { "all faults are healed; " };
+            progress.phase("recover", &format!("{healed}waiting until every node serves"));
+            recorder.phase(Phase::Recovery);
+            self.probe_all_nodes().await;
+        }
+        end_of_clients.request();
+        clients.join_all().await;
+        if stop.requested() {
+            self.read_again().await;
+            return Ok(packets);
+        }
 
-    // Until the bound has passed, a read may miss the last writes, so their loss would not show.
-    if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
-        let _ = stop
-            .sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(plan.recovery_limit_ms))))
-            .await;
-    }
-    progress.phase("read", "reading every key through every node");
-    recorder.phase(Phase::FinalReads);
-    let unresponsive = final_reads(plan, cluster, recorder, &generator, stop).await;
-    for node in &unresponsive {
+        // Until the bound has passed, a read may miss the last writes, so their loss would not show.
         let limit_ms = plan.recovery_limit_ms;
-        progress.phase(
-            "warning",
-            &format!(
+        if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
+            stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
+        }
+        progress.phase("read", "reading every key through every node");
+        recorder.phase(Phase::FinalReads);
+        let unresponsive = self.final_reads().await;
+        for node in &unresponsive {
+            progress.warn(&format!(
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
-            ),
-        );
-    }
-    drop(monitor);
-    // Record the `End` phase only if no final read is missing. If the history has no `End` phase, the checkers consider
-    // the run incomplete.
-    if unresponsive.is_empty() && !stop.requested() {
-        recorder.phase(Phase::End);
-    }
-    Ok(packets)
-}
-
-/// The number of packets that the nodes have sent to each other since boot, as counted by the network switch of the
-/// sandbox.
-fn packets_sent(cluster: &Cluster) -> u64 {
-    let nodes = cluster.node_ids();
-    let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
-    links.filter(|(from, to)| from != to).map(|(from, to)| cluster.network().counters(from, to).seen).sum()
-}
-
-/// Runs the nemesis in its own thread until the time limit or a request to stop. The nemesis then heals all faults.
-async fn nemesis(
-    plan: &Plan,
-    cluster: &Cluster,
-    recorder: &Arc<Recorder>,
-    progress: &Progress,
-    stop: &Stop,
-) -> Result<()> {
-    let end = Arc::new(actor::Stop::default());
-    let began = Instant::now();
-    let time_limit = Duration::from_millis(plan.time_limit_ms);
-    let nemesis_limit = plan.nemesis_limit();
-    let mut thread = tokio::task::spawn_blocking({
-        let (schedule, mut cluster) = (plan.schedule.clone(), cluster.clone());
-        let schedule = if mutant::is("nemesis-does-nothing") { Schedule::default() } else { schedule };
-        let (recorder, end, seed) = (Arc::clone(recorder), Arc::clone(&end), plan.streams.targets);
-        move || {
-            actor::run(
-                &schedule,
-                nemesis_limit,
-                &mut cluster,
-                seed,
-                &end,
-                &mut |record: actor::FaultRecord| {
-                    tracing::info!(fault = record.fault, phase = ?record.phase, nodes = ?record.nodes, outcome = ?record.receipt.outcome, "nemesis");
-                    recorder.fault(&record);
-                },
-            )
+            ));
         }
-    });
-    let joined = tokio::select! {
-        joined = &mut thread => {
-            // The last fault may end before the time limit. The clients continue until the time limit.
-            if matches!(joined, Ok(Ok(_))) {
-                let _ = stop.sleep((began + time_limit).saturating_duration_since(Instant::now())).await;
+        drop(monitor);
+        // Record the `End` phase only if no final read is missing. If the history has no `End` phase, the checkers consider
+        // the run incomplete.
+        if unresponsive.is_empty() && !stop.requested() {
+            recorder.phase(Phase::End);
+        }
+        Ok(packets)
+    }
+
+    /// The number of packets that the nodes have sent to each other since boot, as counted by the network switch of the
+    /// sandbox.
+    fn packets_sent(&self) -> u64 {
+        let (nodes, network) = (self.cluster.node_ids(), self.cluster.network());
+        let links = nodes.iter().flat_map(|&from| nodes.iter().map(move |&to| (from, to)));
+        links.filter(|(from, to)| from != to).map(|(from, to)| network.counters(from, to).seen).sum()
+    }
+
+    /// Runs the nemesis in its own thread until the time limit or a request to stop. The nemesis then heals all faults.
+    async fn nemesis(self: &Arc<Self>, progress: &Progress) -> Result<()> {
+        let end = Arc::new(actor::Stop::default());
+        let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
+        let limit = self.plan.nemesis_limit();
+        let (driver, ended) = (Arc::clone(self), Arc::clone(&end));
+        let mut thread = tokio::task::spawn_blocking(move || {
+            let Self { plan, cluster, recorder, .. } = &*driver;
+            let schedule =
+                if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
+            let mut record = |record: actor::FaultRecord| recorder.fault(&record);
+            actor::run(schedule, limit, &mut cluster.clone(), plan.streams.targets, &ended, &mut record)
+        });
+        let joined = tokio::select! {
+            joined = &mut thread => {
+                // The last fault may end before the time limit. The clients continue until the time limit.
+                if matches!(joined, Ok(Ok(_))) {
+                    self.stop.sleep(time_limit.saturating_duration_since(Instant::now())).await;
+                }
+                joined
             }
-            joined
+            () = self.stop.wait() => {
+                end.request();
+                thread.await
+            }
+        };
+        let cut_short =
+            joined.map_err(|error| Error::harness(format!("the nemesis panicked: {error}")))?.map_err(
+                |error| Error::harness(error).help("the events recorded so far are in the run directory"),
+            )?;
+        for step in cut_short {
+            progress.warn(&format!("the time limit of {} s: {step}", limit.as_secs_f64()));
         }
-        () = stop.wait() => {
-            end.request();
-            thread.await
-        }
-    };
-    let cut_short = joined
-        .map_err(|error| Error::harness(format!("the nemesis panicked: {error}")))?
-        .map_err(|error| Error::harness(error).help("the events recorded so far are in the run directory"))?;
-    for step in cut_short {
-        progress.phase("warning", &format!("the time limit of {} s: {step}", nemesis_limit.as_secs_f64()));
+        Ok(())
     }
-    Ok(())
-}
 
-/// The client processes of the drive and recovery phases.
-struct Clients {
-    end: Stop,
-    tasks: JoinSet<()>,
-}
-
-impl Clients {
-    fn start(
-        plan: &Plan,
-        cluster: &Cluster,
-        recorder: &Arc<Recorder>,
-        generator: &Arc<dyn Generator>,
-    ) -> Self {
-        let end = Stop::default();
-        let mut tasks = JoinSet::new();
-        let nodes = cluster.node_ids();
+    /// Starts the client processes of the drive and recovery phases. They run until `end` is requested.
+    fn start_clients(self: &Arc<Self>, end: &Stop) -> JoinSet<()> {
+        let (plan, nodes, mut tasks) = (&self.plan, self.cluster.node_ids(), JoinSet::new());
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.operations);
-        for number in 0..plan.concurrency {
-            let node = nodes[number as usize % nodes.len()];
-            let slot = ClientSlot::of(number, nodes.len());
-            let mut process = Process::new(plan, cluster, recorder, node);
-            let (generator, end) = (Arc::clone(generator), end.clone());
-            let mut rng = Pcg64Mcg::seed_from_u64(seeds.random());
-            // `plan.rate` is the total rate of all processes. Random start times prevent the processes from sending at
-            // the same moments.
-            let period = Duration::from_secs_f64(f64::from(plan.concurrency) / f64::from(plan.rate));
-            tasks.spawn(async move {
-                let mut due = Instant::now() + period.mul_f64(rng.random());
-                // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
-                // may be due much later.
-                while process.wait_until_due(due, &end).await || generator.holds(slot).is_some() {
-                    let op = generator.next(slot, &mut rng);
-                    let completion = process.perform(&op).await;
-                    generator.completed(slot, &op, &completion);
-                    if !matches!(completion, Completion::Ok(_)) {
-                        sleep(RETRY_DELAY).await;
-                    }
-                    // After a late operation, skip the operations that were due in the meantime, because they would
-                    // cause a burst of operations after each fault.
-                    due = (due + period.mul_f64(rng.random_range(0.5..1.5))).max(Instant::now());
-                    if let Some(time) = generator.holds(slot) {
-                        due = Instant::now() + time;
-                    }
-                    due += generator.silence(slot);
+        // `plan.rate` is the total rate of all processes.
+        let period = Duration::from_secs_f64(f64::from(plan.concurrency) / f64::from(plan.rate));
+        for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
+            let process = self.process(node, ClientSlot::of(number, nodes.len()), plan.operation_timeout_ms);
+            tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
+        }
+        tasks
+    }
+
+    fn process(self: &Arc<Self>, node: NodeId, slot: ClientSlot, timeout_ms: u64) -> ClientProcess {
+        let options =
+            ClientOptions { timeout: Duration::from_millis(timeout_ms), ..self.plan.client_options() };
+        let client = self.cluster.system().client(self.cluster.spec(node), options);
+        ClientProcess { id: self.recorder.new_process(), node, slot, client, driver: Arc::clone(self) }
+    }
+
+    /// One new process for each node.
+    fn processes(self: &Arc<Self>, timeout_ms: u64) -> Vec<ClientProcess> {
+        let process = |node| self.process(node, ClientSlot::probe(self.plan.concurrency, node), timeout_ms);
+        self.cluster.node_ids().into_iter().map(process).collect()
+    }
+
+    /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed.
+    async fn probe_all_nodes(self: &Arc<Self>) {
+        let Self { plan, recorder, stop, .. } = &**self;
+        // A request that was lost during the heal must not use up the recovery limit, and a short timeout must not make a
+        // slow node look unavailable.
+        let longest_ms = (plan.recovery_limit_ms / 4).max(OPERATION_TIMEOUT_MS);
+        let processes = self.processes(plan.operation_timeout_ms.clamp(OPERATION_TIMEOUT_MS, longest_ms));
+        let mut probes = processes.into_iter().map(ClientProcess::probe).collect::<JoinSet<_>>();
+        // Wait no longer than the recovery limit, which an overload extends. The checker decides from the history whether every
+        // node recovered within the limit.
+        let (began, overloaded) = (Instant::now(), recorder.overloaded());
+        let waited_ms = || {
+            overload::counted(began.elapsed().as_nanos() as u64, recorder.overloaded() - overloaded)
+                / 1_000_000
+        };
+        tokio::select! {
+            () = async { while probes.join_next().await.is_some() {} } => (),
+            () = async { while waited_ms() < plan.recovery_limit_ms && stop.sleep(PROBE_PERIOD).await {} } => (),
+        }
+        // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
+        // is unknown.
+        probes.shutdown().await;
+    }
+
+    /// Reads every key through every node. Returns the nodes that stopped responding.
+    async fn final_reads(self: &Arc<Self>) -> Vec<NodeId> {
+        let reads = self.generator.lock().final_reads();
+        let processes = self.processes(self.plan.operation_timeout_ms).into_iter();
+        let readers = processes.map(|process| process.read_all(reads.clone())).collect::<JoinSet<_>>();
+        readers.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// If a violation has ended the run, reads the affected key once more through every node, now without faults. These
+    /// reads show whether the newer value still exists: a stale read is less serious than a lost write.
+    async fn read_again(self: &Arc<Self>) {
+        let Some(violation) = self.recorder.violation() else { return };
+        self.recorder.phase(Phase::FinalReads);
+        let reads = self.generator.lock().final_reads();
+        let Some(read) = reads.into_iter().find(|read| read.key() == Some(&violation.key)) else { return };
+        let mut readers = JoinSet::new();
+        for mut process in self.processes(self.plan.operation_timeout_ms) {
+            let read = read.clone();
+            readers.spawn(async move {
+                while !matches!(process.perform(&read).await, Completion::Ok(_)) {
+                    sleep(RETRY_DELAY).await;
                 }
             });
         }
-        Self { end, tasks }
+        // A node that does not answer in time must not delay the report.
+        let _ = timeout(READ_AGAIN_LIMIT, async { while readers.join_next().await.is_some() {} }).await;
+        readers.shutdown().await;
     }
 
-    /// Asks all client processes to end, and waits until they have ended.
-    async fn finish(mut self) {
-        self.end.request();
-        while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("a client does not panic");
+    /// Updates the progress line until the caller drops this future.
+    async fn show_progress(&self, progress: &Progress) {
+        let (began, observer) = (Instant::now(), self.cluster.observer());
+        loop {
+            progress.drive(&crate::report::DriveState {
+                elapsed: began.elapsed(),
+                time_limit: Duration::from_millis(self.plan.time_limit_ms).max(began.elapsed()),
+                ok: self.recorder.ok_operations(),
+                leader: observer.leader(),
+                leader_changes: observer.leader_changes(),
+                in_force: self.recorder.in_force(),
+                roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),
+            });
+            sleep(PROGRESS_PERIOD).await;
         }
     }
 }
 
 /// A logical client that is connected to one node.
-struct Process {
+struct ClientProcess {
     id: checkers::history::ProcessId,
     node: NodeId,
+    slot: ClientSlot,
     client: Box<dyn systems::Client>,
-    cluster: Cluster,
-    recorder: Arc<Recorder>,
+    driver: Arc<Driver>,
 }
 
-impl Process {
-    fn new(plan: &Plan, cluster: &Cluster, recorder: &Arc<Recorder>, node: NodeId) -> Self {
-        let client = cluster.system().client(cluster.spec(node), plan.client_options());
-        let (cluster, recorder) = (cluster.clone(), Arc::clone(recorder));
-        Self { id: recorder.new_process(), node, client, cluster, recorder }
+impl ClientProcess {
+    /// Sends about one operation per `period`, until `end` is requested and the process holds no lock.
+    async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: Stop) {
+        // Random start times prevent the processes from sending at the same moments.
+        let mut due = Instant::now() + period.mul_f64(rng.random());
+        // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
+        // may be due much later.
+        while self.wait_until_due(due, &end).await || self.holds().is_some() {
+            let op = self.next(&mut rng);
+            if !matches!(self.perform(&op).await, Completion::Ok(_)) {
+                sleep(RETRY_DELAY).await;
+            }
+            // After a late operation, skip the operations that were due in the meantime, because they would
+            // cause a burst of operations after each fault.
+            due = (due + period.mul_f64(rng.random_range(0.5..1.5))).max(Instant::now());
+            due = self.holds().map_or(due, |time| Instant::now() + time);
+            due += self.driver.generator.lock().silence(self.slot);
+        }
+    }
+
+    /// Sends operations until a write has succeeded, which shows that the node can commit. If the client then holds a
+    /// lock, it continues until it has released the lock.
+    async fn probe(mut self) {
+        let mut rng = Pcg64Mcg::seed_from_u64(self.driver.plan.streams.operations ^ u64::from(self.node.0));
+        let mut written = false;
+        loop {
+            let op = self.next(&mut rng);
+            let completion = self.perform(&op).await;
+            written |= has_written(&op, &completion);
+            if matches!(completion, Completion::Ok(_)) && written && self.holds().is_none() {
+                return;
+            }
+            sleep(PROBE_PERIOD).await;
+        }
+    }
+
+    /// Performs the final reads. Returns the node if it stops responding. Its remaining reads are then skipped: a read
+    /// without a response lasts until its timeout, so the remaining reads together could take hours.
+    async fn read_all(mut self, reads: Vec<Op>) -> Option<NodeId> {
+        let (driver, mut answered) = (Arc::clone(&self.driver), Instant::now());
+        let limit = Duration::from_millis(driver.plan.recovery_limit_ms);
+        for (number, read) in reads.iter().enumerate() {
+            // The first read shows whether the node answers reads at all, so it gets the whole recovery limit.
+            for _ in 0..if number == 0 { u32::MAX } else { FINAL_READ_ATTEMPTS } {
+                if driver.stop.requested() {
+                    return None;
+                }
+                if matches!(self.perform(read).await, Completion::Ok(_)) {
+                    answered = Instant::now();
+                    break;
+                }
+                if answered.elapsed() > limit {
+                    return Some(self.node);
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        }
+        let (deadline, pending_read) = (Instant::now() + limit, || driver.generator.lock().pending_read());
+        while let Some(read) = pending_read()
+            && Instant::now() < deadline
+            && driver.stop.sleep(PROBE_PERIOD).await
+        {
+            self.perform(&read).await;
+        }
+        None
+    }
+
+    /// The next operation that the clients of the system support. Only a compare-and-set can be unsupported, because a
+    /// plan with any other unsupported operation is refused.
+    fn next(&self, rng: &mut Pcg64Mcg) -> Op {
+        loop {
+            let op = self.driver.generator.lock().next(self.slot, rng);
+            if self.driver.cluster.system().supports(op.kind()) {
+                return op;
+            }
+        }
+    }
+
+    fn holds(&self) -> Option<Duration> {
+        self.driver.generator.lock().holds(self.slot)
     }
 
     /// Waits until the next operation is due, or until the client must send an operation immediately, for example
@@ -257,176 +348,25 @@ impl Process {
                 () = self.client.idle() => !end.requested(),
             }
         };
-        self.cluster.as_client(self.node, waited).await
+        self.driver.cluster.as_client(self.node, waited).await
     }
 
     async fn perform(&mut self, op: &Op) -> Completion {
+        let Driver { cluster, recorder, generator, .. } = &*self.driver;
         let operation = async {
-            let ledger = self.recorder.ledger();
-            ledger.invoke(self.id, self.node, op, || self.recorder.invoke(self.id, self.node, op));
+            recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
-            ledger.complete(self.id, &completion, || self.recorder.complete(self.id, &completion));
+            recorder.ledger.complete(self.id, &completion, || recorder.complete(self.id, &completion));
             completion
         };
-        let completion = self.cluster.as_client(self.node, operation).await;
-        self.cluster.keep_second_responses(self.node, self.client.take_second_responses());
+        let completion = cluster.as_client(self.node, operation).await;
+        cluster.keep_second_responses(self.node, self.client.take_second_responses());
+        generator.lock().completed(self.slot, op, &completion);
         match completion {
-            Completion::Ok(_) => {
-                self.cluster.observer().acknowledged(self.node, has_written(op, &completion));
-            }
-            Completion::Info { .. } => self.id = self.recorder.new_process(),
+            Completion::Ok(_) => cluster.observer().acknowledged(self.node, has_written(op, &completion)),
+            Completion::Info { .. } => self.id = recorder.new_process(),
             Completion::Fail { .. } => (),
         }
         completion
-    }
-}
-
-/// Sends operations to each node until the node has completed a write, or until the recovery limit has passed.
-async fn probe_all_nodes(
-    plan: &Plan,
-    cluster: &Cluster,
-    recorder: &Arc<Recorder>,
-    generator: &Arc<dyn Generator>,
-    stop: &Stop,
-) {
-    // A request that was lost during the heal must not use up the recovery limit, and a short timeout must not make a
-    // slow node look unavailable.
-    let longest_ms = (plan.recovery_limit_ms / 4).max(OPERATION_TIMEOUT_MS);
-    let plan = &Plan {
-        operation_timeout_ms: plan.operation_timeout_ms.clamp(OPERATION_TIMEOUT_MS, longest_ms),
-        ..plan.clone()
-    };
-    let mut probes = JoinSet::new();
-    for node in cluster.node_ids() {
-        let mut process = Process::new(plan, cluster, recorder, node);
-        let generator = Arc::clone(generator);
-        let mut rng = Pcg64Mcg::seed_from_u64(plan.streams.operations ^ u64::from(node.0));
-        let slot = ClientSlot::probe(plan.concurrency, node);
-        probes.spawn(async move {
-            let mut written = false;
-            // The loop ends when a write has succeeded, which shows that the node can commit. If the client then holds
-            // a lock, the loop continues until the client has released the lock.
-            loop {
-                let op = generator.next(slot, &mut rng);
-                let completion = process.perform(&op).await;
-                generator.completed(slot, &op, &completion);
-                if matches!(completion, Completion::Ok(_)) {
-                    written |= has_written(&op, &completion);
-                    if written && generator.holds(slot).is_none() {
-                        return;
-                    }
-                }
-                sleep(PROBE_PERIOD).await;
-            }
-        });
-    }
-    // Wait no longer than the recovery limit, which an overload extends. The checker decides from the history whether every
-    // node recovered within the limit.
-    let (began, overloaded) = (Instant::now(), recorder.overloaded());
-    let waited_ms = || {
-        overload::counted(began.elapsed().as_nanos() as u64, recorder.overloaded() - overloaded) / 1_000_000
-    };
-    tokio::select! {
-        () = async { while probes.join_next().await.is_some() {} } => (),
-        () = async { while waited_ms() < plan.recovery_limit_ms && stop.sleep(PROBE_PERIOD).await {} } => (),
-    }
-    // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
-    // is unknown.
-    probes.shutdown().await;
-}
-
-/// Reads every key through every node. Returns the nodes that stopped responding. The remaining reads of these nodes
-/// are skipped: a read without a response lasts until its timeout, so the remaining reads together could take hours.
-async fn final_reads(
-    plan: &Plan,
-    cluster: &Cluster,
-    recorder: &Arc<Recorder>,
-    generator: &Arc<dyn Generator>,
-    stop: &Stop,
-) -> Vec<NodeId> {
-    let mut readers = JoinSet::new();
-    let response_timeout = Duration::from_millis(plan.recovery_limit_ms);
-    let reads = generator.final_reads();
-    for node in cluster.node_ids() {
-        let mut process = Process::new(plan, cluster, recorder, node);
-        let (reads, stop) = (reads.clone(), stop.clone());
-        let (generator, slot) = (Arc::clone(generator), ClientSlot::probe(plan.concurrency, node));
-        readers.spawn(async move {
-            let mut answered = Instant::now();
-            for (number, read) in reads.into_iter().enumerate() {
-                // The first read shows whether the node answers reads at all, so it gets the whole recovery limit.
-                for _ in 0..if number == 0 { u32::MAX } else { FINAL_READ_ATTEMPTS } {
-                    if stop.requested() {
-                        return None;
-                    }
-                    let completion = process.perform(&read).await;
-                    generator.completed(slot, &read, &completion);
-                    if matches!(completion, Completion::Ok(_)) {
-                        answered = Instant::now();
-                        break;
-                    }
-                    if answered.elapsed() > response_timeout {
-                        return Some(process.node);
-                    }
-                    sleep(RETRY_DELAY).await;
-                }
-            }
-            let deadline = Instant::now() + response_timeout;
-            while let Some(read) = generator.pending_read()
-                && Instant::now() < deadline
-                && stop.sleep(PROBE_PERIOD).await
-            {
-                generator.completed(slot, &read, &process.perform(&read).await);
-            }
-            None
-        });
-    }
-    let ended = readers.join_all().await;
-    ended.into_iter().flatten().collect()
-}
-
-/// If a violation has ended the run, reads the affected key once more through every node, now without faults. These
-/// reads show whether the newer value still exists: a stale read is less serious than a lost write.
-async fn read_again(
-    plan: &Plan,
-    cluster: &Cluster,
-    recorder: &Arc<Recorder>,
-    generator: &Arc<dyn Generator>,
-) {
-    let Some(violation) = recorder.violation() else { return };
-    recorder.phase(Phase::FinalReads);
-    let mut readers = JoinSet::new();
-    for node in cluster.node_ids() {
-        let mut process = Process::new(plan, cluster, recorder, node);
-        let reads = generator.final_reads();
-        let read = reads.into_iter().find(|read| read.key() == Some(violation.key.as_str()));
-        let Some(read) = read else { return };
-        readers.spawn(async move {
-            while !matches!(process.perform(&read).await, Completion::Ok(_)) {
-                sleep(RETRY_DELAY).await;
-            }
-        });
-    }
-    // A node that does not answer in time must not delay the report.
-    let _ = timeout(READ_AGAIN_LIMIT, async { while readers.join_next().await.is_some() {} }).await;
-    readers.shutdown().await;
-}
-
-/// Updates the progress line until the caller drops this future.
-async fn show_progress(plan: &Plan, cluster: &Cluster, recorder: &Recorder, progress: &Progress) {
-    let mut tick = interval(PROGRESS_PERIOD);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let began = Instant::now();
-    loop {
-        tick.tick().await;
-        progress.drive(&crate::report::DriveState {
-            elapsed: began.elapsed(),
-            time_limit: Duration::from_millis(plan.time_limit_ms).max(began.elapsed()),
-            ok: recorder.counts().ok.load(Ordering::Relaxed),
-            leader: cluster.observer().leader(),
-            leader_changes: cluster.observer().leader_changes(),
-            in_force: recorder.in_force(),
-            roles: cluster.node_ids().into_iter().map(|node| (node, cluster.observer().role(node))).collect(),
-        });
     }
 }

@@ -18,8 +18,9 @@ use checkers::{Consistency, Verdict};
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox};
 
-use crate::error::{Error, Result};
-use crate::os::clock::Clock;
+use crate::error::Error;
+use crate::error::Result;
+use crate::os::clock::monotonic_ns;
 use crate::os::stop::Stop;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -53,15 +54,13 @@ pub async fn run(
 ) -> Result<Judgement> {
     self_check::test_checkers()?;
     let network = network(plan, run, sandbox, Some(run.pcap()))?;
-    let clock = Clock::start();
     let header = Header {
-        origin_ns: clock.origin_ns(),
+        origin_ns: monotonic_ns(),
         system: plan.system_label(),
         workload: plan.workload.clone(),
         seed: plan.seed,
     };
-    let ledger = Ledger::default();
-    let recorder = Arc::new(Recorder::create(&run.history(), clock, &header, ledger.clone(), stop.clone())?);
+    let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
     let cluster = boot(plan, run, network, progress, stop).await?;
     cluster.sync_disks()?;
     // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
@@ -73,7 +72,14 @@ pub async fn run(
     }
 
     let supervisor = cluster.supervise(Arc::clone(&recorder))?;
-    let driven = drive::drive(plan, &cluster, &recorder, progress, stop).await;
+    let driver = drive::Driver {
+        plan: Plan::clone(plan),
+        cluster: cluster.clone(),
+        recorder: Arc::clone(&recorder),
+        generator: (crate::workload::find(&plan.workload)?.generator)().into(),
+        stop: stop.clone(),
+    };
+    let driven = Arc::new(driver).drive(progress).await;
     drop(supervisor);
     for (endpoint, packets) in cluster.network().interface_drops() {
         tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
@@ -99,16 +105,12 @@ pub async fn run(
     }
     progress.clear();
     // Only warn about errors in files that the checkers do not need: a full disk must not hide the verdict.
-    let warn = |error: Error| progress.phase("warning", &error.message);
-    for node in full_disks.unwrap_or_else(|error| {
-        warn(error);
-        Vec::new()
-    }) {
+    let warn = |error: Error| progress.warn(&error.message);
+    for node in full_disks.map_err(warn).unwrap_or_default() {
         let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
-        progress.phase(
-            "warning",
-            &format!("the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"),
-        );
+        progress.warn(&format!(
+            "the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"
+        ));
     }
     let driven = driven.map(|packets| run.write_traffic(packets).unwrap_or_else(warn));
     if let Some(violation) = recorder.violation() {
@@ -120,11 +122,9 @@ pub async fn run(
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    let recorder =
-        Arc::into_inner(recorder).expect("every process, the nemesis and the supervisor have ended");
     // A warning is enough, because the verdict is never `valid` if the end of the history is missing. Such a
     // history cannot agree with the ledger.
-    let ledger = recorder.finish().map_err(warn).is_ok().then_some(ledger);
+    let ledger = recorder.finish().map_err(warn).is_ok().then_some(&recorder.ledger);
 
     progress.phase("check", "reading and judging the run");
     let judgement = judge_new_run(run, ledger)?;
@@ -175,7 +175,7 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
 
 /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
 /// ledger of the clients, the harness is at fault, and the run is not judged.
-fn judge_new_run(run: &RunDir, ledger: Option<Ledger>) -> Result<Judgement> {
+fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>) -> Result<Judgement> {
     let wrong = |what: String| defect(format!("the harness recorded a wrong history: {what}"));
     let (plan, history, warnings) = read_plan_and_history(run).map_err(|error| wrong(error.message))?;
     ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;

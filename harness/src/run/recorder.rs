@@ -7,157 +7,118 @@
 //! anomaly. A recorded interval that is too narrow could make the checkers report an anomaly that did not happen.
 
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
+use parking_lot::Mutex;
 use checkers::linearizable::{StreamChecker, Violation};
 use nemesis::actor::FaultRecord;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
 
-use crate::error::{Error, Result};
-use crate::os::clock::Clock;
+use crate::error::Error;
+use crate::error::Result;
+use crate::os::clock::monotonic_ns;
 use crate::os::stop::Stop;
 use crate::run::self_check::Ledger;
 
 /// The history of one run, shared by all threads and tasks that record events.
-pub struct Recorder {
-    clock: Clock,
+pub(crate) struct Recorder {
+    /// The start of the run, in nanoseconds of `CLOCK_MONOTONIC`.
+    origin_ns: u64,
     path: PathBuf,
     writer: Mutex<Writer>,
     next_process: AtomicU32,
-    counts: Counts,
+    ok_operations: AtomicU64,
     overloaded: AtomicU64,
-    ledger: Ledger,
-    in_force: Mutex<Vec<ActiveFault>>,
-    /// The first write error. A write error ends the run, because the checkers cannot judge events that are not
-    /// recorded.
-    write_error: Mutex<Option<Error>>,
+    /// The ledger in which the clients note their operations. The recorder never writes to it.
+    pub(super) ledger: Ledger,
+    /// The injections that are not yet healed.
+    in_force: Mutex<Vec<FaultRecord>>,
     stop: Stop,
 }
-
-/// A fault that is injected and not yet healed: the number of its injection, its name, and the affected nodes.
-type ActiveFault = (Option<usize>, String, Vec<NodeId>);
 
 /// The history file, and the checker that reads the events during the run. One lock protects the file and the checker,
 /// so that both receive all events in the same order.
 struct Writer {
-    file: File,
+    /// The file, or the first write error. A write error ends the run, because the checkers cannot judge events that are
+    /// not recorded.
+    file: io::Result<File>,
     /// Checks operations during the run, if requested by [`Recorder::judge_live`].
     stream_checker: Option<StreamChecker>,
     /// The first violation that `stream_checker` found.
     violation: Option<Violation>,
 }
 
-/// The number of completed operations so far, for the progress line.
-#[derive(Debug, Default)]
-pub struct Counts {
-    /// Operations that succeeded.
-    pub ok: AtomicU64,
-    /// Operations that failed without an effect.
-    pub fail: AtomicU64,
-    /// Operations whose outcome is unknown.
-    pub info: AtomicU64,
-}
-
 impl Recorder {
     /// Creates the history file with its header. Returns an error if the file exists, so that no history is
     /// overwritten.
-    pub(crate) fn create(
-        path: &Path,
-        clock: Clock,
-        header: &Header,
-        ledger: Ledger,
-        stop: Stop,
-    ) -> Result<Self> {
-        let mut file = File::options()
-            .append(true)
-            .create_new(true)
-            .open(path)
-            .map_err(|error| Error::io("create the history", path, &error))?;
-        file.write_all((header.to_line() + "\n").as_bytes())
-            .map_err(|error| Error::io("write the history", path, &error))?;
+    pub(crate) fn create(path: &Path, header: &Header, stop: Stop) -> Result<Self> {
+        let failed = |error| Error::io("create the history", path, &error);
+        let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
+        file.write_all((header.to_line() + "\n").as_bytes()).map_err(failed)?;
         Ok(Self {
-            clock,
+            origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(Writer { file, stream_checker: None, violation: None }),
+            writer: Mutex::new(Writer { file: Ok(file), stream_checker: None, violation: None }),
             next_process: AtomicU32::new(0),
-            counts: Counts::default(),
+            ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
-            ledger,
+            ledger: Ledger::default(),
             in_force: Mutex::default(),
-            write_error: Mutex::new(None),
             stop,
         })
     }
 
     /// Enables the check of operations during the run. The recorder stops the run as soon as the recorded events prove
     /// a violation.
-    pub fn judge_live(&self) {
-        self.writer.lock().expect("no thread panics while recording").stream_checker =
-            Some(StreamChecker::new());
+    pub(crate) fn judge_live(&self) {
+        self.writer.lock().stream_checker = Some(StreamChecker::new());
     }
 
     /// The violation that ended the run early, if any.
-    pub fn violation(&self) -> Option<Violation> {
-        self.writer.lock().expect("no thread panics while recording").violation.clone()
+    pub(crate) fn violation(&self) -> Option<Violation> {
+        self.writer.lock().violation.clone()
     }
 
     /// A process number that has not been used in this run.
-    pub fn new_process(&self) -> ProcessId {
+    pub(crate) fn new_process(&self) -> ProcessId {
         ProcessId(self.next_process.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Records an operation that is about to be sent.
-    pub fn invoke(&self, process: ProcessId, node: NodeId, op: &Op) {
+    pub(crate) fn invoke(&self, process: ProcessId, node: NodeId, op: &Op) {
         self.record(|time| Event::Invoke { time, process, node: Some(node), op: op.clone() });
     }
 
     /// Records the completion of an operation.
-    pub fn complete(&self, process: ProcessId, completion: &Completion) {
+    pub(crate) fn complete(&self, process: ProcessId, completion: &Completion) {
         if mutant::is("recorder-drops-completions") {
             return;
         }
-        let count = match completion {
-            Completion::Ok(_) => &self.counts.ok,
-            Completion::Fail { .. } => &self.counts.fail,
-            Completion::Info { .. } => &self.counts.info,
-        };
-        count.fetch_add(1, Ordering::Relaxed);
+        self.ok_operations.fetch_add(matches!(completion, Completion::Ok(_)).into(), Ordering::Relaxed);
         let dated = |time| if mutant::is("recorder-misdates-completions") { time / 2 } else { time };
         self.record(|time| Event::Complete { time: dated(time), process, completion: completion.clone() });
     }
 
     /// Records an injection or a heal by the nemesis.
-    pub fn fault(&self, record: &FaultRecord) {
+    pub(crate) fn fault(&self, record: &FaultRecord) {
         let FaultRecord { injection, fault, phase, nodes, receipt, .. } = record;
-        let mut in_force = self.in_force.lock().expect("no thread panics while holding this lock");
+        tracing::info!(%fault, ?phase, ?nodes, outcome = ?receipt.outcome, "nemesis");
         match *phase {
             FaultPhase::Inject if receipt.outcome == Outcome::Installed => {
-                in_force.push((*injection, fault.clone(), nodes.clone()));
+                self.in_force.lock().push(record.clone());
             }
             FaultPhase::Inject => (),
-            FaultPhase::Heal if fault == FINAL_HEAL => in_force.clear(),
-            FaultPhase::Heal => in_force.retain(|(healed, ..)| healed != injection),
+            FaultPhase::Heal if fault == FINAL_HEAL => self.in_force.lock().clear(),
+            FaultPhase::Heal => self.in_force.lock().retain(|active| active.injection != *injection),
         }
-        drop(in_force);
         self.record(|time| record.clone().into_event(time));
-    }
-
-    /// Records that a node ended without being killed by the harness.
-    pub fn death(&self, node: NodeId, status: &str, crash: bool, log: &[String]) {
-        self.record(|time| Event::Death { time, node, status: status.to_owned(), crash, log: log.to_vec() });
-    }
-
-    /// Records an error or a panic in the log of a node.
-    pub(crate) fn node_error(&self, node: NodeId, panic: bool, text: String) {
-        self.record(|time| Event::NodeError { time, node, panic, text });
     }
 
     /// The total time for which the machine has been overloaded, in nanoseconds.
@@ -176,53 +137,37 @@ impl Recorder {
     }
 
     /// Records the start of a phase.
-    pub fn phase(&self, phase: Phase) {
+    pub(crate) fn phase(&self, phase: Phase) {
         self.record(|time| Event::Phase { time, phase });
     }
 
     /// The faults that are injected and not yet healed, each with its nodes.
-    pub fn in_force(&self) -> Vec<(String, Vec<NodeId>)> {
-        let in_force = self.in_force.lock().expect("no thread panics while holding this lock");
-        in_force.iter().map(|(_, fault, nodes)| (fault.clone(), nodes.clone())).collect()
+    pub(crate) fn in_force(&self) -> Vec<(String, Vec<NodeId>)> {
+        self.in_force.lock().iter().map(|record| (record.fault.clone(), record.nodes.clone())).collect()
     }
 
-    /// The number of completed operations so far.
-    pub fn counts(&self) -> &Counts {
-        &self.counts
+    /// The number of operations that have succeeded so far.
+    pub(crate) fn ok_operations(&self) -> u64 {
+        self.ok_operations.load(Ordering::Relaxed)
     }
 
-    /// The ledger in which the clients note their operations. The recorder never writes to it.
-    pub(crate) fn ledger(&self) -> &Ledger {
-        &self.ledger
+    /// Syncs the file. Fails if an event could not be written, or if the file cannot be synced.
+    pub(crate) fn finish(&self) -> Result<()> {
+        let failed = |error: &io::Error| Error::io("write the history", &self.path, error);
+        self.writer.lock().file.as_ref().map_err(failed)?.sync_all().map_err(|error| failed(&error))
     }
 
-    /// Ends the recording and syncs the file.
-    ///
-    /// # Errors
-    ///
-    /// Fails if an event could not be written, or if the file cannot be synced.
-    pub fn finish(self) -> Result<()> {
-        if let Some(error) = self.write_error.into_inner().expect("no thread panics while recording") {
-            return Err(error);
-        }
-        let writer = self.writer.into_inner().expect("no thread panics while recording");
-        writer.file.sync_all().map_err(|error| Error::io("write the history", &self.path, &error))
-    }
-
-    fn record(&self, event: impl FnOnce(Time) -> Event) {
-        let mut writer = self.writer.lock().expect("no thread panics while recording");
+    /// Records an event, which gets the current time.
+    pub(super) fn record(&self, event: impl FnOnce(Time) -> Event) {
+        let mut writer = self.writer.lock();
         // After a write error, record no more events. The write error may have left a partly written line in the
         // history. Readers ignore a partly written line at the end of the history, but reject a history with a partly
         // written line in the middle.
-        if self.write_error.lock().expect("no thread panics while recording").is_some() {
-            return;
-        }
-        let now = self.clock.now();
+        let Ok(file) = &mut writer.file else { return };
+        let now = monotonic_ns() - self.origin_ns;
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
-        let line = write_line(&event) + "\n";
-        if let Err(error) = writer.file.write_all(line.as_bytes()) {
-            let mut write_error = self.write_error.lock().expect("no thread panics while recording");
-            write_error.get_or_insert_with(|| Error::io("write the history", &self.path, &error));
+        if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
+            writer.file = Err(error);
             self.stop.request();
         }
         if let Some(violation) =

@@ -14,6 +14,7 @@ use super::tally::Group;
 use crate::error::{Error, Result};
 use crate::os::{logs, pool};
 use crate::report::files::judge_run;
+use crate::report::print_progress;
 use crate::reproduce::replay::{Repetition, replay};
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Effort, shrink};
@@ -22,7 +23,7 @@ use crate::results::findings::{Found, found};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Signature;
-use crate::run::child::{self, is_interrupted, print_progress};
+use crate::run::child::{self, is_interrupted};
 
 /// The part of the budget that is reserved for examples, if there are violations.
 pub(super) const SHARE: f64 = 0.2;

@@ -12,10 +12,11 @@ use systems::names::is_plain_name;
 
 use super::suite::{Entry, cases, within};
 use super::tally::Tally;
-use crate::error::{Error, Result};
+use crate::error::Error;
+use crate::error::Result;
+use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
 use crate::results::signature::Signature;
-use crate::run::child::print_progress;
 
 pub(crate) const FILE: &str = "journal.jsonl";
 

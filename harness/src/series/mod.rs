@@ -28,8 +28,10 @@ use std::time::{Duration, Instant};
 
 use systems::program::{sha256, sha256_of};
 
-use crate::error::{Error, Result};
-use crate::run::child::{cancel_on_signals, print_progress};
+use crate::error::Error;
+use crate::error::Result;
+use crate::run::child::cancel_on_signals;
+use crate::report::print_progress;
 use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};

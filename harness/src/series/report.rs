@@ -18,11 +18,12 @@ use super::journal::Shard;
 use super::summary::{CaseResult, Judging, Outcome, Summary};
 use super::tally::{Group, Kind, Sample, Tally};
 use super::{examples, work};
-use crate::error::{Error, Result};
-use crate::report::counted;
+use crate::error::Error;
+use crate::error::Result;
 use crate::report::statistics::{Estimate, median, rate};
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
+use checkers::text::count;
 
 pub(super) const FILES: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 const PICTURE: &str = "leaders.svg";
@@ -122,7 +123,7 @@ impl Summary {
     fn headline(&self) -> String {
         let of = |state| self.failures.iter().filter(|row| row.state == state && row.is_news).count() as u64;
         let (new, known, gone) = (of(State::New), of(State::Known), of(State::Gone));
-        let runs = counted(self.cases.iter().map(|case| case.tally.runs).sum(), "run");
+        let runs = count(self.cases.iter().map(|case| case.tally.runs).sum::<u64>() as usize, "run");
         let with = |outcome| self.cases.iter().filter(move |case| case.outcome == outcome);
         let found = with(Outcome::AsExpected).filter(|result| result.case.expect.is_flaw()).count() as u64;
         let missed = with(Outcome::Missed).count() as u64;
@@ -133,11 +134,11 @@ impl Summary {
             Some(match (new + known + gone, self.header.night()) {
                 (0, _) => format!("no failure in {runs}"),
                 (_, Some(_)) => format!("{new} new, {known} known, {gone} gone in {runs}"),
-                (_, None) => format!("{} of failure in {runs}", counted(new, "kind")),
+                (_, None) => format!("{} of failure in {runs}", count(new as usize, "kind")),
             }),
             (found + missed > 0)
-                .then(|| format!("{found} of {} found", counted(found + missed, "expected flaw"))),
-            (untested > 0).then(|| format!("{} not tested enough", counted(untested, "case"))),
+                .then(|| format!("{found} of {} found", count((found + missed) as usize, "expected flaw"))),
+            (untested > 0).then(|| format!("{} not tested enough", count(untested as usize, "case"))),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
@@ -220,7 +221,7 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
                 .unwrap_or_default();
             item(
                 &row.group,
-                vec![format!("in {} of {}{share}{seen}", row.failures, counted(row.runs, "run"))],
+                vec![format!("in {} of {}{share}{seen}", row.failures, count(row.runs as usize, "run"))],
             )
         });
         section(title, items.collect());
@@ -235,7 +236,8 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
         .iter()
         .flat_map(|case| &case.tally.tolerated)
         .filter(|_| summary.cases.len() <= TOLERATED_CASES_MAX);
-    let runs = |group: &Group| vec![format!("in {}", counted(group.cases.values().sum(), "run"))];
+    let runs =
+        |group: &Group| vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))];
     section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
     section("Cases", table(summary));
     for (position, entry) in summary.header.entries.iter().enumerate() {
@@ -482,7 +484,7 @@ fn draw(summary: &Summary) -> Option<String> {
             let seed = typical(if entry.compare.is_empty() { case } else { cases[0] })?;
             let sample = case.tally.samples.get(&seed)?;
             let (evidence, _) = read_evidence(&RunDir::open(sample.run.as_ref()?).ok()?).ok()?;
-            let changes = counted(value(sample, "leader_changes")? as u64, "leader change");
+            let changes = count(value(sample, "leader_changes")? as usize, "leader change");
             Some((
                 case.label().trim_start_matches("system="),
                 format!("no leader for {:.1} s · {changes} · seed {seed}", value(sample, MEASURE)? / 1000.0),

@@ -7,10 +7,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use checkers::text::count;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 
 use super::case::Prepared;
 use super::history::Night;
@@ -20,7 +21,7 @@ use super::tally::Tally;
 use super::{Options, compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
-use crate::report::Many;
+use crate::report::Progress;
 use crate::results::signature::Signature;
 use crate::run::child::is_interrupted;
 
@@ -63,7 +64,7 @@ pub(super) struct State {
     pub tallies: Vec<Tally>,
     /// The signatures that have an example.
     pub examples: BTreeSet<Signature>,
-    cases: Vec<Progress>,
+    cases: Vec<CaseProgress>,
     /// Failures of the last night, which are tried first: case and seed.
     retries: VecDeque<(usize, u64)>,
     running: Vec<Unit>,
@@ -76,7 +77,7 @@ pub(super) struct State {
 }
 
 #[derive(Clone, Default)]
-struct Progress {
+struct CaseProgress {
     /// The units that have been started, and the lowest one of this shard that has not.
     started: BTreeSet<u64>,
     next: u64,
@@ -113,7 +114,7 @@ impl<'a> Runner<'a> {
         };
         let state = State {
             tallies: vec![Tally::default(); cases.len()],
-            cases: vec![Progress::default(); cases.len()],
+            cases: vec![CaseProgress::default(); cases.len()],
             retries: failed.filter(is_open).collect::<BTreeSet<_>>().into_iter().collect(),
             ..State::default()
         };
@@ -130,7 +131,7 @@ impl<'a> Runner<'a> {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn elapsed_s(&self) -> f64 {
@@ -155,7 +156,7 @@ impl<'a> Runner<'a> {
         let all_runs = (0..self.cases.len()).filter_map(|case| self.entry(case).runs).sum::<u64>()
             / self.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
-        let progress = Many::new(&self.journal.header.suite, u32::try_from(parts).unwrap_or(u32::MAX));
+        let progress = Progress::new(&self.journal.header.suite, parts);
         progress.line(&format!(
             "{}; the journal is in {}",
             count(self.cases.len(), "case"),
@@ -171,7 +172,7 @@ impl<'a> Runner<'a> {
                 return;
             }
             let (name, now_s) = (&self.cases[unit.case].case.name, record.ended_s);
-            let mut printed_s = printed_s.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut printed_s = printed_s.lock();
             // Simulated runs are too many for a line each.
             if !self.cases[unit.case].case.spec.simulated || now_s - *printed_s > 10.0 {
                 *printed_s = now_s;

@@ -17,6 +17,7 @@ use super::suite::PACKETS;
 use super::tally::{Coverage, Group, Kind, Sample, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
+use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Signature, is_of_kind};
@@ -88,7 +89,7 @@ impl Runner<'_> {
                 && !examples::exists(directory, &group.signature)
         };
         // An error after the verdict must not discard it: the second attempt could be valid.
-        let warn = |error: Error| child::print_progress(&format!("warning  {}", error.message));
+        let warn = |error: Error| print_progress(&format!("warning  {}", error.message));
         let Some(config) = prepared.config() else {
             let recording = simulate(&plan)?;
             let (evidence, packets) = (&recording.evidence, Some(recording.messages));

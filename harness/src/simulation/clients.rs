@@ -71,7 +71,6 @@ pub(super) struct Client {
     pub(super) written_term: u64,
     pub(super) alarm: Time,
     process: ProcessId,
-    generator: Arc<dyn Generator>,
     /// The client code. During an operation, `operation` owns it.
     idle: Option<Box<dyn systems::Client>>,
     operation: Option<Operation>,
@@ -116,7 +115,7 @@ impl Client {
             written_term: 0,
             alarm: due,
             process: shared.new_process(),
-            generator: Arc::clone(&shared.generator),
+
             idle: Some(simulated_client(number, requests, plan.client_options())),
             operation: None,
             posted,
@@ -133,18 +132,18 @@ impl Client {
         self.operation.is_some()
     }
 
-    pub(super) fn is_done(&self) -> bool {
+    pub(super) fn is_done(&self, shared: &Shared) -> bool {
         !self.is_waiting()
             && match &self.job {
                 Job::Work(_) | Job::Probe(_) => false,
-                Job::Finish(slot) => self.generator.holds(*slot).is_none(),
+                Job::Finish(slot) => shared.generator.holds(*slot).is_none(),
                 Job::Read(reads) => reads.is_empty(),
             }
     }
 
     /// Does the work that is due, and schedules the next call.
     pub(super) fn run(&mut self, machine: &mut Machine, shared: &mut Shared) {
-        if self.access == Access::Paused || self.is_done() {
+        if self.access == Access::Paused || self.is_done(shared) {
             return;
         }
         if !self.is_waiting() && self.due <= shared.agenda.now {
@@ -173,7 +172,7 @@ impl Client {
     fn invoke(&mut self, shared: &mut Shared) {
         let op = match &self.job {
             Job::Work(slot) | Job::Probe(slot) | Job::Finish(slot) => {
-                self.generator.next(*slot, &mut self.rng)
+                shared.generator.next(*slot, &mut self.rng)
             }
             Job::Read(reads) => reads.last().expect("the client is not done").clone(),
         };
@@ -240,12 +239,12 @@ impl Client {
         self.acknowledged += u64::from(is_ok);
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {
-                self.generator.completed(slot, op, &completion);
+                shared.generator.completed(slot, op, &completion);
                 let planned = self.due + self.period / 2 + self.rng.random_range(0..=self.period);
-                self.generator.holds(slot).map_or(planned.max(earliest), |time| earliest + nanos(time))
+                shared.generator.holds(slot).map_or(planned.max(earliest), |time| earliest + nanos(time))
             }
             Job::Probe(slot) => {
-                self.generator.completed(slot, op, &completion);
+                shared.generator.completed(slot, op, &completion);
                 if has_written(op, &completion) {
                     self.job = Job::Finish(slot);
                 }

@@ -46,7 +46,7 @@ pub(super) struct Shared {
     pub(super) agenda: Agenda,
     pub(super) network: Network,
     pub(super) environment: Environment,
-    pub(super) generator: Arc<dyn Generator>,
+    pub(super) generator: Box<dyn Generator>,
     /// The random choices of the machines.
     pub(super) rng: Pcg64Mcg,
     /// The seeds of the clients.
@@ -91,13 +91,13 @@ pub(super) fn run(plan: &Plan, with_files: bool) -> Result<Recording> {
     for &node in &nodes {
         world.add_client(plan, node, Job::Probe(ClientSlot::probe(plan.concurrency, node)));
     }
-    world.run_while(limit, |world| !world.clients[plan.concurrency as usize..].iter().all(Client::is_done));
+    world.run_while(limit, |world| world.is_busy(plan.concurrency as usize));
     for client in &mut world.clients {
         if let Job::Work(slot) | Job::Probe(slot) = client.job {
             client.job = Job::Finish(slot);
         }
     }
-    let is_busy = |world: &World| !world.clients.iter().all(Client::is_done);
+    let is_busy = |world: &World| world.is_busy(0);
     world.run_while(limit, is_busy);
 
     world.phase(Phase::FinalReads);
@@ -147,7 +147,7 @@ impl World {
                 agenda: Agenda::default(),
                 network: Network::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
                 environment,
-                generator: workload::find(&plan.workload)?.generator(),
+                generator: (workload::find(&plan.workload)?.generator)(),
                 rng: Pcg64Mcg::seed_from_u64(plan.streams.nodes),
                 operations: Pcg64Mcg::seed_from_u64(plan.streams.operations),
                 history: Vec::with_capacity(512),
@@ -168,6 +168,11 @@ impl World {
     pub(super) fn leader(&self) -> Option<NodeId> {
         let newest = self.machines.iter().max_by_key(|machine| machine.devices.tracer.led.last())?;
         (newest.raft()?.role() == Role::Leader).then_some(newest.devices.tracer.node)
+    }
+
+    /// Whether a client from this position on has work left.
+    fn is_busy(&self, first: usize) -> bool {
+        !self.clients[first..].iter().all(|client| client.is_done(&self.shared))
     }
 
     fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {

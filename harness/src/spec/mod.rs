@@ -488,7 +488,7 @@ impl RunSpec {
         }
         spec.time_limit = spec.time_limit.or(defaults.time_limit_s.map(seconds));
         spec.recovery_limit = spec.recovery_limit.or(defaults.recovery_limit_s.map(seconds));
-        if let Some(Load { concurrency, rate, time_limit_s }) = workload.load() {
+        if let Some(Load { concurrency, rate, time_limit_s }) = workload.load {
             spec.time_limit = spec.time_limit.or(Some(seconds(time_limit_s)));
             (spec.rate, spec.concurrency) =
                 (spec.rate.or(Some(rate)), spec.concurrency.or(Some(concurrency)));
@@ -537,7 +537,7 @@ impl RunSpec {
         let consistency = match &spec.consistency {
             Some(text) => parse_consistency(text)
                 .map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?,
-            None => workload.consistency(),
+            None => workload.consistency,
         };
         let time_limit_s = TIME_LIMIT_S.max(settings.election_ms.saturating_mul(TIME_LIMIT_ELECTIONS) / 1000);
         let config = RunConfig {
@@ -546,7 +546,7 @@ impl RunSpec {
             program,
             other_program,
             nodes,
-            workload: spec.workload.get_or_insert_with(|| workload.name().to_owned()).clone(),
+            workload: spec.workload.get_or_insert_with(|| workload.name.to_owned()).clone(),
             faults: chosen.faults,
             required_situations,
             variety,

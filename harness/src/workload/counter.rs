@@ -1,65 +1,76 @@
-//! Counters with two operations: increment by a unique amount, and read.
-//!
-//! All increments of a counter have different amounts. So an increment whose outcome is unknown cannot hide the loss of
-//! another increment, because the sum would differ.
-
-use std::sync::{Arc, Mutex};
+//! Counters, which clients increment and read.
 
 use checkers::history::{Completion, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
+use systems::Guard;
 
 use super::keys::Keys;
-use super::{ClientSlot, Generator, Part, Workload};
+use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 
-/// Number of counters in use at the same time.
-const KEYS_IN_USE: usize = 5;
-/// Number of operations on a counter before it is replaced.
-const OPERATIONS_PER_KEY: u32 = 120;
+/// Number of uncertain increments at which an unguarded counter is replaced.
+const UNCERTAIN_MAX: Value = 6;
 
-/// The workload `counter`.
-pub struct Counter;
+/// Counters with two operations: increment by a unique amount, and read.
+///
+/// All increments of a counter have different amounts. So an increment whose outcome is unknown cannot hide the loss of
+/// another increment, because the sum would differ.
+pub(super) const COUNTER: Workload = Workload {
+    name: "counter",
+    about: "independent counters: increment by a unique amount (guarded by the revision), read",
+    operation_kinds: &[OpKind::Add, OpKind::Read],
+    generator: || Box::new(Counters { keys: Keys::usual("c"), is_guarded: true }),
+    ..DEFAULTS
+};
 
-impl Workload for Counter {
-    fn name(&self) -> &'static str {
-        "counter"
-    }
-
-    fn about(&self) -> &'static str {
-        "independent counters: increment by a unique amount (guarded by the revision), read"
-    }
-
-    fn operation_kinds(&self) -> &'static [OpKind] {
-        &[OpKind::Add, OpKind::Read]
-    }
-
-    fn generator(&self) -> Arc<dyn Generator> {
-        Arc::new(Counters { keys: Mutex::new(Keys::new("c", KEYS_IN_USE, OPERATIONS_PER_KEY)) })
-    }
-}
+/// Counters with two operations: increment by 1 without a condition, and read.
+///
+/// If a system applies an increment twice, the counter exceeds the number of increments. An increment is *uncertain*
+/// while it is in progress, and forever if its outcome is unknown. Each uncertain increment doubles the work of the
+/// checker and can hide one repetition. So a counter with several uncertain increments is replaced early.
+pub(super) const UNGUARDED_COUNTER: Workload = Workload {
+    name: "unguarded-counter",
+    about: "independent counters: increment by 1 without a guard, read; shows requests that are applied twice",
+    operation_kinds: &[OpKind::Add, OpKind::Read],
+    guard: Guard::Unguarded,
+    generator: || Box::new(Counters { keys: Keys::usual("c"), is_guarded: false }),
+    ..DEFAULTS
+};
 
 struct Counters {
-    /// The state of each key is the last amount that was added to it.
-    keys: Mutex<Keys<Value>>,
+    /// The state of a guarded counter is the last amount that was added to it. The state of an unguarded counter is the
+    /// number of its uncertain increments.
+    keys: Keys<Value>,
+    is_guarded: bool,
 }
 
 impl Generator for Counters {
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         let is_read = slot.part == Part::Reader || rng.random_ratio(1, 3);
-        let mut keys = self.keys.lock().expect("no generator panics while it holds the lock");
-        let drawn = keys.draw(rng);
+        let drawn = self.keys.draw(rng);
         let key = drawn.name.clone();
         if is_read {
             return Op::Read { key };
         }
         drawn.state += 1;
-        Op::Add { key, value: drawn.state }
+        if self.is_guarded {
+            return Op::Add { key, value: drawn.state };
+        }
+        if drawn.state == UNCERTAIN_MAX {
+            self.keys.replace(&key);
+        }
+        Op::Add { key, value: 1 }
     }
 
-    fn completed(&self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
+    fn completed(&mut self, _slot: ClientSlot, op: &Op, completion: &Completion) {
+        if let (Op::Add { key, .. }, Completion::Ok(_) | Completion::Fail { .. }) = (op, completion)
+            && let Some(uncertain) = self.keys.state(key).filter(|_| !self.is_guarded)
+        {
+            *uncertain -= 1;
+        }
+    }
 
     fn final_reads(&self) -> Vec<Op> {
-        let keys = self.keys.lock().expect("no generator panics while it holds the lock");
-        keys.used().into_iter().map(|key| Op::Read { key }).collect()
+        self.keys.reads()
     }
 }

@@ -10,14 +10,13 @@
 //! clients.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use checkers::history::{Completion, Op, OpKind};
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::Keys;
-use super::{ClientSlot, Generator, Load, Workload};
+use super::{ClientSlot, DEFAULTS, Generator, Load, Workload};
 
 /// Number of elections in use at the same time. The number is small, so that each election has several candidates.
 const KEYS_IN_USE: usize = 4;
@@ -30,38 +29,23 @@ const FIRST_SILENT: u32 = 10;
 /// client can be elected.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// The workload `election`.
-pub struct Election;
-
-impl Workload for Election {
-    fn name(&self) -> &'static str {
-        "election"
-    }
-
-    fn about(&self) -> &'static str {
-        "leader election among clients, with sessions that expire: campaign, resign"
-    }
-
-    fn operation_kinds(&self) -> &'static [OpKind] {
-        &[OpKind::Campaign, OpKind::Resign]
-    }
-
-    /// Most clients wait in the queue of an election most of the time, so the default rate of operations is low.
-    fn load(&self) -> Option<Load> {
-        Some(Load { concurrency: 12, rate: 60, time_limit_s: 30 })
-    }
-
-    fn generator(&self) -> Arc<dyn Generator> {
-        let keys = Keys::new("e", KEYS_IN_USE, OPERATIONS_PER_KEY);
-        Arc::new(Elections { state: Mutex::new(State { keys, slots: HashMap::new(), leaders: 0 }) })
-    }
-}
+pub(super) const ELECTION: Workload = Workload {
+    name: "election",
+    about: "leader election among clients, with sessions that expire: campaign, resign",
+    operation_kinds: &[OpKind::Campaign, OpKind::Resign],
+    // Most clients wait in the queue of an election most of the time, so the default rate of operations is low.
+    load: Some(Load { concurrency: 12, rate: 60, time_limit_s: 30 }),
+    generator: || {
+        Box::new(Elections {
+            keys: Keys::new("e", KEYS_IN_USE, OPERATIONS_PER_KEY),
+            slots: HashMap::new(),
+            leaders: 0,
+        })
+    },
+    ..DEFAULTS
+};
 
 struct Elections {
-    state: Mutex<State>,
-}
-
-struct State {
     keys: Keys<()>,
     /// For each client slot, the election in which its client is a candidate. If the client is the leader, also its
     /// number in the order of all leaders of the run.
@@ -70,45 +54,37 @@ struct State {
 }
 
 impl Generator for Elections {
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
-        match state.slots.get(&slot.number).cloned() {
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        match self.slots.get(&slot.number).cloned() {
             Some((key, Some(_))) => Op::Resign { key },
             // After a failed campaign, the client must campaign again, because it keeps its place in the queue and the
             // candidates behind it wait.
             Some((key, None)) => Op::Campaign { key },
             None => {
-                let key = state.keys.draw(rng).name.clone();
-                state.slots.insert(slot.number, (key.clone(), None));
+                let key = self.keys.draw(rng).name.clone();
+                self.slots.insert(slot.number, (key.clone(), None));
                 Op::Campaign { key }
             }
         }
     }
 
-    fn completed(&self, slot: ClientSlot, op: &Op, completion: &Completion) {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
+    fn completed(&mut self, slot: ClientSlot, op: &Op, completion: &Completion) {
         match (op, completion) {
             (_, Completion::Fail { .. }) => {}
             (Op::Campaign { key }, Completion::Ok(_)) => {
-                state.leaders += 1;
-                let leader = (key.clone(), Some(state.leaders));
-                state.slots.insert(slot.number, leader);
+                self.leaders += 1;
+                let leader = (key.clone(), Some(self.leaders));
+                self.slots.insert(slot.number, leader);
             }
             _ => {
-                state.slots.remove(&slot.number);
+                self.slots.remove(&slot.number);
             }
         }
     }
 
     fn silence(&self, slot: ClientSlot) -> Duration {
-        let state = self.state.lock().expect("no generator panics while it holds the lock");
         let is_silent = |leader: u32| leader % SILENT_LEADERS == FIRST_SILENT;
-        let leader = state.slots.get(&slot.number).and_then(|(_, leader)| *leader);
+        let leader = self.slots.get(&slot.number).and_then(|(_, leader)| *leader);
         if leader.is_some_and(is_silent) { SILENCE } else { Duration::ZERO }
-    }
-
-    /// There is no read operation for elections.
-    fn final_reads(&self) -> Vec<Op> {
-        Vec::new()
     }
 }

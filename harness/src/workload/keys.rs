@@ -3,6 +3,7 @@
 //! Keys are replaced for two reasons. First, the time to check a key grows with the number of its concurrent
 //! operations. Second, a key may become unusable, for example a lock whose owner is unknown.
 
+use checkers::history::Op;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -26,6 +27,11 @@ impl<S: Default> Keys<S> {
     /// `operations_max` operations.
     pub(super) fn new(prefix: &'static str, in_use_max: usize, operations_max: u32) -> Self {
         Self { prefix, in_use_max, operations_max, in_use: Vec::new(), made: 0 }
+    }
+
+    /// Like [`Keys::new`], with the numbers that suit most workloads.
+    pub(super) fn usual(prefix: &'static str) -> Self {
+        Self::new(prefix, 5, 120)
     }
 
     /// Selects a random key for the next operation.
@@ -61,6 +67,11 @@ impl<S: Default> Keys<S> {
             |name: &String| self.in_use.iter().any(|key| key.name == *name && key.operations == 0);
         let names = (1..=self.made).map(|number| format!("{}{number}", self.prefix));
         names.filter(|name| !is_unused(name)).collect()
+    }
+
+    /// One read of each key that had an operation.
+    pub(super) fn reads(&self) -> Vec<Op> {
+        self.used().into_iter().map(|key| Op::Read { key }).collect()
     }
 
     fn fresh(&mut self) -> Key<S> {

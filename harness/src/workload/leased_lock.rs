@@ -10,7 +10,6 @@
 //! lock, whatever the outcome of the release is.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use checkers::history::{Completion, Op, OpKind};
@@ -19,7 +18,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::Lease;
 
 use super::keys::Keys;
-use super::{ClientSlot, Generator, Load, Workload};
+use super::{ClientSlot, DEFAULTS, Generator, Load, Workload};
 
 /// Number of locks in use at the same time. There are fewer locks than clients by default, so that another client
 /// already waits for a lock when the owner loses the lock.
@@ -30,43 +29,21 @@ const OPERATIONS_PER_KEY: u32 = 80;
 /// must renew the lease, even while the cluster elects a new leader.
 const HOLDS_MS: std::ops::Range<u64> = 100..4000;
 
-/// The workload `leased-lock`.
-pub struct LeasedLock;
-
-impl Workload for LeasedLock {
-    fn name(&self) -> &'static str {
-        "leased-lock"
-    }
-
-    fn about(&self) -> &'static str {
-        "independent locks with a lease that the owner renews: acquire, release"
-    }
-
-    fn operation_kinds(&self) -> &'static [OpKind] {
-        &[OpKind::Acquire, OpKind::Release]
-    }
-
-    /// The owner of a lock sends no requests, and the other clients wait for the lock, so the default rate of
-    /// operations is low.
-    fn load(&self) -> Option<Load> {
-        Some(Load { concurrency: 10, rate: 10, time_limit_s: 30 })
-    }
-
-    fn lease(&self) -> Option<Lease> {
-        Some(Lease::Bare)
-    }
-
-    fn generator(&self) -> Arc<dyn Generator> {
-        let state = State { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), slots: HashMap::new() };
-        Arc::new(Locks { state: Mutex::new(state) })
-    }
-}
+pub(super) const LEASED_LOCK: Workload = Workload {
+    name: "leased-lock",
+    about: "independent locks with a lease that the owner renews: acquire, release",
+    operation_kinds: &[OpKind::Acquire, OpKind::Release],
+    // The owner of a lock sends no requests, and the other clients wait for the lock, so the default rate of
+    // operations is low.
+    load: Some(Load { concurrency: 10, rate: 10, time_limit_s: 30 }),
+    lease: Some(Lease::Bare),
+    generator: || {
+        Box::new(Locks { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), slots: HashMap::new() })
+    },
+    ..DEFAULTS
+};
 
 struct Locks {
-    state: Mutex<State>,
-}
-
-struct State {
     keys: Keys<()>,
     /// The lock that the client of each slot holds or has requested.
     slots: HashMap<u32, RequestedLock>,
@@ -79,30 +56,22 @@ struct RequestedLock {
 }
 
 impl Generator for Locks {
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
-        if let Some(lock) = state.slots.get(&slot.number).filter(|lock| lock.is_held) {
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        if let Some(lock) = self.slots.get(&slot.number).filter(|lock| lock.is_held) {
             return Op::Release { key: lock.key.clone() };
         }
-        let key = state.keys.draw(rng).name.clone();
+        let key = self.keys.draw(rng).name.clone();
         let holds = Duration::from_millis(rng.random_range(HOLDS_MS));
-        state.slots.insert(slot.number, RequestedLock { key: key.clone(), holds, is_held: false });
+        self.slots.insert(slot.number, RequestedLock { key: key.clone(), holds, is_held: false });
         Op::Acquire { key }
     }
 
-    fn completed(&self, slot: ClientSlot, op: &Op, completion: &Completion) {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
-        let lock = state.slots.get_mut(&slot.number).expect("the client has requested a lock");
+    fn completed(&mut self, slot: ClientSlot, op: &Op, completion: &Completion) {
+        let lock = self.slots.get_mut(&slot.number).expect("the client has requested a lock");
         lock.is_held = matches!((op, completion), (Op::Acquire { .. }, Completion::Ok(_)));
     }
 
     fn holds(&self, slot: ClientSlot) -> Option<Duration> {
-        let state = self.state.lock().expect("no generator panics while it holds the lock");
-        state.slots.get(&slot.number).filter(|lock| lock.is_held).map(|lock| lock.holds)
-    }
-
-    /// There is no read operation for locks.
-    fn final_reads(&self) -> Vec<Op> {
-        Vec::new()
+        self.slots.get(&slot.number).filter(|lock| lock.is_held).map(|lock| lock.holds)
     }
 }

@@ -10,14 +10,13 @@
 //! clients.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
 
 use checkers::history::{Completion, Op, OpKind};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::Keys;
-use super::{ClientSlot, Generator, Workload};
+use super::{ClientSlot, DEFAULTS, Generator, Workload};
 
 /// Number of locks in use at the same time: one for each client by default, so that most attempts succeed but conflicts
 /// are common.
@@ -28,33 +27,17 @@ const OPERATIONS_PER_KEY: u32 = 40;
 /// does not contain the token of the client. The checkers report the failed releases as a violation.
 const RELEASES_MAX: u32 = 50;
 
-/// The workload `lock`.
-pub struct Lock;
-
-impl Workload for Lock {
-    fn name(&self) -> &'static str {
-        "lock"
-    }
-
-    fn about(&self) -> &'static str {
-        "independent locks without leases, each with the token of its owner: acquire, release"
-    }
-
-    fn operation_kinds(&self) -> &'static [OpKind] {
-        &[OpKind::Acquire, OpKind::Release]
-    }
-
-    fn generator(&self) -> Arc<dyn Generator> {
-        let state = State { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), held: HashMap::new() };
-        Arc::new(Locks { state: Mutex::new(state) })
-    }
-}
+pub(super) const LOCK: Workload = Workload {
+    name: "lock",
+    about: "independent locks without leases, each with the token of its owner: acquire, release",
+    operation_kinds: &[OpKind::Acquire, OpKind::Release],
+    generator: || {
+        Box::new(Locks { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), held: HashMap::new() })
+    },
+    ..DEFAULTS
+};
 
 struct Locks {
-    state: Mutex<State>,
-}
-
-struct State {
     keys: Keys<()>,
     /// The lock that the client of each slot holds.
     held: HashMap<u32, Holding>,
@@ -66,41 +49,34 @@ struct Holding {
 }
 
 impl Generator for Locks {
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
-        if let Some(holding) = state.held.get(&slot.number) {
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
+        if let Some(holding) = self.held.get(&slot.number) {
             let key = holding.key.clone();
             // Sometimes the owner tries to acquire its own lock again. The repeated attempt must fail, and it extends
             // the time for which the owner holds the lock.
             return if rng.random_ratio(1, 5) { Op::Acquire { key } } else { Op::Release { key } };
         }
-        Op::Acquire { key: state.keys.draw(rng).name.clone() }
+        Op::Acquire { key: self.keys.draw(rng).name.clone() }
     }
 
-    fn completed(&self, slot: ClientSlot, op: &Op, completion: &Completion) {
-        let mut state = self.state.lock().expect("no generator panics while it holds the lock");
+    fn completed(&mut self, slot: ClientSlot, op: &Op, completion: &Completion) {
         match (op, completion) {
             (Op::Acquire { key }, Completion::Ok(_)) => {
                 let holding = Holding { key: key.clone(), failed_releases: 0 };
-                state.held.insert(slot.number, holding);
+                self.held.insert(slot.number, holding);
             }
             (Op::Release { .. }, Completion::Fail { .. }) => {
                 let holding =
-                    state.held.get_mut(&slot.number).expect("a client releases only a lock that it holds");
+                    self.held.get_mut(&slot.number).expect("a client releases only a lock that it holds");
                 holding.failed_releases += 1;
                 if holding.failed_releases == RELEASES_MAX {
-                    state.held.remove(&slot.number);
+                    self.held.remove(&slot.number);
                 }
             }
             (Op::Release { .. }, Completion::Ok(_)) | (_, Completion::Info { .. }) => {
-                state.held.remove(&slot.number);
+                self.held.remove(&slot.number);
             }
             _ => {}
         }
-    }
-
-    /// There is no read operation for locks.
-    fn final_reads(&self) -> Vec<Op> {
-        Vec::new()
     }
 }

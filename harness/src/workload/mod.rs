@@ -1,8 +1,7 @@
 //! The workloads. Each workload defines the operations that clients send, and the kind of object on which these
 //! operations act, such as a register or a queue. The checkers judge the results by the model of this object. To add a
-//! workload, add a file to this directory and a line to [`WORKLOADS`].
+//! workload, define it in a file of this directory, and add it to [`WORKLOADS`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::Consistency;
@@ -12,137 +11,66 @@ use systems::{Guard, Lease, System, names};
 
 use crate::error::{Error, Result};
 
-mod append;
 mod counter;
 mod election;
-mod guarded_txn;
 mod keys;
 mod leased_lock;
 mod lock;
-mod locked_append;
 mod queue;
 mod register;
-mod set;
 mod txn;
-mod unguarded_append;
-mod unguarded_counter;
+mod unique;
 mod watch;
 mod work_queue;
 
-pub use append::Append;
-pub use counter::Counter;
-pub use election::Election;
-pub use guarded_txn::GuardedTxn;
-pub use leased_lock::LeasedLock;
-pub use lock::Lock;
-pub use queue::Queue;
-pub use register::Register;
-pub use set::Set;
-pub use txn::Txn;
-pub use unguarded_append::UnguardedAppend;
-pub use unguarded_counter::UnguardedCounter;
-pub use watch::Watch;
-pub use work_queue::WorkQueue;
-
 /// Every workload, in the order shown by `harness list`.
-pub const WORKLOADS: &[&dyn Workload] = &[
-    &Register,
-    &Append,
-    &Txn,
-    &Set,
-    &Counter,
-    &Queue,
-    &WorkQueue,
-    &Lock,
-    &Election,
-    &UnguardedAppend,
-    &UnguardedCounter,
-    &GuardedTxn,
-    &LeasedLock,
-    &locked_append::BARE,
-    &locked_append::FENCED,
-    &Watch,
+pub const WORKLOADS: &[&Workload] = &[
+    &register::REGISTER,
+    &unique::APPEND,
+    &txn::TXN,
+    &unique::SET,
+    &counter::COUNTER,
+    &queue::QUEUE,
+    &work_queue::WORK_QUEUE,
+    &lock::LOCK,
+    &election::ELECTION,
+    &unique::UNGUARDED_APPEND,
+    &counter::UNGUARDED_COUNTER,
+    &unique::GUARDED_TXN,
+    &leased_lock::LEASED_LOCK,
+    &unique::LOCKED_APPEND,
+    &unique::FENCED_APPEND,
+    &watch::WATCH,
 ];
 
 /// Finds a workload by its name. The error suggests the most similar name.
-pub fn find(name: &str) -> Result<&'static dyn Workload> {
-    Ok(names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name())?)
-}
-
-/// Returns a generator for a workload that generates only operations that the clients of the system support.
-///
-/// # Errors
-///
-/// Fails if the workload does not exist.
-pub fn of_system(name: &str, system: &'static dyn System) -> Result<Arc<dyn Generator>> {
-    let workload = find(name)?;
-    let supports_all = workload.operation_kinds().iter().all(|&kind| system.supports(kind));
-    Ok(if supports_all {
-        workload.generator()
-    } else {
-        Arc::new(SupportedOnly { all: workload.generator(), system })
-    })
-}
-
-/// Skips operations that the clients of a system do not support. Every client slot has at least one supported
-/// operation, because [`operation_kinds`] returns an error if any operation except the compare-and-set of registers is
-/// not supported.
-struct SupportedOnly {
-    all: Arc<dyn Generator>,
-    system: &'static dyn System,
-}
-
-impl Generator for SupportedOnly {
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
-        loop {
-            let op = self.all.next(slot, rng);
-            if self.system.supports(op.kind()) {
-                return op;
-            }
-        }
-    }
-
-    fn completed(&self, slot: ClientSlot, op: &Op, completion: &Completion) {
-        self.all.completed(slot, op, completion);
-    }
-
-    fn silence(&self, slot: ClientSlot) -> Duration {
-        self.all.silence(slot)
-    }
-
-    fn final_reads(&self) -> Vec<Op> {
-        self.all.final_reads()
-    }
+pub fn find(name: &str) -> Result<&'static Workload> {
+    Ok(names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)?)
 }
 
 /// A workload. The history contains the name of the workload. The checkers use this name to select the model.
-pub trait Workload: Sync {
+pub struct Workload {
     /// The name of the workload on the command line.
-    fn name(&self) -> &'static str;
+    pub name: &'static str,
     /// Description of the workload in one line.
-    fn about(&self) -> &'static str;
+    pub about: &'static str,
     /// The kinds of operations that clients send. If no operation of one of these kinds succeeds in a run, the verdict
     /// is unknown.
-    fn operation_kinds(&self) -> &'static [OpKind];
+    pub operation_kinds: &'static [OpKind],
     /// The default load of the workload. `None` if the general defaults are suitable.
-    fn load(&self) -> Option<Load> {
-        None
-    }
+    pub load: Option<Load>,
     /// How updates of the workload use leases. `None` if the workload does not use leases.
-    fn lease(&self) -> Option<Lease> {
-        None
-    }
+    pub lease: Option<Lease>,
     /// The condition under which updates of the workload take effect.
-    fn guard(&self) -> Guard {
-        Guard::Revision
-    }
+    pub guard: Guard,
     /// The default of `--consistency`.
-    fn consistency(&self) -> Consistency {
-        Consistency::Linearizable
-    }
-    /// A generator for one run.
-    fn generator(&self) -> Arc<dyn Generator>;
+    pub consistency: Consistency,
+    /// Creates the generator for one run.
+    pub generator: fn() -> Box<dyn Generator>,
 }
+
+/// The values of the fields that a workload does not set.
+const DEFAULTS: Workload = register::REGISTER;
 
 /// The default load of a workload. Options of the command line override it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,9 +123,9 @@ pub enum Part {
 
 /// The operations with which a client checks whether its node serves requests. All these operations belong to the
 /// workload, because the client might not support other operations. Together, the operations leave the key unchanged.
-pub fn probe(workload: &dyn Workload, key: &str) -> Vec<Op> {
+pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
     let key = || key.to_owned();
-    let has = |kind| workload.operation_kinds().contains(&kind);
+    let has = |kind| workload.operation_kinds.contains(&kind);
     if has(OpKind::Txn) {
         vec![Op::Txn { ops: vec![MicroOp::Read { key: key(), values: None }] }]
     } else if has(OpKind::Dequeue) {
@@ -218,14 +146,14 @@ pub fn probe(workload: &dyn Workload, key: &str) -> Vec<Op> {
 ///
 /// Fails if the clients do not support an operation of the workload other than compare-and-set. The error lists the
 /// supported workloads.
-pub fn operation_kinds(workload: &dyn Workload, system: &dyn System) -> Result<Vec<OpKind>> {
-    let all = workload.operation_kinds().iter().copied();
+pub fn operation_kinds(workload: &Workload, system: &dyn System) -> Result<Vec<OpKind>> {
+    let all = workload.operation_kinds.iter().copied();
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };
-    let (name, system_name) = (workload.name(), system.name());
+    let (name, system_name) = (workload.name, system.name());
     let error =
         Error::usage(format!("--workload {name}: the clients of {system_name} do not support {kind}"));
-    let others = known_to(system).map(Workload::name).collect::<Vec<_>>();
+    let others = known_to(system).map(|other| other.name).collect::<Vec<_>>();
     Err(error.help(match &others[..] {
         [] => format!("they support no workload; add `operations` to the description of {system_name}"),
         others => format!("choose --workload {}", others.join(" or ")),
@@ -233,14 +161,12 @@ pub fn operation_kinds(workload: &dyn Workload, system: &dyn System) -> Result<V
 }
 
 /// The workloads that the clients of a system support.
-pub fn known_to(system: &dyn System) -> impl Iterator<Item = &'static dyn Workload> {
-    let is_supported = |workload: &&dyn Workload| {
-        let mut kinds = workload.operation_kinds().iter();
+pub fn known_to(system: &dyn System) -> impl Iterator<Item = &'static Workload> {
+    WORKLOADS.iter().copied().filter(|workload| {
         // Exclude workloads with leases or with other guards, because they need additional features of the system.
-        let is_plain = workload.lease().is_none() && workload.guard() == Guard::Revision;
-        is_plain && kinds.all(|&kind| kind == OpKind::Cas || system.supports(kind))
-    };
-    WORKLOADS.iter().copied().filter(move |workload| is_supported(workload))
+        let is_plain = workload.lease.is_none() && workload.guard == Guard::Revision;
+        is_plain && workload.operation_kinds.iter().all(|&kind| kind == OpKind::Cas || system.supports(kind))
+    })
 }
 
 /// Whether the operation has stored something new, which shows that the cluster can commit.
@@ -264,26 +190,26 @@ pub fn has_written(op: &Op, completion: &Completion) -> bool {
 }
 
 /// Generates the operations of all processes of a run.
-pub trait Generator: Send + Sync {
+pub trait Generator: Send {
     /// The next operation of the process in this slot. Random choices come from `rng`.
-    fn next(&self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
+    fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op;
     /// Receives the result of an operation. Later operations may depend on this result.
-    fn completed(&self, slot: ClientSlot, op: &Op, completion: &Completion);
+    fn completed(&mut self, _slot: ClientSlot, _op: &Op, _completion: &Completion) {}
     /// An additional pause before the next operation, during which the process sends nothing, not even heartbeats for
     /// its session.
-    fn silence(&self, slot: ClientSlot) -> Duration {
-        let _ = slot;
+    fn silence(&self, _slot: ClientSlot) -> Duration {
         Duration::ZERO
     }
 
     /// The time for which the process in this slot keeps its lock. `None` if the process holds no lock that it must
     /// release before the run ends.
-    fn holds(&self, slot: ClientSlot) -> Option<Duration> {
-        let _ = slot;
+    fn holds(&self, _slot: ClientSlot) -> Option<Duration> {
         None
     }
-    /// Operations that together show the final state of all keys.
-    fn final_reads(&self) -> Vec<Op>;
+    /// Operations that together show the final state of all keys. Locks and elections have no read operation.
+    fn final_reads(&self) -> Vec<Op> {
+        Vec::new()
+    }
     /// A further final read, if the results so far lack data that the system may return late. The caller repeats this
     /// call at most until the recovery limit.
     fn pending_read(&self) -> Option<Op> {

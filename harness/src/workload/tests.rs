@@ -15,13 +15,8 @@ const SLOTS: u32 = 9;
 
 /// The first 2000 operations of a generator, from all slots in turn. Every `fail_every`th operation fails, the outcome
 /// of every `info_every`th operation is unknown, and all other operations succeed.
-fn generate(
-    workload: &dyn Workload,
-    seed: u64,
-    fail_every: usize,
-    info_every: usize,
-) -> Vec<(ClientSlot, Op)> {
-    let generator = workload.generator();
+fn generate(workload: &Workload, seed: u64, fail_every: usize, info_every: usize) -> Vec<(ClientSlot, Op)> {
+    let mut generator = (workload.generator)();
     let mut rng = Pcg64Mcg::seed_from_u64(seed);
     let mut operations = Vec::new();
     for turn in 0..2000 {
@@ -106,12 +101,12 @@ proptest! {
     #[test]
     fn generators_use_all_kinds_of_operations_and_unique_values(seed: u64, fail_every in 2_usize..9, info_every in 5_usize..99) {
         for workload in WORKLOADS {
-            let name = workload.name();
-            let generated = generate(*workload, seed, fail_every, info_every);
+            let name = workload.name;
+            let generated = generate(workload, seed, fail_every, info_every);
             let object = Object::of_workload(name);
 
             let kinds: BTreeSet<OpKind> = generated.iter().map(|(_, op)| op.kind()).collect();
-            let expected: BTreeSet<OpKind> = workload.operation_kinds().iter().copied().collect();
+            let expected: BTreeSet<OpKind> = workload.operation_kinds.iter().copied().collect();
             prop_assert_eq!(kinds, expected, "{}", name);
 
             let mut values = BTreeSet::new();
@@ -120,7 +115,7 @@ proptest! {
                 prop_assert!(op.key().is_none() || object.supports(op, None), "{}: a {} does not support {}", name, object.name(), op);
                 for (key, value) in written(op) {
                     let is_unique = values.insert((key.clone(), value));
-                    prop_assert!(is_unique || name == UnguardedCounter.name(), "{} writes {} to {} twice", name, value, key);
+                    prop_assert!(is_unique || name == counter::UNGUARDED_COUNTER.name, "{} writes {} to {} twice", name, value, key);
                 }
                 for key in keys(op) {
                     *operations.entry(key).or_default() += u32::from(!matches!(op, Op::Release { .. }));
@@ -128,29 +123,29 @@ proptest! {
                 let reads = matches!(op, Op::Read { .. } | Op::Dequeue { .. } | Op::Txn { .. } | Op::Watch { .. }) && written(op).is_empty();
                 prop_assert!(slot.part == Part::Mixed || reads || is_held(object), "{}: a reader sends {}", name, op);
             }
-            prop_assert!(operations.len() > 5 || name == WorkQueue.name(), "{} never replaces its first keys", name);
+            prop_assert!(operations.len() > 5 || name == work_queue::WORK_QUEUE.name, "{} never replaces its first keys", name);
         }
     }
 
     #[test]
     fn operations_depend_only_on_the_seed(seed: u64) {
         for workload in WORKLOADS {
-            prop_assert_eq!(generate(*workload, seed, 3, 50), generate(*workload, seed, 3, 50));
-            prop_assert_ne!(generate(*workload, seed, 3, 50), generate(*workload, seed.wrapping_add(1), 3, 50));
+            prop_assert_eq!(generate(workload, seed, 3, 50), generate(workload, seed, 3, 50));
+            prop_assert_ne!(generate(workload, seed, 3, 50), generate(workload, seed.wrapping_add(1), 3, 50));
         }
     }
 
     #[test]
     fn the_number_of_operations_per_key_is_limited(seed: u64) {
-        for workload in WORKLOADS.iter().filter(|workload| workload.consistency() == Consistency::Linearizable) {
+        for workload in WORKLOADS.iter().filter(|workload| workload.consistency == Consistency::Linearizable) {
             let mut operations = HashMap::<String, u32>::new();
-            for (_, op) in generate(*workload, seed, 7, 1999) {
+            for (_, op) in generate(workload, seed, 7, 1999) {
                 // Skip locks and elections, because the limit of operations per key does not count releases and
                 // repeated attempts of the owner.
-                let counts = !is_held(Object::of_workload(workload.name()));
+                let counts = !is_held(Object::of_workload(workload.name));
                 keys(&op).into_iter().filter(|_| counts).for_each(|key| *operations.entry(key).or_default() += 1);
             }
-            prop_assert!(operations.values().all(|&operations| operations <= 120), "{}", workload.name());
+            prop_assert!(operations.values().all(|&operations| operations <= 120), "{}", workload.name);
         }
     }
 }
@@ -158,20 +153,20 @@ proptest! {
 #[test]
 fn the_final_reads_include_every_used_key() {
     for workload in WORKLOADS {
-        let generator = workload.generator();
+        let mut generator = (workload.generator)();
         let mut rng = Pcg64Mcg::seed_from_u64(1);
         let ops = (0..500).map(|turn| generator.next(ClientSlot::of(turn % SLOTS, NODES), &mut rng));
         let used: BTreeSet<String> = ops.flat_map(|op| keys(&op)).collect();
         let read: BTreeSet<String> = generator.final_reads().iter().flat_map(keys).collect();
         // There is no read operation for locks and elections.
-        let expected = if is_held(Object::of_workload(workload.name())) { BTreeSet::new() } else { used };
-        assert_eq!(read, expected, "{}", workload.name());
+        let expected = if is_held(Object::of_workload(workload.name)) { BTreeSet::new() } else { used };
+        assert_eq!(read, expected, "{}", workload.name);
     }
 }
 
 #[test]
 fn the_final_reads_empty_every_queue() {
-    let generator = Queue.generator();
+    let mut generator = (queue::QUEUE.generator)();
     let slot = ClientSlot::of(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let mut waiting = HashMap::<String, usize>::new();
@@ -192,7 +187,7 @@ fn the_final_reads_empty_every_queue() {
 
 #[test]
 fn a_lock_is_released_by_its_owner_and_dropped_after_an_unknown_outcome() {
-    let generator = Lock.generator();
+    let mut generator = (lock::LOCK.generator)();
     let (owner, other) = (ClientSlot::of(0, 1), ClientSlot::of(1, 1));
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let acquire = generator.next(owner, &mut rng);
@@ -207,7 +202,7 @@ fn a_lock_is_released_by_its_owner_and_dropped_after_an_unknown_outcome() {
 
 #[test]
 fn a_candidate_stays_in_its_election_until_it_has_been_leader() {
-    let generator = Election.generator();
+    let mut generator = (election::ELECTION.generator)();
     let slot = ClientSlot::of(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let fail = || Completion::Fail { reason: "other candidates are first".into() };
@@ -239,7 +234,7 @@ fn half_of_the_slots_of_each_node_only_read() {
 
 #[test]
 fn the_owner_of_a_leased_lock_releases_it_once_and_sends_nothing_else() {
-    let generator = LeasedLock.generator();
+    let mut generator = (leased_lock::LEASED_LOCK.generator)();
     let slot = ClientSlot::of(0, 1);
     let mut rng = Pcg64Mcg::seed_from_u64(1);
     let completions = [Completion::Ok(Reply::Release), Completion::Info { reason: "timeout".into() }];
@@ -259,19 +254,19 @@ fn the_owner_of_a_leased_lock_releases_it_once_and_sends_nothing_else() {
 #[test]
 fn a_probe_uses_only_operations_of_the_workload() {
     for workload in WORKLOADS {
-        let ops = probe(*workload, "boot");
-        let foreign = ops.iter().find(|op| !workload.operation_kinds().contains(&op.kind()));
-        assert!(foreign.is_none() && !ops.is_empty(), "{}: {foreign:?}", workload.name());
+        let ops = probe(workload, "boot");
+        let foreign = ops.iter().find(|op| !workload.operation_kinds.contains(&op.kind()));
+        assert!(foreign.is_none() && !ops.is_empty(), "{}: {foreign:?}", workload.name);
         let acquired = ops.iter().filter(|op| matches!(op, Op::Acquire { .. } | Op::Campaign { .. })).count();
         let released = ops.iter().filter(|op| matches!(op, Op::Release { .. } | Op::Resign { .. })).count();
-        assert_eq!(acquired, released, "{}: the probe releases what it acquires", workload.name());
+        assert_eq!(acquired, released, "{}: the probe releases what it acquires", workload.name);
     }
 }
 
 /// Judges the history of a store in which half of the updates time out, with or without an effect. The store applies
 /// each acknowledged update `copies` times. The budget is a small fraction of the usual budget.
-fn judge_with_many_timeouts(workload: &dyn Workload, copies: usize) -> Verdict {
-    let (generator, mut rng) = (workload.generator(), Pcg64Mcg::seed_from_u64(1));
+fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
+    let (mut generator, mut rng) = ((workload.generator)(), Pcg64Mcg::seed_from_u64(1));
     let (mut store, mut events) = (HashMap::<String, Vec<Value>>::new(), Vec::new());
     let slot = ClientSlot::of(0, NODES);
     for round in 0..60 {
@@ -291,7 +286,7 @@ fn judge_with_many_timeouts(workload: &dyn Workload, copies: usize) -> Verdict {
                     applied.extend(std::iter::repeat_n(value, copies));
                     Completion::Ok(reply(&op))
                 }
-                None if Object::of_workload(workload.name()) == Object::Counter => {
+                None if Object::of_workload(workload.name) == Object::Counter => {
                     Completion::Ok(Reply::Read { value: Some(applied.iter().sum()) })
                 }
                 None => Completion::Ok(Reply::ReadList { values: applied.clone() }),
@@ -300,7 +295,7 @@ fn judge_with_many_timeouts(workload: &dyn Workload, copies: usize) -> Verdict {
             events.push(Event::Complete { time: events.len() as u64, process, completion });
         }
     }
-    let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name().into(), seed: 1 };
+    let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name.into(), seed: 1 };
     let history = History::new(header, events).expect("each process has one operation");
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
     Linearizable.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict
@@ -308,8 +303,8 @@ fn judge_with_many_timeouts(workload: &dyn Workload, copies: usize) -> Verdict {
 
 #[test]
 fn unguarded_workloads_are_decided_despite_many_timeouts_and_show_repeated_updates() {
-    for workload in [&UnguardedAppend as &dyn Workload, &UnguardedCounter] {
-        assert_eq!(judge_with_many_timeouts(workload, 1), Verdict::Valid, "{}", workload.name());
-        assert_eq!(judge_with_many_timeouts(workload, 2), Verdict::Invalid, "{}", workload.name());
+    for workload in [&unique::UNGUARDED_APPEND, &counter::UNGUARDED_COUNTER] {
+        assert_eq!(judge_with_many_timeouts(workload, 1), Verdict::Valid, "{}", workload.name);
+        assert_eq!(judge_with_many_timeouts(workload, 2), Verdict::Invalid, "{}", workload.name);
     }
 }

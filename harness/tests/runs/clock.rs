@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use crate::common::{Scratch, harness, object, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
 
 #[test]
 fn correct_raft_is_valid_under_clock_faults() {

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use crate::common::{Scratch, harness, object, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
 
 fn run(results: &Path, faults: &str, more: &[&str]) -> Output {
     let mut args = vec!["test", "--faults", faults, "--json", "--seed", "3", "--rate", "100"];

@@ -97,8 +97,8 @@ fn reference() -> String {
         head(&["scenario", "nodes", "what happens", "a run must reach", "fails with"]).chain(scenarios),
     );
     let workloads = WORKLOADS.iter().map(|workload| {
-        let kinds = workload.operation_kinds().iter().map(|kind| kind.name());
-        vec![code(workload.name()), workload.about().to_owned(), codes(kinds)]
+        let kinds = workload.operation_kinds.iter().map(|kind| kind.name());
+        vec![code(workload.name), workload.about.to_owned(), codes(kinds)]
     });
     text += &table(
         "Workloads",

@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Scratch, harness, object, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
 
 const HARNESS: &str = env!("CARGO_BIN_EXE_harness");
 

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use crate::common::{Scratch, harness, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, shown};
 
 /// The first process of n1 starts the server in the background and exits. On n2, a shell forks the server one second
 /// after the start. On n3, a supervisor restarts the server whenever the server ends.

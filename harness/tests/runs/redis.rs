@@ -1,8 +1,9 @@
 //! Tests unmodified Redis with Sentinel on real processes. The tests download Redis if it is not in the cache, so they
 //! run only with `cargo test --workspace --test runs -- --ignored`.
 
-use crate::common::{Scratch, fetch, harness, object, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, fetch, harness, object, shown};
 
 const REDIS: &str = "redis";
 

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{Scratch, harness, object, shown, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+use crate::common::{Scratch, harness, object, shown, wait_for};
 
 /// Starts a run with a time limit of five minutes.
 fn start_long_run(results: &Path) -> Child {

@@ -4,9 +4,10 @@
 use std::fs;
 use std::process::Stdio;
 
-use crate::common::{Scratch, harness, object, shown, wait_for};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+use crate::common::{Scratch, harness, object, shown, wait_for};
 
 /// This bug makes the state machines of the nodes differ. Every run finds this bug, even on a busy machine.
 const BUG: &str = "clock-in-apply";

@@ -1,7 +1,8 @@
 //! Tests workloads on real processes, and the verdicts for the same cluster with different consistency requirements.
 
-use crate::common::{Scratch, harness, object, shown};
 use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
 
 /// Runs a test with three nodes, without faults unless `args` contains `--faults`. Returns the exit status and the JSON
 /// object.

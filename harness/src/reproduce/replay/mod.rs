@@ -14,12 +14,13 @@ use checkers::Verdict;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Many;
+use crate::report::Progress;
+use crate::report::print_progress;
 use crate::report::statistics::rate;
 use crate::results::evidence::read_evidence;
 use crate::results::findings::found;
 use crate::results::run_dir::RunDir;
-use crate::run::child::{Runner, print_progress};
+use crate::run::child::Runner;
 use crate::simulation::save_in;
 
 pub use anchor::{anchor, resolve};
@@ -82,7 +83,7 @@ pub fn replay(
         original.anomalies().iter().map(|(checker, title)| format!("{checker}: {title}")).collect();
     let checkers = original.failed_checkers();
     let mut runs = BTreeMap::new();
-    let progress = Many::new("replay", times);
+    let progress = Progress::new("replay", times.into());
     let mut record = |nth: u32, run: RunDir| {
         let found_again = found(run.path())?;
         let is_same = if checkers.is_empty() {

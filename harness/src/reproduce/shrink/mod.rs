@@ -32,7 +32,7 @@ use self::edit::{Edit, PASSES};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Many;
+use crate::report::Progress;
 use crate::report::statistics::rate;
 use crate::reproduce::replay::{anchor, resolve};
 use crate::results::evidence::read_evidence;
@@ -159,10 +159,9 @@ pub(crate) fn shrink(
     effort: Effort,
 ) -> Result<Shrunk> {
     let file = directory.join("shrink.json");
-    let budget_s = u32::try_from(effort.budget.as_secs()).unwrap_or(u32::MAX);
     let began = Instant::now();
     let last_measured = Cell::new(began);
-    let progress = Many::new("shrink", budget_s);
+    let progress = Progress::new("shrink", effort.budget.as_secs());
     let context = SearchContext { original, runner, effort, began, last_measured, progress };
     let mut search = match Search::read(&file, original)? {
         Some(search) => {
@@ -471,7 +470,7 @@ struct SearchContext<'a> {
     began: Instant,
     /// The time of the last call of `spent_ms`.
     last_measured: Cell<Instant>,
-    progress: Many,
+    progress: Progress,
 }
 
 impl SearchContext<'_> {

@@ -3,7 +3,6 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::sync::MutexGuard;
 
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse, TraceEvent, TraceLine};
@@ -16,13 +15,14 @@ use crate::report::Progress;
 impl Cluster {
     /// Keeps the second responses that a client of this node received, until the end of the run.
     pub fn keep_second_responses(&self, node: NodeId, responses: Vec<SecondResponse>) {
-        self.second_responses().extend(responses.into_iter().map(|response| (node, response)));
+        self.states().second_responses.extend(responses.into_iter().map(|response| (node, response)));
     }
 
     /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
     /// warning, because faults can damage it.
     pub fn record_requests(&self, progress: &Progress) -> Result<()> {
-        for (node, response) in std::mem::take(&mut *self.second_responses()) {
+        let responses = std::mem::take(&mut self.states().second_responses);
+        for (node, response) in responses {
             self.append_to_trace(node, [DiagnosticEvent::SecondResponse(Box::new(response))])?;
         }
         for node in self.node_ids() {
@@ -34,7 +34,7 @@ impl Cluster {
                     self.append_to_trace(node, events)?;
                 }
                 Err(reason) => {
-                    progress.phase("warning", &format!("the log of {node} is not checked: {reason}"));
+                    progress.warn(&format!("the log of {node} is not checked: {reason}"));
                 }
             }
         }
@@ -57,9 +57,5 @@ impl Cluster {
         let file = File::options().append(true).create(true).open(trace);
         file.and_then(|mut file| file.write_all(lines.as_bytes()))
             .map_err(|error| Error::io("write", trace, &error))
-    }
-
-    fn second_responses(&self) -> MutexGuard<'_, Vec<(NodeId, SecondResponse)>> {
-        self.shared.second_responses.lock().expect("no thread panics while holding this lock")
     }
 }

@@ -3,26 +3,32 @@
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, MutexGuard};
-use std::thread::{self, JoinHandle};
+use std::sync::Arc;
 use std::time::Duration;
+use std::time::Instant;
 
-use checkers::history::NodeId;
+use checkers::history::{Event, NodeId};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
+use parking_lot::MutexGuard;
 use systems::Observe;
 
+use super::Cluster;
 use super::errors::Errors;
 use super::machine::End;
-use super::{Cluster, Process};
-use crate::error::{Error, Result};
+use crate::error::Error;
+use crate::error::Result;
+use super::machine::Machine;
 use crate::os::logs;
+use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;
 
 /// Time between two checks for nodes that ended by themselves.
 const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
+/// Time between the end of a node and its restart. This delay limits the restart rate of a node that ends as soon as it
+/// starts.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// Number of log lines that the report of a death contains. The reason often precedes a stack trace.
 const LOG_LINES: usize = 30;
 
@@ -53,8 +59,9 @@ impl Cluster {
     /// manager, this function also restarts ended nodes after a short delay.
     pub fn deaths(&self) -> Vec<Death> {
         self.reap();
-        self.shared.restarts.due().into_iter().for_each(|node| self.restart(node));
-        let deaths = std::mem::take(&mut *self.unreported());
+        let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
+        due.into_iter().for_each(|(node, _)| self.restart(node));
+        let deaths = std::mem::take(&mut self.states().unreported);
         let report = |UnreportedDeath { death, log_bytes }| Death {
             log: self.last_lines(death.node, log_bytes),
             ..death
@@ -74,28 +81,26 @@ impl Cluster {
     /// is kept, so that the supervisor records it.
     pub fn deaths_while_booting(&self) -> Vec<Death> {
         let deaths = self.deaths();
-        self.boot_crashes().extend(deaths.iter().filter(|death| death.crash).cloned());
+        self.states().boot_crashes.extend(deaths.iter().filter(|death| death.crash).cloned());
         deaths
-    }
-
-    fn boot_crashes(&self) -> MutexGuard<'_, Vec<Death>> {
-        self.shared.boot_crashes.lock().expect("no thread panics while holding this lock")
     }
 
     /// Detects nodes that ended by themselves.
     pub(super) fn reap(&self) {
-        for (&node, process) in self.processes().iter_mut() {
-            let Process::Up(machine) = process else { continue };
-            match machine.try_wait() {
-                Ok(None) => (),
-                Ok(Some(end)) => {
-                    *process = Process::Down;
-                    self.shared.observer.down(node);
-                    self.ended_by_itself(node, end);
-                }
-                Err(error) => tracing::warn!(%node, %error, "failed to check the processes of a node"),
-            }
-        }
+        self.shared.machines.lock().retain(|&node, machine| {
+            let has_ended = self.has_ended(node, machine);
+            !has_ended
+                .inspect_err(|error| tracing::warn!(%node, %error, "failed to check the processes of a node"))
+                .unwrap_or(false)
+        });
+    }
+
+    /// Returns whether a node has ended by itself, and if so, handles its end. The caller must then remove the machine.
+    pub(super) fn has_ended(&self, node: NodeId, machine: &mut Machine) -> std::io::Result<bool> {
+        let Some(end) = machine.try_wait()? else { return Ok(false) };
+        self.shared.observer.down(node);
+        self.ended_by_itself(node, end);
+        Ok(true)
     }
 
     /// Handles a node that ended although the harness did not kill it. If the node exited at an armed failpoint, the
@@ -109,9 +114,11 @@ impl Cluster {
         }
         let at_point = self.shared.system.facts().failpoints.map(|points| points.exit_status);
         if self.shared.system.facts().restarts {
-            self.shared.restarts.ended(node);
+            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
         }
-        if !self.shared.armed_failpoints.explains(node, status, at_point) {
+        if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
+            self.states().at_failpoint.insert(node, describe_status(status));
+        } else {
             let status_seen = match in_background {
                 false => describe_status(status),
                 true => format!(
@@ -128,51 +135,40 @@ impl Cluster {
             };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
             let log_bytes = std::fs::metadata(self.log_path(node)).map_or(0, |log| log.len());
-            self.unreported().push(UnreportedDeath { death, log_bytes });
+            self.states().unreported.push(UnreportedDeath { death, log_bytes });
         }
     }
 
-    /// Starts a thread that records the errors of the nodes, and each node that ends by itself. The thread runs until the returned guard is dropped.
-    pub fn supervise(&self, recorder: Arc<Recorder>) -> Result<Supervisor> {
-        let end = Arc::new(AtomicBool::new(false));
-        let thread = thread::Builder::new().name("supervisor".into()).spawn({
-            let (cluster, end) = (self.clone(), Arc::clone(&end));
-            move || {
-                let mut stopped = Vec::new();
-                loop {
-                    // Load the stop flag first, so that the thread checks the nodes once more after the request to
-                    // stop.
-                    let last = end.load(Ordering::Relaxed);
-                    for node in cluster.node_ids() {
-                        let lines = cluster.errors(node).take(last);
-                        lines.into_iter().for_each(|(panic, text)| recorder.node_error(node, panic, text));
-                    }
-                    let earlier = std::mem::take(&mut *cluster.boot_crashes());
-                    for death in earlier.into_iter().chain(cluster.deaths()) {
-                        tracing::warn!(node = %death.node, status = death.status, "node died by itself");
-                        recorder.death(death.node, &death.status, death.crash, &death.log);
-                        stopped.extend(death.after_disk_error.then_some(death.node));
-                    }
-                    if last {
-                        return;
-                    }
-                    // The heal of a disk fault starts only the nodes that have stopped by then.
-                    let is_healed = |node: &mut NodeId| {
-                        recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
-                    };
-                    stopped.extract_if(.., is_healed).for_each(|node| cluster.restart(node));
-                    thread::sleep(SUPERVISION_PERIOD);
+    /// Starts a thread that records the errors of the nodes, and each node that ends by itself.
+    pub(crate) fn supervise(&self, recorder: Arc<Recorder>) -> Result<Periodic> {
+        let (cluster, mut stopped) = (self.clone(), Vec::new());
+        let check = move |is_last| {
+            for node in cluster.node_ids() {
+                let lines = cluster.errors(node).take(is_last);
+                for (panic, text) in lines {
+                    recorder.record(|time| Event::NodeError { time, node, panic, text });
                 }
             }
-        });
-        let thread =
-            thread.map_err(|error| Error::harness(format!("failed to start the supervisor: {error}")))?;
-        Ok(Supervisor { end, thread: Some(thread) })
+            let earlier = std::mem::take(&mut cluster.states().boot_crashes);
+            for Death { node, status, crash, after_disk_error, log } in
+                earlier.into_iter().chain(cluster.deaths())
+            {
+                tracing::warn!(%node, status, "node died by itself");
+                recorder.record(|time| Event::Death { time, node, status, crash, log });
+                stopped.extend(after_disk_error.then_some(node));
+            }
+            // The heal of a disk fault starts only the nodes that have stopped by then.
+            let is_healed = |node: &mut NodeId| {
+                !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
+            };
+            stopped.extract_if(.., is_healed).for_each(|node| cluster.restart(node));
+        };
+        Periodic::start("supervisor", SUPERVISION_PERIOD, Box::new(check))
     }
 
     /// Returns the errors of a node, after reading its logs to their end.
     pub(super) fn errors(&self, node: NodeId) -> MutexGuard<'_, Errors> {
-        let mut errors = self.shared.errors[&node].lock().expect("no thread panics while holding this lock");
+        let mut errors = self.shared.errors[&node].lock();
         errors.read(|| self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
         errors
     }
@@ -190,26 +186,6 @@ impl Cluster {
         match self.shared.system.observe(spec) {
             Observe::Trace(_) => spec.stderr(),
             Observe::Log { log, .. } => log,
-        }
-    }
-
-    fn unreported(&self) -> MutexGuard<'_, Vec<UnreportedDeath>> {
-        self.shared.unreported.lock().expect("no thread panics while holding this lock")
-    }
-}
-
-/// Detects and records deaths of nodes until this value is dropped.
-pub struct Supervisor {
-    end: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Drop for Supervisor {
-    fn drop(&mut self) {
-        self.end.store(true, Ordering::Relaxed);
-        if let Some(thread) = self.thread.take() {
-            // The supervisor thread panics only if a lock is poisoned, that is, after another thread panicked.
-            let _ = thread.join();
         }
     }
 }

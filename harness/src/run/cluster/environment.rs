@@ -116,13 +116,7 @@ impl Cluster {
         let is_unhooked = self.clock(node).is_mapped_by(pid).and_then(|mapped| Ok(!mapped && is_alive()?));
         is_unhooked.map_err(|source| os("examine the memory of", node, source))
     }
-}
 
-fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
-    ClusterError::Os { action, node, source }
-}
-
-impl Cluster {
     /// Syncs all data that the nodes have written so far, if the plan contains disk faults. Without this sync, a power
     /// loss at the beginning of a run could delete a whole directory that a node created at its first start. A run
     /// should test a cluster that has been up for a while, in which Linux has already written old data to the disk.
@@ -200,4 +194,8 @@ fn sync_below(path: &Path) -> std::io::Result<()> {
         }
     }
     Ok(())
+}
+
+fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
+    ClusterError::Os { action, node, source }
 }

@@ -91,7 +91,7 @@ impl Errors {
         may_abort
     }
 
-    /// Notes that the harness has killed the node. An error that the process received does not excuse the next one. The node
+    /// Notes that the harness has killed the node. An error that the process received does not explain an abort of the next process. The node
     /// has survived a panic unless it was probably about to stop.
     pub(super) fn kill(&mut self) {
         self.disk_error_at = None;

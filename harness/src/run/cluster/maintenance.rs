@@ -1,9 +1,8 @@
 //! Implements [`Maintenance`] for the nemesis, with the procedures of the system's adapter. Also records the members and
 //! settings that the nodes report after these procedures.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::MutexGuard;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,15 +17,6 @@ use crate::os::clock::monotonic_ns;
 
 /// Time between two comparisons of the configurations.
 const COMPARE_PERIOD: Duration = Duration::from_millis(200);
-
-/// The lasting changes that maintenance has made to the nodes.
-#[derive(Default)]
-pub(super) struct Maintained {
-    /// The nodes that run the other program of the plan.
-    changed: BTreeSet<NodeId>,
-    /// The nodes that cannot start before they are restored.
-    pub(super) destroyed: BTreeSet<NodeId>,
-}
 
 impl Maintenance for Cluster {
     fn compact(&mut self, asked: NodeId) -> Answer<Revision> {
@@ -51,7 +41,7 @@ impl Maintenance for Cluster {
         if let Some(reason) = self.system().facts().version_changes.refusal(&from.version, &to.version) {
             return Err(refused(reason));
         }
-        let changed = &mut self.maintained().changed;
+        let changed = &mut self.states().changed;
         if !changed.remove(&node) {
             changed.insert(node);
         }
@@ -72,12 +62,12 @@ impl Maintenance for Cluster {
     }
 
     fn destroy(&mut self, node: NodeId) -> Result<PathBuf, ClusterError> {
-        self.maintained().destroyed.insert(node);
+        self.states().destroyed.insert(node);
         // The node may have ended by itself since the last check.
         self.reap();
         self.wipe(node)?;
         // A restored node founds a cluster, and does not join one.
-        self.wiped().remove(&node);
+        self.states().wiped.remove(&node);
         Ok(self.spec(node).data_dir.clone())
     }
 
@@ -86,7 +76,7 @@ impl Maintenance for Cluster {
         let (cluster, file) = (self.clone(), self.backup_file(backup.began_ns));
         self.request("restore", node, self.system().facts().backups, move |api, spec| {
             api.restore(spec, &file)?;
-            cluster.maintained().destroyed.remove(&node);
+            cluster.states().destroyed.remove(&node);
             Ok(())
         })
     }
@@ -128,11 +118,7 @@ impl Cluster {
     /// Returns the program that the node runs, and the program that it does not run.
     pub(super) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
         let (first, other) = (self.shared.plan.program.as_ref(), self.shared.plan.other_program.as_ref());
-        if self.maintained().changed.contains(&node) { [other, first] } else { [first, other] }
-    }
-
-    pub(super) fn maintained(&self) -> MutexGuard<'_, Maintained> {
-        self.shared.maintained.lock().expect("no thread panics while holding this lock")
+        if self.states().changed.contains(&node) { [other, first] } else { [first, other] }
     }
 
     fn backup_file(&self, began_ns: u64) -> PathBuf {

@@ -4,29 +4,21 @@
 //! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the response. Changes
 //! are sent one after the other: a request waits until the cluster has answered all earlier changes.
 //!
-//! In some systems, a removed node ends by itself. [`RemovedNodes`] contains a node from the request for its removal
+//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal
 //! until its start as a new member. If a removed node ends before it is started as a new member, the harness does not
 //! report a death.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use checkers::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
+use parking_lot::Condvar;
+use parking_lot::Mutex;
 use systems::{Change, Members, Removed};
 
 use super::Cluster;
-
-/// Nodes that were removed from the cluster and have not been started as a new member yet.
-#[derive(Default)]
-pub(super) struct RemovedNodes(Mutex<BTreeSet<NodeId>>);
-
-impl RemovedNodes {
-    fn nodes(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0.lock().expect("no thread panics while holding this lock")
-    }
-}
 
 /// Determines the order in which changes and reads of the membership are sent.
 #[derive(Default)]
@@ -43,8 +35,6 @@ struct Pending {
     leaders: BTreeMap<u64, NodeId>,
 }
 
-const UNPOISONED: &str = "no thread panics while holding this lock";
-
 /// The position of a request in the order of membership changes.
 struct Position {
     changes: Arc<Changes>,
@@ -55,7 +45,7 @@ struct Position {
 impl Position {
     /// The position of a request that reads the members.
     fn of_read(changes: &Arc<Changes>) -> Self {
-        let before = changes.pending.lock().expect(UNPOISONED).last + 1;
+        let before = changes.pending.lock().last + 1;
         Self { changes: Arc::clone(changes), before }
     }
 
@@ -63,7 +53,7 @@ impl Position {
     /// answered. This function also removes all pending changes that were sent to an earlier leader, so that no request
     /// waits for them. A change that was sent to an earlier leader is either in the log of the new leader or lost.
     fn of_change(changes: &Arc<Changes>, leader: NodeId) -> (Self, ChangeGuard) {
-        let mut pending = changes.pending.lock().expect(UNPOISONED);
+        let mut pending = changes.pending.lock();
         pending.last += 1;
         let number = pending.last;
         pending.leaders.retain(|_, other| *other == leader);
@@ -74,10 +64,10 @@ impl Position {
     }
 
     fn wait(&self) {
-        let pending = self.changes.pending.lock().expect(UNPOISONED);
+        let mut pending = self.changes.pending.lock();
         let has_earlier_change =
             |pending: &mut Pending| pending.leaders.range(..self.before).next().is_some();
-        drop(self.changes.answered.wait_while(pending, has_earlier_change).expect(UNPOISONED));
+        self.changes.answered.wait_while(&mut pending, has_earlier_change);
     }
 }
 
@@ -89,7 +79,7 @@ struct ChangeGuard {
 
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        self.changes.pending.lock().expect(UNPOISONED).leaders.remove(&self.number);
+        self.changes.pending.lock().leaders.remove(&self.number);
         self.changes.answered.notify_all();
     }
 }
@@ -114,7 +104,7 @@ impl Membership for Cluster {
     }
 
     fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()> {
-        if self.shared.removed_nodes.nodes().contains(&node)
+        if self.states().removed.contains(&node)
             && let Err(error) = self.start_as_new_member(node, members)
         {
             return Answer::known(Err(error));
@@ -125,7 +115,7 @@ impl Membership for Cluster {
     fn remove(&mut self, node: NodeId) -> Answer<()> {
         if self.api().removed() != Removed::GoesOn {
             // Insert the node before the request is sent, because the node may end before the response arrives.
-            self.shared.removed_nodes.nodes().insert(node);
+            self.states().removed.insert(node);
         }
         self.change(Change::Remove, "remove", node)
     }
@@ -166,8 +156,7 @@ impl Cluster {
         else {
             return false;
         };
-        status.code().is_some_and(|code| statuses.contains(&code))
-            && self.shared.removed_nodes.nodes().contains(&node)
+        status.code().is_some_and(|code| statuses.contains(&code)) && self.states().removed.contains(&node)
     }
 
     /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
@@ -178,9 +167,9 @@ impl Cluster {
             Err(error) => return Err(error),
         }
         self.wipe(node)?;
-        self.wiped().insert(node, members.clone());
+        self.states().wiped.insert(node, members.clone());
         self.start(node)?;
-        self.shared.removed_nodes.nodes().remove(&node);
+        self.states().removed.remove(&node);
         Ok(())
     }
 }

@@ -5,8 +5,8 @@
 //! the harness, including the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::time::Instant;
 
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse};
@@ -17,6 +17,8 @@ use nemesis::cluster::{
 use nemesis::disk::Disk;
 use nemesis::faults::Needs;
 use nemesis::net::Network;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::{NodeSpec, State, System};
@@ -45,9 +47,8 @@ mod machine;
 mod maintenance;
 mod members;
 mod processes;
-mod restarts;
 
-pub use deaths::{Death, Supervisor};
+pub use deaths::Death;
 
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]
@@ -68,28 +69,38 @@ struct Shared {
     /// empty. The disks are unmounted after the processes of the nodes have ended.
     disks: BTreeMap<NodeId, Arc<Disk>>,
     observer: Observer,
-    processes: Mutex<BTreeMap<NodeId, Process>>,
-    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
-    unreported: Mutex<Vec<UnreportedDeath>>,
-    /// Crashes during the boot, which the history does not contain yet.
-    boot_crashes: Mutex<Vec<Death>>,
+    /// The nodes that are up.
+    machines: Mutex<BTreeMap<NodeId, Machine>>,
     errors: BTreeMap<NodeId, Mutex<Errors>>,
-    armed_failpoints: ArmedFailpoints,
-    restarts: Restarts,
-    /// The nodes whose disk was wiped. For each wiped node, this map contains the cluster members that the node finds
-    /// in its configuration at its next start.
-    wiped: Mutex<BTreeMap<NodeId, BTreeSet<NodeId>>>,
-    removed_nodes: RemovedNodes,
-    maintained: Mutex<Maintained>,
+    /// No other lock is taken while this one is held.
+    nodes: Mutex<NodeStates>,
     changes: Arc<Changes>,
-    /// The second responses that the clients of each node have received.
-    second_responses: Mutex<Vec<(NodeId, SecondResponse)>>,
     paused_clients: PausedClients,
 }
 
-enum Process {
-    Down,
-    Up(Machine),
+/// What has happened to the nodes so far.
+#[derive(Default)]
+struct NodeStates {
+    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
+    unreported: Vec<UnreportedDeath>,
+    /// Crashes during the boot, which the history does not contain yet.
+    boot_crashes: Vec<Death>,
+    /// The nodes that will be restarted as by a service manager, each with the time of its restart.
+    restarts: BTreeMap<NodeId, Instant>,
+    /// The nodes with armed failpoints.
+    armed: BTreeSet<NodeId>,
+    /// The nodes that exited at a failpoint, each with its exit status.
+    at_failpoint: BTreeMap<NodeId, String>,
+    /// The nodes whose disk was wiped, each with the members that it finds in its configuration at its next start.
+    wiped: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    /// The nodes that were removed from the cluster and have not been started as a new member yet.
+    removed: BTreeSet<NodeId>,
+    /// The nodes that run the other program of the plan.
+    changed: BTreeSet<NodeId>,
+    /// The nodes that cannot start before they are restored.
+    destroyed: BTreeSet<NodeId>,
+    /// The second responses that the clients of each node have received.
+    second_responses: Vec<(NodeId, SecondResponse)>,
 }
 
 impl Cluster {
@@ -125,10 +136,8 @@ impl Cluster {
             trace: spec.trace.clone(),
             logs: vec![spec.stdout(), spec.stderr(), spec.client_log()],
         };
-        let observer = Observer::start(specs.values().map(observed).collect())
-            .map_err(|error| Error::harness(format!("failed to start the observer: {error}")))?;
+        let observer = Observer::start(specs.values().map(observed).collect())?;
         let clocks = environment::clocks(plan, &nodes)?;
-        let processes = Mutex::new(nodes.iter().map(|&node| (node, Process::Down)).collect());
         let errors =
             specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
         Ok(Self {
@@ -141,25 +150,13 @@ impl Cluster {
                 clocks,
                 disks,
                 observer,
-                processes,
-                unreported: Mutex::default(),
-                boot_crashes: Mutex::default(),
+                machines: Mutex::default(),
                 errors,
-                armed_failpoints: ArmedFailpoints::default(),
-                restarts: Restarts::default(),
-                wiped: Mutex::default(),
-                removed_nodes: RemovedNodes::default(),
-                maintained: Mutex::default(),
+                nodes: Mutex::default(),
                 changes: Arc::default(),
-                second_responses: Mutex::default(),
                 paused_clients: PausedClients::default(),
             }),
         })
-    }
-
-    /// Starts every node.
-    pub fn start_all(&self) -> Result<()> {
-        self.shared.specs.keys().try_for_each(|&node| self.start_first(node))
     }
 
     /// Starts a node for the first time.
@@ -195,21 +192,17 @@ impl Cluster {
         &self.shared.network
     }
 
-    /// The IP address of a node.
-    pub fn address(&self, node: NodeId) -> Ipv4Addr {
-        self.shared.specs[&node].address
-    }
-
     /// Kills and reaps every node that is up.
     pub fn stop_all(&self) {
-        for (&node, process) in self.processes().iter_mut() {
-            if let Process::Up(machine) = process {
-                // Ignore errors: the kernel kills all remaining processes when the sandbox ends.
-                let _ = machine.end();
-                *process = Process::Down;
-                self.shared.observer.down(node);
-            }
+        for (node, mut machine) in std::mem::take(&mut *self.shared.machines.lock()) {
+            // Ignore errors: the kernel kills all remaining processes when the sandbox ends.
+            let _ = machine.end();
+            self.shared.observer.down(node);
         }
+    }
+
+    fn states(&self) -> MutexGuard<'_, NodeStates> {
+        self.shared.nodes.lock()
     }
 
     /// Requests the state of each node and appends the state to the node's trace. Does nothing if the system has no API
@@ -236,20 +229,11 @@ impl Cluster {
         }
         Ok(())
     }
-
-    fn processes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Process>> {
-        self.shared.processes.lock().expect("no thread panics while holding this lock")
-    }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let processes = self.processes.get_mut().expect("no thread panics while holding this lock");
-        for process in processes.values_mut() {
-            if let Process::Up(machine) = process {
-                let _ = machine.end();
-            }
-        }
+        self.machines.get_mut().values_mut().for_each(|machine| drop(machine.end()));
     }
 }
 

@@ -1,11 +1,9 @@
 //! Implements [`Processes`] for the nemesis: starts, pauses, kills and wipes nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::MutexGuard;
 
 use checkers::history::NodeId;
 use nemesis::clock::Child;
@@ -16,55 +14,40 @@ use nix::unistd::Pid;
 use systems::NodeSpec;
 
 use super::deaths::describe_status;
-use super::{Cluster, Machine, Process};
+use super::{Cluster, Machine};
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
 
 impl Processes for Cluster {
     fn pid(&self, node: NodeId) -> Option<Pid> {
-        match Cluster::processes(self).get_mut(&node) {
-            Some(Process::Up(machine)) => machine.pid().unwrap_or_else(|error| {
-                tracing::warn!(%node, %error, "the processes of a node cannot be listed");
-                None
-            }),
-            Some(Process::Down) | None => None,
-        }
+        let pid = self.shared.machines.lock().get_mut(&node)?.pid();
+        pid.inspect_err(|error| tracing::warn!(%node, %error, "the processes of a node cannot be listed"))
+            .ok()?
     }
 
-    fn pids(&self, node: NodeId) -> std::result::Result<Vec<Pid>, ClusterError> {
-        match Cluster::processes(self).get_mut(&node) {
-            Some(Process::Up(machine)) => {
-                machine.pids().map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })
-            }
-            Some(Process::Down) | None => Ok(Vec::new()),
-        }
+    fn pids(&self, node: NodeId) -> Result<Vec<Pid>, ClusterError> {
+        let pids = self.shared.machines.lock().get_mut(&node).map_or(Ok(Vec::new()), Machine::pids);
+        pids.map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })
     }
 
-    fn list_pids(&self, node: NodeId) -> std::result::Result<ListPids, ClusterError> {
+    fn list_pids(&self, node: NodeId) -> Result<ListPids, ClusterError> {
         let own = self.pid(node).ok_or(ClusterError::Down(node))?;
         let all = self.shared.network.processes_of(node);
         let all = all.map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })?;
-        // The closure does not lock `processes`, because that lock is held for a long time while a node starts or ends.
+        // The closure does not lock `machines`, because that lock is held for a long time while a node starts or ends.
         Ok(Box::new(move || {
             let others = all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != own);
             Ok(std::iter::once(own).chain(others).collect())
         }))
     }
 
-    fn kill(&mut self, node: NodeId) -> std::result::Result<String, ClusterError> {
-        let mut processes = Cluster::processes(self);
-        let Some(process @ Process::Up(_)) = processes.get_mut(&node) else {
-            return Err(ClusterError::Down(node));
-        };
-        let Process::Up(mut machine) = std::mem::replace(process, Process::Down) else {
-            unreachable!("the pattern above matched `Up`")
-        };
+    fn kill(&mut self, node: NodeId) -> Result<String, ClusterError> {
+        let mut machines = self.shared.machines.lock();
+        let mut machine = machines.remove(&node).ok_or(ClusterError::Down(node))?;
         let os = |source| ClusterError::Os { action: "kill", node, source };
         // If the node has ended by itself since the last check, report its death.
-        if let Some(end) = machine.try_wait().map_err(os)? {
-            self.shared.observer.down(node);
-            self.ended_by_itself(node, end);
+        if self.has_ended(node, &mut machine).map_err(os)? {
             return Err(ClusterError::Down(node));
         }
         let end = machine.end().map_err(os)?;
@@ -85,40 +68,38 @@ impl Processes for Cluster {
         Ok(describe_status(end.status))
     }
 
-    fn start(&mut self, node: NodeId) -> std::result::Result<Pid, ClusterError> {
-        if self.maintained().destroyed.contains(&node) {
+    fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError> {
+        if self.states().destroyed.contains(&node) {
             let reason =
                 "its data was destroyed and not restored; the history contains the reason".to_owned();
             return Err(ClusterError::Refused { action: "start", node, reason });
         }
-        let mut processes = Cluster::processes(self);
-        let process = processes.get_mut(&node).expect("faults target only nodes of the cluster");
-        if let Process::Up(machine) = process {
-            let os = |source| ClusterError::Os { action: "start", node, source };
-            let Some(end) = machine.try_wait().map_err(os)? else { return Err(ClusterError::Up(node)) };
-            // The node died since the last check, so it is down and can be started.
-            *process = Process::Down;
-            self.shared.observer.down(node);
-            self.ended_by_itself(node, end);
+        let mut machines = self.shared.machines.lock();
+        let os = |source| ClusterError::Os { action: "start", node, source };
+        // If the node has died since the last check, it is down and can be started.
+        if let Some(machine) = machines.get_mut(&node)
+            && !self.has_ended(node, machine).map_err(os)?
+        {
+            return Err(ClusterError::Up(node));
         }
-        let (machine, pid) =
-            self.spawn(node).map_err(|source| ClusterError::Os { action: "start", node, source })?;
-        *process = Process::Up(machine);
+        machines.remove(&node);
+        let (machine, pid) = self.spawn(node).map_err(os)?;
+        machines.insert(node, machine);
         Ok(pid)
     }
 
-    fn pause(&mut self, node: NodeId) -> std::result::Result<(), ClusterError> {
+    fn pause(&mut self, node: NodeId) -> Result<(), ClusterError> {
         self.signal(node, Signal::SIGSTOP, "pause")
     }
 
-    fn resume(&mut self, node: NodeId) -> std::result::Result<(), ClusterError> {
+    fn resume(&mut self, node: NodeId) -> Result<(), ClusterError> {
         self.signal(node, Signal::SIGCONT, "resume")
     }
 
-    fn wipe(&mut self, node: NodeId) -> std::result::Result<(), ClusterError> {
+    fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {
         // Hold the lock, so that the node is not started meanwhile.
-        let processes = Cluster::processes(self);
-        if matches!(processes.get(&node), Some(Process::Up(_))) {
+        let machines = self.shared.machines.lock();
+        if machines.contains_key(&node) {
             return Err(ClusterError::Up(node));
         }
         match self.shared.disks.get(&node) {
@@ -130,33 +111,24 @@ impl Processes for Cluster {
                 Ok(()) | Err(_) => (),
             },
         }
-        self.wiped().insert(node, self.shared.specs.keys().copied().collect());
+        self.states().wiped.insert(node, self.shared.specs.keys().copied().collect());
         Ok(())
     }
 }
 
 impl Cluster {
-    fn signal(
-        &self,
-        node: NodeId,
-        signal: Signal,
-        action: &'static str,
-    ) -> std::result::Result<(), ClusterError> {
+    fn signal(&self, node: NodeId, signal: Signal, action: &'static str) -> Result<(), ClusterError> {
         // Hold the lock while the signal is sent. Otherwise, the process could be reaped and another process could get
         // its pid.
-        let processes = self.processes();
-        let Some(Process::Up(machine)) = processes.get(&node) else { return Err(ClusterError::Down(node)) };
+        let machines = self.shared.machines.lock();
+        let machine = machines.get(&node).ok_or(ClusterError::Down(node))?;
         machine.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
-    }
-
-    pub(super) fn wiped(&self) -> MutexGuard<'_, BTreeMap<NodeId, BTreeSet<NodeId>>> {
-        self.shared.wiped.lock().expect("no thread panics while holding this lock")
     }
 
     fn spawn(&self, node: NodeId) -> std::io::Result<(Machine, Pid)> {
         let mut spec = self.shared.specs[&node].clone();
         spec.program = self.programs(node)[0].cloned();
-        if let Some(others) = self.wiped().get(&node) {
+        if let Some(others) = self.states().wiped.get(&node) {
             spec.joins = true;
             spec.members.retain(|(member, _)| others.contains(member));
         }

@@ -11,39 +11,35 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::NodeId;
-use nemesis::cluster::{NodeSignals, Signals};
+use nemesis::cluster::NodeSignals;
+use nemesis::cluster::Signals;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use systems::Observe;
+use crate::error::{Error, Result};
 
 use crate::os::logs::BoundedLog;
+use crate::os::periodic::Periodic;
 use source::Source;
 pub(crate) use source::Tail;
 
 mod source;
 
-const UNPOISONED: &str = "no thread panics while holding this lock";
-
 /// Time between two reads of the traces.
 const READ_PERIOD: Duration = Duration::from_millis(10);
-
-/// The lock on a source of trace events is poisoned if a log translator panicked. Then the run must end.
-const SOURCE_UNPOISONED: &str = "no log translator panics";
 
 /// Reads the growing traces of all nodes until this value is dropped.
 pub struct Observer {
     view: Arc<Mutex<View>>,
     sources: Arc<BTreeMap<NodeId, Mutex<Source>>>,
-    /// The first error that occurred when the end of a node was recorded in its trace.
-    exit_error: Mutex<Option<io::Error>>,
-    end: Arc<AtomicBool>,
-    thread: Mutex<Option<JoinHandle<io::Result<()>>>>,
+    /// The first error that occurred when a log was read or a trace was written.
+    error: Arc<Mutex<Option<io::Error>>>,
+    thread: Mutex<Option<Periodic>>,
 }
 
 /// The files of one node that the observer reads.
@@ -82,36 +78,33 @@ struct NodeView {
 
 impl Observer {
     /// Starts the thread that reads the traces.
-    pub fn start(nodes: Vec<Observed>) -> io::Result<Self> {
-        let view = Arc::new(Mutex::new(View::default()));
-        let end = Arc::new(AtomicBool::new(false));
-        let mut logs =
-            nodes.iter().flat_map(|node| &node.logs).cloned().map(BoundedLog::new).collect::<Vec<_>>();
-        let source = |Observed { node, observe, trace, .. }| {
-            Ok((node, Mutex::new(Source::new(node, observe, trace)?)))
-        };
-        let sources = Arc::new(nodes.into_iter().map(source).collect::<io::Result<BTreeMap<_, _>>>()?);
-        let thread = thread::Builder::new().name("observer".into()).spawn({
-            let (view, sources, end) = (Arc::clone(&view), Arc::clone(&sources), Arc::clone(&end));
-            move || {
-                loop {
-                    // Load the stop flag first, so that the thread reads the files once more after the request to stop.
-                    let is_last = end.load(Ordering::Relaxed);
-                    for source in sources.values() {
-                        let mut source = source.lock().expect(SOURCE_UNPOISONED);
-                        let lines = source.read()?;
-                        update_view(source.node, &lines, &view);
-                    }
-                    if is_last {
-                        logs.into_iter().for_each(BoundedLog::finish);
-                        return Ok(());
-                    }
-                    logs.iter_mut().for_each(BoundedLog::trim);
-                    thread::sleep(READ_PERIOD);
+    pub fn start(nodes: Vec<Observed>) -> Result<Self> {
+        let (mut logs, mut sources) = (Vec::new(), BTreeMap::new());
+        for Observed { node, observe, trace, logs: paths } in nodes {
+            logs.extend(paths.into_iter().map(BoundedLog::new));
+            let source = Source::new(node, observe, trace.clone());
+            sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
+        }
+        let shared = (Arc::<Mutex<View>>::default(), Arc::new(sources), Arc::<Mutex<Option<_>>>::default());
+        let (view, sources, error) = shared.clone();
+        let read = move |is_last| {
+            for (&node, source) in sources.iter() {
+                // The lock is held during the update, so that the view gets the lines of a node in order.
+                let mut source = source.lock();
+                match source.read() {
+                    Ok(lines) => update_view(node, &lines, &view),
+                    Err(failed) => drop(error.lock().get_or_insert(failed)),
                 }
             }
-        })?;
-        Ok(Self { view, sources, exit_error: Mutex::default(), end, thread: Mutex::new(Some(thread)) })
+            if is_last {
+                logs.drain(..).for_each(BoundedLog::finish)
+            } else {
+                logs.iter_mut().for_each(BoundedLog::trim);
+            }
+        };;
+        let (view, sources, error) = shared;
+        let thread = Mutex::new(Some(Periodic::start("observer", READ_PERIOD, Box::new(read))?));
+        Ok(Self { view, sources, error, thread })
     }
 
     /// Reads the traces and logs for the last time and stops the observer thread. Call this function after the nodes
@@ -121,42 +114,38 @@ impl Observer {
     ///
     /// Fails if the log of a node cannot be read, or if its trace cannot be written.
     pub fn finish(&self) -> io::Result<()> {
-        self.end.store(true, Ordering::Relaxed);
-        let thread = self.thread.lock().expect("no thread panics while holding this lock").take();
-        // The observer thread panics only if a lock is poisoned, that is, after another thread has panicked and
-        // reported the cause.
-        thread.map_or(Ok(()), |thread| thread.join().unwrap_or(Ok(())))?;
-        self.exit_error.lock().expect(UNPOISONED).take().map_or(Ok(()), Err)
+        drop(self.thread.lock().take());
+        self.error.lock().take().map_or(Ok(()), Err)
     }
 
     /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
     pub fn leader(&self) -> Option<(NodeId, u64)> {
-        self.view.lock().expect(UNPOISONED).leader()
+        self.view.lock().leader()
     }
 
     /// Number of leader changes since the first leader. A new election of the same leader in a later term also counts
     /// as a change.
     pub fn leader_changes(&self) -> u64 {
-        self.view.lock().expect(UNPOISONED).changes
+        self.view.lock().changes
     }
 
     /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
     pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
-        let view = self.view.lock().expect(UNPOISONED);
+        let view = self.view.lock();
         let seen = view.nodes.get(&node)?;
         Some((seen.role.clone()?, seen.term))
     }
 
     /// Forgets the observed terms, because a restored cluster counts its terms from the beginning. All nodes must be down.
     pub fn forget_terms(&self) {
-        let mut view = self.view.lock().expect(UNPOISONED);
+        let mut view = self.view.lock();
         view.newest = view.newest.map(|(_, leader)| (0, leader));
         view.nodes.values_mut().for_each(|seen| seen.term = 0);
     }
 
     /// Counts an operation that a client completed through this node.
     pub fn acknowledged(&self, node: NodeId, is_write: bool) {
-        let mut view = self.view.lock().expect(UNPOISONED);
+        let mut view = self.view.lock();
         if is_write {
             view.written_term = view.newest.map_or(0, |(term, _)| term);
         }
@@ -166,7 +155,7 @@ impl Observer {
     /// The observed state of all nodes. The reported leader may be down, because the observer cannot determine whether
     /// a node is up.
     pub fn signals(&self) -> Signals {
-        let view = self.view.lock().expect(UNPOISONED);
+        let view = self.view.lock();
         Signals {
             leader: view.leader().map(|(node, _)| node),
             elections: view.newest.map_or(0, |_| view.changes + 1),
@@ -179,21 +168,14 @@ impl Observer {
     /// to its trace after all events that the node reported. The caller must not restart the node before this function
     /// returns.
     pub fn down(&self, node: NodeId) {
-        let mut source = self.sources[&node].lock().expect(SOURCE_UNPOISONED);
+        let mut source = self.sources[&node].lock();
         match source.exit() {
             Ok(lines) => update_view(node, &lines, &self.view),
-            Err(error) => drop(self.exit_error.lock().expect(UNPOISONED).get_or_insert(error)),
+            Err(error) => drop(self.error.lock().get_or_insert(error)),
         }
-        let mut view = self.view.lock().expect(UNPOISONED);
+        let mut view = self.view.lock();
         let seen = view.nodes.entry(node).or_default();
         (seen.leads, seen.role) = (None, None);
-    }
-}
-
-impl Drop for Observer {
-    fn drop(&mut self) {
-        // A caller that needs the error has called `finish` before.
-        let _ = self.finish();
     }
 }
 
@@ -222,7 +204,7 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<View>) {
     let parsed = parsed
         .filter_map(|line| serde_json::from_slice::<TraceEventFields<'_>>(line).ok())
         .collect::<Vec<_>>();
-    let mut view = view.lock().expect(UNPOISONED);
+    let mut view = view.lock();
     for line in &parsed {
         view.update_view(node, line);
     }
@@ -236,14 +218,12 @@ impl View {
     fn update_view(&mut self, node: NodeId, line: &TraceEventFields<'_>) {
         let seen = self.nodes.entry(node).or_default();
         count(&mut seen.signals, line);
-        if !matches!(&*line.event, "role" | "boot" | "term" | "exit") {
-            return;
-        }
         match &*line.event {
             "role" => seen.role = line.role.as_deref().map(ToOwned::to_owned),
             "boot" => seen.role = Some("follower".to_owned()),
             "exit" => seen.role = None,
-            _ => (),
+            "term" => (),
+            _ => return,
         }
         seen.term = line.term.max(seen.term);
         let leads = line.event == "role" && line.role.as_deref() == Some("leader");
@@ -286,6 +266,7 @@ fn count(signals: &mut NodeSignals, line: &TraceEventFields<'_>) {
 mod tests {
     use std::fs::File;
     use std::io::Write;
+    use std::thread;
     use std::time::Instant;
 
     use super::*;

@@ -26,7 +26,7 @@ use crate::os::clock::monotonic_ns;
 
 /// The source of the trace events of one node.
 pub(super) struct Source {
-    pub(super) node: NodeId,
+    node: NodeId,
     tail: Tail,
     translation: Option<Translation>,
 }

@@ -5,19 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Mutex};
 
 use checkers::History;
 use checkers::history::{Completion, NodeId, Op, ProcessId};
+use parking_lot::Mutex;
 
 use crate::os::clock::monotonic_ns;
 
-/// The invocations and completions of each process, in order. Clones share the entries.
-#[derive(Clone, Default)]
-pub(crate) struct Ledger(Arc<Mutex<BTreeMap<ProcessId, Vec<Entry>>>>);
+/// The invocations and completions of each process, in order.
+#[derive(Default)]
+pub(crate) struct Ledger(Mutex<BTreeMap<ProcessId, Vec<NotedEvent>>>);
 
 /// One invocation or completion. An entry has only a digest of the content, because a long run has millions of them.
-struct Entry {
+struct NotedEvent {
     digest: u64,
     earliest_ns: u64,
     latest_ns: u64,
@@ -37,18 +37,13 @@ impl Ledger {
     fn note(&self, process: ProcessId, digest: u64, record: impl FnOnce()) {
         let earliest_ns = monotonic_ns();
         record();
-        let entry = Entry { digest, earliest_ns, latest_ns: monotonic_ns() };
-        self.0
-            .lock()
-            .expect("no client panics while it holds the lock")
-            .entry(process)
-            .or_default()
-            .push(entry);
+        let entry = NotedEvent { digest, earliest_ns, latest_ns: monotonic_ns() };
+        self.0.lock().entry(process).or_default().push(entry);
     }
 
     /// Verifies that the history contains exactly the noted events. The error describes the first difference.
     pub(crate) fn compare(&self, history: &History) -> Result<(), String> {
-        let noted = self.0.lock().expect("no client panics while it holds the lock");
+        let noted = self.0.lock();
         let mut remaining: BTreeMap<_, _> =
             noted.iter().map(|(process, entries)| (process, entries.iter())).collect();
         for operation in history.operations() {

@@ -1,0 +1,42 @@
+//! A thread that repeats some work in the background.
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crate::error::{Error, Result};
+
+/// A thread that runs until this value is dropped.
+pub(crate) struct Periodic {
+    end: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Periodic {
+    /// Calls `work(false)` after each period. The drop calls `work(true)` at once and waits for it, so that no late event
+    /// is missed.
+    pub(crate) fn start(name: &str, period: Duration, mut work: Box<dyn FnMut(bool) + Send>) -> Result<Self> {
+        let (end, ended) = mpsc::channel();
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            while ended.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+                work(false);
+            }
+            work(true);
+        });
+        let thread =
+            thread.map_err(|error| Error::harness(format!("failed to start the {name}: {error}")))?;
+        Ok(Self { end, thread: Some(thread) })
+    }
+}
+
+impl Drop for Periodic {
+    fn drop(&mut self) {
+        let _ = self.end.send(());
+        // The run must not get a verdict if one of its threads has stopped working.
+        if let Some(Err(panic)) = self.thread.take().map(JoinHandle::join)
+            && !thread::panicking()
+        {
+            std::panic::resume_unwind(panic);
+        }
+    }
+}
