@@ -18,10 +18,9 @@ use std::time::{Duration, Instant};
 use checkers::history::{Completion, NodeId, Op};
 use checkers::model::Object;
 use harness::plan::consent::Admitted;
-use harness::plan::{Plan, plan};
+use harness::plan::{Plan, RunConfig, plan};
 use harness::results::run_dir::{Purpose, RunDir};
 use harness::run::cluster::Cluster;
-use harness::spec::RunConfig;
 use nemesis::net::{self, Request, Sandbox};
 use systems::{ClientOptions, NodeSpec, Reads, Settings};
 
@@ -90,9 +89,9 @@ fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Dur
     let plan = idle_plan(seed)?;
     let run = RunDir::create(directory, &plan, Purpose::Up)?;
     let began = Instant::now();
-    let network = harness::run::network(&plan, &run, sandbox, None)?;
+    let network = harness::run::network(&plan, sandbox, None)?;
     let cluster = Cluster::new(&plan, &run, network)?;
-    cluster.start_all()?;
+    cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
     first_write(cluster.spec(NodeId(1)), began)
 }
 

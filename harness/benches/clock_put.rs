@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
 use harness::os::stop::Stop;
-use harness::plan::{Plan, plan};
+use harness::plan::{Plan, RunConfig, plan};
 use harness::report::Progress;
 use harness::results::run_dir::{Purpose, RunDir};
-use harness::spec::RunConfig;
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
 use nemesis::schedule::{Schedule, Step};
@@ -102,7 +101,7 @@ fn puts(
 ) -> Result<Vec<Duration>, Failure> {
     let plan = idle_plan(fault, seed)?;
     let run = RunDir::create(directory, &plan, Purpose::Up)?;
-    let network = harness::run::network(&plan, &run, sandbox, None)?;
+    let network = harness::run::network(&plan, sandbox, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {
         let cluster = harness::run::boot::boot(

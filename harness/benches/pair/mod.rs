@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use harness::plan::plan;
+use harness::plan::{RunConfig, plan};
 use harness::report::statistics::{Estimate, median};
 use harness::results::run_dir::{Purpose, RunDir};
-use harness::spec::RunConfig;
 use systems::Settings;
 use systems::program::Program;
 use tokio::time::sleep;
@@ -93,7 +92,8 @@ impl TestCluster {
         subnet: u8,
     ) -> Result<Self, Failure> {
         let system = systems::find(name)?;
-        let config = RunConfig { program, ..RunConfig::idle(name, NODES, Settings::default()) };
+        let mut config = RunConfig::idle(name, NODES, Settings::default());
+        config.program = program;
         let plan = plan(&config, 1)?;
         let run = RunDir::create(directory, &plan, Purpose::Up)?;
         let nodes = Loopback::start(&plan, &run, subnet).map_err(|error| error.to_string())?;

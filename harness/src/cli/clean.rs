@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use checkers::text::count;
+
 use crate::error::Result;
 use crate::report::index;
-use checkers::text::count;
 
 #[derive(clap::Args)]
 pub(super) struct Args {

@@ -6,7 +6,7 @@ use checkers::measures::MEASURES;
 
 use crate::error::Result;
 use crate::series::DECISIVE;
-use crate::series::suite::{Entry, Search, Suite};
+use crate::series::suite::{Entry, Suite};
 use crate::spec::{self, RunSpec};
 
 /// Without `--runs`, a comparison is undecided after this number of pairs.
@@ -32,18 +32,14 @@ pub(super) struct Args {
 impl Args {
     pub(super) fn suite(&self) -> Suite {
         let entry = Entry {
-            name: "compare".to_owned(),
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
-            expect: Some(Default::default()),
             runs: Some(PAIRS_MAX),
-            seed: Some(1),
-            search: Some(Search::Random),
             measures: MEASURES.iter().map(|measure| measure.name.to_owned()).collect(),
             compare: DECISIVE.map(|(name, _)| name.to_owned()).into(),
             ..Entry::default()
         };
-        Suite { name: entry.name.clone(), entries: vec![entry], ..Suite::default() }
+        Suite::single("compare", entry)
     }
 }
 

@@ -6,10 +6,9 @@
 //! At a limit, the searches get a signal, so that they can still report the violations that they have found. Readers and
 //! other steps do not look at this signal. So if the check continues, the caller must end the process.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use checkers::Budget;
 use checkers::finding::Stop;

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use anstream::{AutoStream, ColorChoice};
 use checkers::{Verdict, plain};
 use clap::{Parser, Subcommand};
-use nemesis::net::SandboxError;
 use systems::shell::quoted;
 
 use crate::error::{Error, Result};
@@ -208,11 +207,6 @@ fn exit_code(verdict: Verdict) -> ExitCode {
         Verdict::Invalid => 1,
         Verdict::Unknown => 2,
     })
-}
-
-/// The error for a sandbox that could not be created.
-fn sandbox_error(error: &SandboxError) -> Error {
-    Error::harness(error).help(error.help())
 }
 
 /// The name by which the user started this program, quoted for a shell.

@@ -1,6 +1,16 @@
 //! Options that the commands that run clusters have in common.
 
+use std::fs::File;
+use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use nemesis::net::{self, Request, Sandbox};
+use tracing_subscriber::EnvFilter;
+
+use crate::error::{Error, Result};
+use crate::plan::Plan;
+use crate::results::run_dir::{Purpose, RunDir};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Place {
@@ -10,4 +20,22 @@ pub(super) struct Place {
     /// TUN device, if the default one cannot be opened
     #[arg(long, default_value = "/dev/net/tun", value_name = "PATH")]
     pub(super) tun: PathBuf,
+}
+
+impl Place {
+    /// Enters the sandbox and creates the run directory, which also gets the log of the harness.
+    pub(super) fn enter(
+        &self,
+        plan: &Plan,
+        purpose: Purpose,
+        host_listeners: Vec<SocketAddr>,
+    ) -> Result<(Sandbox, RunDir)> {
+        let sandbox = net::enter(&Request { tun: self.tun.clone(), host_listeners })
+            .map_err(|error| Error::harness(&error).help(error.help()))?;
+        let run = RunDir::create(&self.results, plan, purpose)?;
+        let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
+        let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+        tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(Arc::new(file)).init();
+        Ok((sandbox, run))
+    }
 }

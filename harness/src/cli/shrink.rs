@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::files::judge_run;
 use crate::report::print_progress;
-use crate::reproduce::shrink::{Effort, shrink};
+use crate::reproduce::shrink::{Effort, options, shrink, simulated};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation;
@@ -57,16 +57,12 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     };
     let shrunk = shrink(&failed, &plan, &directory, &runner, effort)?;
     let mut text = shrunk.to_text() + &plan.left_out.to_text();
-    let (program, plan) = (super::program(), super::path_argument(&shrunk.saved));
-    let scenario = format!("{} {}", super::path_argument(&shrunk.scenario), shrunk.options);
-    text.push_str(&format!("  {:<13}{program} test --scenario {scenario}\n", "run scenario"));
-    text.push_str(&format!("  {:<13}{program} test --plan {plan}\n", "run plan"));
-    if let Some(run) = &shrunk.run {
-        text.push_str(&format!(
-            "  {:<13}{program} explain {}\n",
-            "explain",
-            super::path_argument(run.path())
-        ));
+    let file = |name| super::path_argument(&directory.join(name));
+    let mut suggest = |label, command| text += &format!("  {label:<13}{} {command}\n", super::program());
+    suggest("run scenario", format!("test --scenario {} {}", file("scenario.toml"), options(shrunk.plan())));
+    suggest("run plan", format!("test --plan {}", file("plan.json")));
+    if let Some(run) = shrunk.run() {
+        suggest("explain", format!("explain {}", super::path_argument(run.path())));
     }
     super::print(&text)?;
     Ok(ExitCode::SUCCESS)
@@ -80,7 +76,7 @@ fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));
     };
     let deadline = Instant::now() + Duration::from(args.budget);
-    let smallest = crate::reproduce::simulated::shrink(plan, &diagnosis.checker, deadline);
+    let smallest = simulated::shrink(plan, &diagnosis.checker, deadline);
     let end = if Instant::now() < deadline {
         "no smaller plan fails"
     } else {

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::error::{Error, Result};
+use crate::series::Judging;
 use crate::series::suite::{FILES, Suite, cases};
-use crate::series::{Judging, Options};
 
 /// The file that is used if none is named.
 const FILE: &str = "nightly.toml";
@@ -79,30 +79,20 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
     super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;
-    let Judging { history, fail_on } = &args.judging;
-    let of_nights =
-        [("--history", history.is_some()), ("--fail-on new", *fail_on == Some(crate::series::FailOn::New))];
-    super::refuse_unused(
-        "with fixed seeds, or for a part of a suite",
-        if suite.is_night() { &[] } else { &of_nights },
-    )?;
-    let options = args.series.options();
-    let options = Options {
-        night: args.night.clone().unwrap_or(options.night.clone()),
-        allows_programs: args.allow_programs || suite.is_built_in,
-        judging: args.judging.clone(),
-        ..options
-    };
+    args.judging.check("with fixed seeds, or for a part of a suite", suite.is_night())?;
+    let mut options = args.series.options();
+    options.night = args.night.clone().unwrap_or(options.night);
+    options.allows_programs = args.allow_programs || suite.is_built_in;
+    options.judging = args.judging.clone();
     args.series.run(suite, &options)
 }
 
 pub(super) fn init(args: &Init) -> Result<ExitCode> {
-    File::create_new(&args.file).and_then(|mut file| file.write_all(FILES[0].1.as_bytes())).map_err(
-        |error| {
-            Error::usage(format!("cannot write {}: {error}", args.file.display()))
-                .help("choose a file that does not exist")
-        },
-    )?;
+    let written = File::create_new(&args.file).and_then(|mut file| file.write_all(FILES[0].1.as_bytes()));
+    written.map_err(|error| {
+        Error::usage(format!("cannot write {}: {error}", args.file.display()))
+            .help("choose a file that does not exist")
+    })?;
     let file = super::short_path(&args.file);
     super::print(&format!("  {file} was written; `harness nightly {file}` runs it\n"))
         .map(|()| ExitCode::SUCCESS)

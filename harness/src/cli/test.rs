@@ -1,15 +1,11 @@
 //! `harness test`: runs one plan and prints the verdict, or starts a series of runs.
 
-use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use checkers::Consistency;
 use checkers::text::count;
-use nemesis::net::{self, Request};
 use systems::{Reads, Settings};
-use tracing_subscriber::EnvFilter;
 
 use crate::error::{Error, Result};
 use crate::os::stop::Stop;
@@ -53,15 +49,7 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) fn suite(&self) -> Suite {
-        let entry = Entry {
-            name: "test".to_owned(),
-            run: self.spec.clone(),
-            expect: Some(Default::default()),
-            seed: Some(1),
-            search: self.search.or(Some(Search::Random)),
-            ..Entry::default()
-        };
-        Suite { name: entry.name.clone(), entries: vec![entry], ..Suite::default() }
+        Suite::single("test", Entry { run: self.spec.clone(), search: self.search, ..Entry::default() })
     }
 
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
@@ -109,7 +97,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     super::refuse_unused("without --runs or --budget", &of_many)?;
     let seed = series.seed.unwrap_or_else(super::fresh_seed);
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
-    let (consent, mut plan) = match &args.plan {
+    let admitted = match &args.plan {
         Some(path) => {
             let options = args.spec.to_options();
             super::refuse_unused(
@@ -124,7 +112,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
                 nemesis::disk::self_test().map_err(|error| Error::harness(&error).help(error.help()))?;
             }
             // The settings may have been edited, so derive the expectations that depend on them again.
-            (plan.consent(), Plan::clone(&plan).in_environment(None))
+            plan.admit(Plan::clone(&plan).in_environment(None))?
         }
         None if args.spec.simulated && !series.print_spec => {
             return args.simulate(&simulation::Planner::new(&args.spec)?.plan(seed)?);
@@ -135,12 +123,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             if let Some(spec) = config.spec.as_ref().filter(|_| series.print_spec) {
                 return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
             }
-            let plan = plan(&config, seed)?;
-            (config, plan)
+            config.admit(plan(&config, seed)?)?
         }
     };
     // The program file may have changed since the plan was drawn.
-    let mut rebuilt = false;
+    let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
     for program in plan.program.iter_mut().chain(&mut plan.other_program) {
         match plan.described {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
@@ -148,17 +135,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             None => program.verify()?,
         }
     }
-    let plan = consent.admit(plan)?;
-    let request = Request { tun: place.tun.clone(), ..Request::default() };
-    let sandbox = net::enter(&request).map_err(|error| super::sandbox_error(&error))?;
-
-    let results = &place.results;
-    let directory = RunDir::create(results, &plan, Purpose::Test)?;
-    log_to(&directory)?;
+    let plan = admitted.admit(plan)?;
+    let (sandbox, directory) = place.enter(&plan, Purpose::Test, Vec::new())?;
     let progress = Progress::new("drive", 0);
-    if let Err(error) = directory.make_latest(results) {
-        progress.warn(&error.message);
-    }
+    directory.make_latest(&place.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
     if let Some(other) = &plan.other_program {
         progress.phase("versions", &format!("change-version restarts nodes as {}", other.version));
@@ -214,8 +194,7 @@ fn describe(plan: &Plan) -> String {
 fn describe_settings(plan: &Plan) -> String {
     let Settings { pre_vote, check_quorum, heartbeat_ms, election_ms, snapshot_entries, .. } = &plan.settings;
     let on = |on: Option<bool>| on.map_or("unknown", |on| if on { "on" } else { "off" });
-    let mut faults = plan.expectations.faults.iter().map(|fault| fault.name.as_str()).collect::<Vec<_>>();
-    faults.sort_unstable();
+    let faults = plan.expectations.faults.iter().map(|fault| fault.name.as_str()).collect::<Vec<_>>();
     format!(
         "{} · PreVote {} · CheckQuorum {} · heartbeat {heartbeat_ms} ms · election {election_ms} ms · snapshots every {snapshot_entries} · {} ops/s",
         faults.join(" "),
@@ -223,12 +202,4 @@ fn describe_settings(plan: &Plan) -> String {
         on(*check_quorum),
         plan.rate,
     )
-}
-
-/// Writes the log of harness to the run directory. The terminal shows only progress.
-pub(super) fn log_to(run: &RunDir) -> Result<()> {
-    let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(Arc::new(file)).init();
-    Ok(())
 }

@@ -9,23 +9,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use checkers::plain;
-use nemesis::net::{self, Request};
 use tokio::net::TcpListener;
 
 use super::place::Place;
-use crate::error::Error;
-use crate::error::Result;
-use crate::os::forward::forward;
-use crate::os::forward::ConnectionLimits;
+use crate::error::{Error, Result};
+use crate::os::forward::{ConnectionLimits, forward};
 use crate::os::stop::Stop;
 use crate::plan::consent::Admitted;
-use crate::plan::plan;
+use crate::plan::{RunConfig, plan};
 use crate::report::Progress;
-use crate::results::run_dir::{Purpose, RunDir};
-use crate::run;
+use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
-use crate::spec::{ClusterSpec, RunConfig, RunSpec};
-use crate::workload;
+use crate::spec::{ClusterSpec, RunSpec};
+use crate::{run, workload};
 
 /// Interval between checks for a new leader and for crashed nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -49,58 +45,46 @@ impl Args {
         let IpAddr::V4(address) = self.listen.ip() else {
             return Err(Error::usage(format!("--listen {}: use an IPv4 address", self.listen)));
         };
-        (0..self.cluster.nodes())
-            .map(|offset| {
-                let port = self.listen.port().checked_add(offset).ok_or_else(|| {
-                    Error::usage(format!(
-                        "--listen {}: there are not enough ports for {} nodes",
-                        self.listen,
-                        self.cluster.nodes()
-                    ))
-                })?;
-                Ok((address, port).into())
+        let (listen, nodes) = (self.listen, self.cluster.nodes());
+        let endpoints = (listen.port()..=u16::MAX).take(nodes.into()).map(|port| (address, port).into());
+        Some(endpoints.collect::<Vec<_>>())
+            .filter(|endpoints| endpoints.len() == usize::from(nodes))
+            .ok_or_else(|| {
+                Error::usage(format!("--listen {listen}: there are not enough ports for {nodes} nodes"))
             })
-            .collect()
     }
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (system, _) = args.cluster.system()?;
-    let program =
-        Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?.program()?;
-    let idle = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
+    let spec = Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?;
+    let mut config = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
+    (config.program, config.described) = (spec.program()?, system.facts().described.cloned());
     // The clients that check whether nodes are ready need a workload that the system supports.
-    let workload =
-        workload::known_to(system).next().map_or(idle.workload.clone(), |workload| workload.name.to_owned());
-    let plan = plan(
-        &RunConfig { program, described: system.facts().described.cloned(), workload, ..idle },
-        args.seed.unwrap_or_else(super::fresh_seed),
-    )?;
+    if let Some(workload) = workload::known_to(system).next() {
+        workload.name.clone_into(&mut config.workload);
+    }
+    let plan = plan(&config, args.seed.unwrap_or_else(super::fresh_seed))?;
     let client_endpoint = system.facts().client_endpoint.ok_or_else(|| {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
     let plan = Admitted::plan(plan, true)?;
-    let request = Request { tun: args.place.tun.clone(), host_listeners: args.endpoints()? };
-    let mut sandbox = net::enter(&request).map_err(|error| super::sandbox_error(&error))?;
+    let endpoints = args.endpoints()?;
+    let (mut sandbox, directory) = args.place.enter(&plan, Purpose::Up, endpoints.clone())?;
     let listeners = std::mem::take(&mut sandbox.host_listeners);
-
-    let directory = RunDir::create(&args.place.results, &plan, Purpose::Up)?;
-    super::test::log_to(&directory)?;
     let runtime = crate::os::runtime()?;
     let stop = Stop::on_signals(&runtime)?;
     runtime.block_on(async {
         let progress = Progress::new("drive", 0);
-        let network = run::network(&plan, &directory, &sandbox, None)?;
+        let network = run::network(&plan, &sandbox, None)?;
         let cluster = boot(&plan, &directory, network, &progress, &stop).await?;
         let limits = ConnectionLimits::for_each_of(listeners.len());
-        for (node, (listener, &address)) in
-            cluster.node_ids().into_iter().zip(listeners.into_iter().zip(&request.host_listeners))
-        {
-            let listener =
-                listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)).map_err(
-                    |error| Error::harness(format!("failed to listen on {address} for {node}: {error}")),
-                )?;
+        for ((node, listener), address) in cluster.node_ids().into_iter().zip(listeners).zip(endpoints) {
+            let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener));
+            let listener = listener.map_err(|error| {
+                Error::harness(format!("failed to listen on {address} for {node}: {error}"))
+            })?;
             tokio::spawn(forward(
                 listener,
                 (cluster.spec(node).address, client_endpoint.port()).into(),

@@ -1,9 +1,10 @@
 //! The pool of threads on which all runs are performed, real and simulated.
 
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::thread;
+
+use parking_lot::Mutex;
 
 /// Calls `work` for each item, on `jobs` threads. Items are started in order. The iterator may wait before it returns one.
 ///

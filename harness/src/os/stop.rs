@@ -8,10 +8,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::error::{Error, Result};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+
+use crate::error::{Error, Result};
 
 /// Two signals within this time are treated as one request.
 const SAME_REQUEST: Duration = Duration::from_secs(1);

@@ -21,8 +21,8 @@ use systems::program::{Program, sha256_of};
 use systems::{DescriptionFile, System, fetch};
 
 use crate::error::{Error, Result};
-use crate::plan::Plan;
-use crate::spec::{RunConfig, RunSpec};
+use crate::plan::{Plan, RunConfig};
+use crate::spec::RunSpec;
 
 /// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the programs
 /// again.
@@ -74,22 +74,42 @@ impl Admitted<RunSpec> {
         config.program.iter().for_each(|_| remember(&fingerprint(&config)));
         Ok(Admitted(config))
     }
+
+    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
+    /// process enters the sandbox, which has no access to the internet.
+    pub(crate) fn program(&self) -> Result<Option<Program>> {
+        let (system, version) = self.cluster.system()?;
+        Ok(match &self.cluster.binary {
+            Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
+            None => fetch::program(system, version)?,
+        })
+    }
+
+    /// The program of the other version, if the specification has one.
+    fn other_program(&self) -> Result<Option<Program>> {
+        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
+
+        match (&self.other_binary, version) {
+            (Some(path), _) => {
+                Ok(Some(fetch::from_file(system, version, "--other-binary", Path::new(path))?))
+            }
+            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
+                "--other-version: {} has no versions to download",
+                system.name()
+            ))
+            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
+            (None, Some(_)) => fetch::program(system, version).map_err(|error| {
+                Error::from(error).help("to change to your own program, use --other-binary PATH")
+            }),
+            (None, None) => Ok(None),
+        }
+    }
 }
 
 impl Admitted<RunConfig> {
-    /// Admits a plan that was drawn from this configuration, or edited.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the plan has other programs.
+    /// Admits a plan that was drawn from this configuration. Fails if the plan has other programs.
     pub fn admit(&self, plan: Plan) -> Result<Admitted<Plan>> {
-        if fingerprint(&plan.config()) != fingerprint(self) {
-            let help = format!("{}\n--allow-programs does not cover them", plan.commands().join("\n"));
-            return Err(
-                Error::usage("this plan starts other programs than the run to which it belongs").help(help)
-            );
-        }
-        Ok(Admitted(plan))
+        admit_like(self, plan)
     }
 }
 
@@ -104,17 +124,25 @@ impl Admitted<Plan> {
         if plan.program.is_none() || is_ours && use_download(&mut plan)? {
             return Ok(Self(plan));
         }
-        require(&fingerprint(&plan.config()), is_allowed, plan.commands().into_iter())?;
+        require(&fingerprint(&plan), is_allowed, plan.commands().into_iter())?;
         // The packages of a foreign description are downloaded only after the consent. This changes the path of the program.
         use_download(&mut plan)?;
-        remember(&fingerprint(&plan.config()));
+        remember(&fingerprint(&plan));
         Ok(Self(plan))
     }
 
-    /// The configuration that admits edits of this plan.
-    pub fn consent(&self) -> Admitted<RunConfig> {
-        Admitted(self.config())
+    /// Admits an edit of this plan. Fails if the edit has other programs.
+    pub fn admit(&self, edited: Plan) -> Result<Self> {
+        admit_like(self, edited)
     }
+}
+
+fn admit_like(admitted: &Plan, plan: Plan) -> Result<Admitted<Plan>> {
+    if fingerprint(&plan) == fingerprint(admitted) {
+        return Ok(Admitted(plan));
+    }
+    let help = format!("{}\n--allow-programs does not cover them", plan.commands().join("\n"));
+    Err(Error::usage("this plan starts other programs than the run to which it belongs").help(help))
 }
 
 /// Fails unless the user allows these commands now or has allowed them before.
@@ -175,41 +203,9 @@ fn record_path() -> Option<PathBuf> {
 
 /// The SHA-256 of everything that determines the executed command. The content of the program is not included, so that
 /// a new build needs no new consent.
-fn fingerprint(config: &RunConfig) -> String {
+fn fingerprint(config: &Plan) -> String {
     let programs =
         [&config.program, &config.other_program].map(|program| program.as_ref().map(|known| &known.path));
     let command = json!({ "system": config.system, "programs": programs, "described": config.described });
     sha256_of(command.to_string().as_bytes())
-}
-
-impl Admitted<RunSpec> {
-    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
-    /// process enters the sandbox, which has no access to the internet.
-    pub(crate) fn program(&self) -> Result<Option<Program>> {
-        let (system, version) = self.cluster.system()?;
-        Ok(match &self.cluster.binary {
-            Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
-            None => fetch::program(system, version)?,
-        })
-    }
-
-    /// The program of the other version, if the specification has one.
-    fn other_program(&self) -> Result<Option<Program>> {
-        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
-
-        match (&self.other_binary, version) {
-            (Some(path), _) => {
-                Ok(Some(fetch::from_file(system, version, "--other-binary", Path::new(path))?))
-            }
-            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
-                "--other-version: {} has no versions to download",
-                system.name()
-            ))
-            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
-            (None, Some(_)) => fetch::program(system, version).map_err(|error| {
-                Error::from(error).help("to change to your own program, use --other-binary PATH")
-            }),
-            (None, None) => Ok(None),
-        }
-    }
 }

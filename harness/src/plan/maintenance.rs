@@ -10,8 +10,8 @@ use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
 use systems::System;
 
+use super::Plan;
 use crate::error::{Error, Result};
-use crate::spec::RunConfig;
 use crate::workload;
 
 /// Checks the changes of version and the restorations of a schedule.
@@ -19,7 +19,7 @@ use crate::workload;
 /// # Errors
 ///
 /// Returns a usage error that names the fault or the option.
-pub(crate) fn check(config: &RunConfig, schedule: &Schedule, system: &dyn System) -> Result<()> {
+pub(crate) fn check(config: &Plan, schedule: &Schedule, system: &dyn System) -> Result<()> {
     if schedule.needs(Needs::Versions) {
         check_versions(config, schedule, system)?;
     }
@@ -38,7 +38,7 @@ fn removes_members(step: &Step) -> bool {
     needs(step, Needs::Membership) && step.fault != "transfer-leadership"
 }
 
-fn check_versions(config: &RunConfig, schedule: &Schedule, system: &dyn System) -> Result<()> {
+fn check_versions(config: &Plan, schedule: &Schedule, system: &dyn System) -> Result<()> {
     let (Some(first), Some(other)) = (&config.program, &config.other_program) else {
         return Err(Error::usage("change-version: the run has only one version")
             .help("add --other-version VERSION (`harness list versions`) or --other-binary PATH"));
@@ -81,7 +81,7 @@ fn check_versions(config: &RunConfig, schedule: &Schedule, system: &dyn System) 
     }
 }
 
-fn check_restoration(config: &RunConfig, schedule: &Schedule) -> Result<()> {
+fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
     let refuse =
         |reason: String, help: &str| Err(Error::usage(format!("lose-majority: {reason}")).help(help));
     if let Some(step) = schedule.steps.iter().find(|step| removes_members(step) || needs(step, Needs::Disks))
@@ -101,7 +101,7 @@ fn check_restoration(config: &RunConfig, schedule: &Schedule) -> Result<()> {
             "choose another workload, such as --workload set",
         );
     }
-    if config.consistency != Consistency::Linearizable {
+    if config.expectations.consistency != Consistency::Linearizable {
         return refuse(
             "a restoration can be checked only with linearizable operations".to_owned(),
             "choose --workload set, without --consistency",
@@ -115,21 +115,17 @@ mod tests {
     use systems::Settings;
     use systems::program::Program;
 
-    use super::*;
-    use crate::plan::plan;
+    use crate::plan::{RunConfig, plan};
     use crate::spec::scenario;
 
     fn config(scenario: &str, [first, other]: [&str; 2]) -> RunConfig {
         let program = |version: &str| {
             Some(Program { version: version.into(), path: version.into(), ..Program::default() })
         };
-        RunConfig {
-            program: program(first),
-            other_program: program(other),
-            scenario: Some(scenario::find(scenario).expect("a built-in scenario")),
-            time_limit_ms: 60_000,
-            ..RunConfig::idle("etcd", 3, Settings::default())
-        }
+        let mut config = RunConfig::idle("etcd", 3, Settings::default());
+        (config.program, config.other_program, config.time_limit_ms) =
+            (program(first), program(other), 60_000);
+        RunConfig { scenario: Some(scenario::find(scenario).expect("a built-in scenario")), ..config }
     }
 
     fn refusal(config: &RunConfig) -> String {
@@ -155,7 +151,8 @@ mod tests {
 
     #[test]
     fn locks_are_not_restored() {
-        let mut config = RunConfig { workload: "lock".into(), ..config("restart-of-all", ["3.5.30"; 2]) };
+        let mut config = config("restart-of-all", ["3.5.30"; 2]);
+        config.workload = "lock".into();
         let step = &mut config.scenario.as_mut().expect("it has a scenario").steps[0];
         "lose-majority".clone_into(&mut step.fault);
         assert!(refusal(&config).contains("contains locks"));

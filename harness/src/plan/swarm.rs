@@ -10,9 +10,9 @@ use nemesis::schedule::BASIC_FAULTS;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::Settings;
 
-use crate::spec::{RATE_MAX, RunConfig};
+use super::RunConfig;
+use super::validate::RATE_MAX;
 
 /// Pairs of a heartbeat interval and a minimum election timeout, in milliseconds. With shorter timeouts, the leader
 /// would change often, because the run itself keeps the machine busy.
@@ -34,25 +34,21 @@ pub(crate) fn draw(config: &RunConfig, seed: u64) -> RunConfig {
             || mix_size_max(config.time_limit_ms, election_ms) > BASIC_FAULTS.len()
     };
     let drawn = draw_or_keep(requested, HEARTBEAT_AND_ELECTION_MS, &mut rng);
-    let (heartbeat_ms, election_ms) = if leaves_time(&drawn) { drawn } else { requested };
-    let settings = Settings {
-        heartbeat_ms,
-        election_ms,
-        snapshot_entries: draw_or_keep(base.snapshot_entries, SNAPSHOT_ENTRIES, &mut rng),
-        // PreVote and CheckQuorum are optional in Raft. Without these mechanisms, terms increase and leaders are
-        // deposed more often, but safety must still hold.
-        pre_vote: base.pre_vote.map(|is_on| is_on && draw_or_keep(true, &[true, false], &mut rng)),
-        check_quorum: base.check_quorum.map(|is_on| is_on && draw_or_keep(true, &[true, false], &mut rng)),
-        ..base.clone()
-    };
-    let percent = draw_or_keep(100, RATE_PERCENT, &mut rng);
-    RunConfig {
-        nodes: draw_or_keep(config.nodes, NODES, &mut rng),
-        concurrency: draw_or_keep(config.concurrency, CONCURRENCY, &mut rng),
-        rate: (config.rate.saturating_mul(percent) / 100).clamp(1, RATE_MAX),
-        settings,
-        ..config.clone()
+    let timeouts = if leaves_time(&drawn) { drawn } else { requested };
+    let mut drawn = config.clone();
+    let settings = &mut drawn.settings;
+    (settings.heartbeat_ms, settings.election_ms) = timeouts;
+    settings.snapshot_entries = draw_or_keep(base.snapshot_entries, SNAPSHOT_ENTRIES, &mut rng);
+    // PreVote and CheckQuorum are optional in Raft. Without these mechanisms, terms increase and leaders are
+    // deposed more often, but safety must still hold.
+    for is_on in [&mut settings.pre_vote, &mut settings.check_quorum].into_iter().flatten() {
+        *is_on = *is_on && draw_or_keep(true, &[true, false], &mut rng);
     }
+    let percent = draw_or_keep(100, RATE_PERCENT, &mut rng);
+    drawn.rate = (config.rate.saturating_mul(percent) / 100).clamp(1, RATE_MAX);
+    drawn.nodes = draw_or_keep(config.nodes, NODES, &mut rng);
+    drawn.concurrency = draw_or_keep(config.concurrency, CONCURRENCY, &mut rng);
+    drawn
 }
 
 /// Draws the timeout of the clients. With a short timeout, new requests reach a node while old ones are pending. With a
@@ -83,10 +79,10 @@ fn draw_or_keep<T: Copy>(base: T, others: &[T], rng: &mut Pcg64Mcg) -> T {
 #[cfg(test)]
 mod tests {
     use checkers::MajorityService;
+    use systems::Settings;
 
     use super::*;
-    use crate::plan::plan;
-    use crate::spec::Variety;
+    use crate::plan::{Variety, plan};
 
     /// Without CheckQuorum, an old leader can prevent a majority from electing a new leader. An unavailable majority
     /// counts as a violation if the user has disabled CheckQuorum, but not if swarm testing has disabled it.
@@ -103,8 +99,9 @@ mod tests {
             plans.iter().any(|plan| !plan.settings.has_check_quorum()),
             "the swarm disables it in some runs"
         );
-        let settings = Settings { check_quorum: Some(false), ..Settings::default() };
-        let asked = plan(&RunConfig { settings, ..base }, 1).expect("it can run");
+        let mut base = base;
+        base.settings.check_quorum = Some(false);
+        let asked = plan(&base, 1).expect("it can run");
         assert!(matches!(asked.expectations.majority_service, MajorityService::Required(_)));
     }
 
@@ -124,7 +121,8 @@ mod tests {
                     !["compact", "change-version", "lose-majority"].contains(&&*choice.fault)
                 });
                 let idle = RunConfig::idle("raft-kv", 5, Settings::default());
-                let config = RunConfig { faults, variety, time_limit_ms, max_concurrent_faults: 2, ..idle };
+                let mut config = RunConfig { faults, variety, max_concurrent_faults: 2, ..idle };
+                config.time_limit_ms = time_limit_ms;
                 for seed in 0..100 {
                     let steps = plan(&config, seed).expect("it can run").schedule.steps;
                     let is_filled = steps.iter().any(|step| step.end_ms() > time_limit_ms * 2 / 3);
@@ -145,7 +143,8 @@ mod tests {
     fn the_operation_timeout_is_drawn_unless_it_is_given() {
         let timeouts = |draws_operation_timeout| {
             let idle = RunConfig::idle("raft-kv", 3, Settings::default());
-            let config = RunConfig { draws_operation_timeout, time_limit_ms: 30_000, ..idle };
+            let mut config = RunConfig { draws_operation_timeout, ..idle };
+            config.time_limit_ms = 30_000;
             (0..50)
                 .map(|seed| plan(&config, seed).expect("it can run").operation_timeout_ms)
                 .collect::<std::collections::BTreeSet<_>>()

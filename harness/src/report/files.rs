@@ -3,13 +3,11 @@
 //! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
 //! same findings for an old run, byte for byte.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::thread;
+use std::{fs, thread};
 
-use checkers::situations;
-use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
+use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning, situations};
 use systems::file;
 
 use super::page::Report;

@@ -2,27 +2,26 @@
 //!
 //! The page is static. It opens from disk without a network, and `harness report --serve` serves the same page.
 
-use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use checkers::Verdict;
 use checkers::plain::one_line;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{Markup, html};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
-use systems::file;
 
 use crate::error::{Error, Result};
-use crate::report::page::{STYLE, content_security_policy};
-use crate::results::findings::found;
+use crate::report::page::frame::{page, table_head};
+use crate::results::findings::{Found, found};
 use crate::results::run_dir::{RunDir, date_of};
-
-const INDEX_STYLE: &str = include_str!("page/index.css");
-const INDEX_SCRIPT: &str = include_str!("page/index.js");
 
 /// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
 const DEPTH_MAX: u32 = 7;
+/// The characters that are encoded in a link.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'@');
 /// Maximum length of the first line of a history, in bytes.
 const HEADER_BYTES_MAX: u64 = 64 << 10;
 
@@ -63,7 +62,7 @@ struct Header {
 pub(crate) fn entries(results: &Path) -> Result<Vec<Entry>> {
     let mut entries =
         directories(results, DEPTH_MAX)?.iter().filter_map(|run| entry(run)).collect::<Vec<_>>();
-    entries.sort_by(|a, b| Reverse((&a.date, &a.path)).cmp(&Reverse((&b.date, &b.path))));
+    entries.sort_by(|a, b| (&b.date, &b.path).cmp(&(&a.date, &a.path)));
     Ok(entries)
 }
 
@@ -89,12 +88,7 @@ fn entry(run: &Path) -> Option<Entry> {
     BufReader::new(history.take(HEADER_BYTES_MAX)).read_line(&mut header).ok()?;
     let Header { system, workload, seed } = serde_json::from_str(&header).ok()?;
     let judged = found(run).ok();
-    let first = judged.as_ref().and_then(|judged| {
-        judged
-            .findings
-            .iter()
-            .find(|finding| finding.verdict == judged.verdict && judged.verdict != Verdict::Valid)
-    });
+    let first = judged.as_ref().and_then(Found::deciding);
     let cause =
         first.map(|finding| finding.anomalies.first().map_or(&finding.checker, |anomaly| &anomaly.title));
     Some(Entry {
@@ -116,57 +110,39 @@ fn entry(run: &Path) -> Option<Entry> {
 /// Fails if the directory cannot be read or the file cannot be written.
 pub(crate) fn write(results: &Path) -> Result<PathBuf> {
     let path = results.join("index.html");
-    let page = to_html(results, &entries(results)?);
-    file::replace(&path, page.as_bytes()).map_err(|error| Error::io("write", &path, &error))?;
-    Ok(path)
+    crate::os::write(&path, &to_html(results)?).map(|()| path)
 }
 
 /// The runs as a web page. Its links are relative to the results directory.
-pub(crate) fn to_html(results: &Path, entries: &[Entry]) -> String {
-    let style = format!("{STYLE}{INDEX_STYLE}");
+pub(crate) fn to_html(results: &Path) -> Result<String> {
+    let entries = &entries(results)?;
     let mut series = directories(results, 2).unwrap_or_default();
     series.retain(|path| path.join("summary.json").exists());
     series.sort();
     let series = series.iter().filter_map(|path| path.strip_prefix(results).ok()).collect::<Vec<_>>();
     let count = |verdict| entries.iter().filter(|entry| entry.verdict == Some(verdict)).count();
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta http-equiv="Content-Security-Policy" content=(content_security_policy(INDEX_SCRIPT, &[&style]));
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title { "harness: runs" }
-                style { (PreEscaped(&style)) }
-            }
-            body {
-                h1 { "Runs" }
-                p.note {
-                    (entries.len()) " runs: " (count(Verdict::Invalid)) " invalid, " (count(Verdict::Unknown)) " unknown, "
-                    (count(Verdict::Valid)) " valid"
-                }
-                @if !series.is_empty() {
-                    p { "Series:" @for path in &series { " " a href=(link(path, "index.html")) { (one_line(&path.display().to_string())) } } }
-                }
-                form #filters role="search" hidden {
-                    input #query type="search" placeholder="Search" aria-label="Search in all columns" autocomplete="off";
-                    (filter("verdict", "All verdicts", entries.iter().map(verdict)))
-                    (filter("system", "All systems", entries.iter().map(|entry| entry.system.as_str())))
-                    (filter("cause", "All causes", entries.iter().map(|entry| entry.cause.as_str())))
-                    output #shown {}
-                }
-                table #runs {
-                    thead { tr {
-                        @for heading in ["Date", "Verdict", "System", "Workload", "Seed", "Cause"] { th scope="col" { (heading) } }
-                    } }
-                    tbody { @for entry in entries { (row(results, entry)) } }
-                }
-                script { (PreEscaped(INDEX_SCRIPT)) }
-            }
+    let body = html! {
+        h1 { "Runs" }
+        p.note {
+            (entries.len()) " runs: " (count(Verdict::Invalid)) " invalid, " (count(Verdict::Unknown)) " unknown, "
+            (count(Verdict::Valid)) " valid"
+        }
+        @if !series.is_empty() {
+            p { "Series:" @for path in &series { " " a href=(link(path, "index.html")) { (one_line(&path.display().to_string())) } } }
+        }
+        form #filters role="search" hidden {
+            input #query type="search" placeholder="Search" aria-label="Search in all columns" autocomplete="off";
+            (filter("verdict", "All verdicts", entries.iter().map(verdict).collect()))
+            (filter("system", "All systems", entries.iter().map(|entry| entry.system.as_str()).collect()))
+            (filter("cause", "All causes", entries.iter().map(|entry| entry.cause.as_str()).collect()))
+            output #shown {}
+        }
+        table #runs {
+            (table_head(&["Date", "Verdict", "System", "Workload", "Seed", "Cause"]))
+            tbody { @for entry in entries { (row(results, entry)) } }
         }
     };
-    page.into_string()
+    Ok(page("harness: runs", include_str!("page/index.css"), include_str!("page/index.js"), &body))
 }
 
 fn verdict(entry: &Entry) -> &'static str {
@@ -178,10 +154,8 @@ fn verdict(entry: &Entry) -> &'static str {
     }
 }
 
-fn filter<'a>(name: &str, all: &str, values: impl Iterator<Item = &'a str>) -> Markup {
-    let mut values = values.filter(|value| !value.is_empty()).collect::<Vec<_>>();
-    values.sort_unstable();
-    values.dedup();
+fn filter(name: &str, all: &str, mut values: BTreeSet<&str>) -> Markup {
+    values.remove("");
     html! {
         select name=(name) aria-label=(name) {
             option value="" { (all) }
@@ -213,49 +187,21 @@ fn row(results: &Path, entry: &Entry) -> Markup {
 ///
 /// Fails if the directory cannot be read.
 pub(crate) fn files(results: &Path, directory: &Path) -> Result<String> {
-    let failed = |error: std::io::Error| Error::io("read", directory, &error);
-    let mut files =
-        fs::read_dir(directory).map_err(failed)?.filter_map(std::result::Result::ok).collect::<Vec<_>>();
-    files.sort_by_key(std::fs::DirEntry::file_name);
+    let files = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?.flatten();
+    let slash = |file: &fs::DirEntry| if file.path().is_dir() { "/" } else { "" };
+    let files = files.map(|file| format!("{}{}", file.file_name().display(), slash(&file)));
     let name = directory.strip_prefix(results).unwrap_or(directory).display().to_string();
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta http-equiv="Content-Security-Policy" content=(content_security_policy("", &[STYLE]));
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (one_line(&name)) }
-                style { (PreEscaped(STYLE)) }
-            }
-            body {
-                p { a href="/" { "All runs" } }
-                h1 { (one_line(&name)) }
-                ul {
-                    @for file in &files {
-                        @let slash = if file.path().is_dir() { "/" } else { "" };
-                        @let name = file.file_name().to_string_lossy().into_owned();
-                        li { a href=(format!("./{}{slash}", percent_encoded(&name))) { (one_line(&name)) (slash) } }
-                    }
-                }
-            }
-        }
+    let body = html! {
+        p { a href="/" { "All runs" } }
+        h1 { (one_line(&name)) }
+        ul { @for file in files.collect::<BTreeSet<_>>() { li { a href={ "./" (utf8_percent_encode(&file, ENCODED)) } { (one_line(&file)) } } } }
     };
-    Ok(page.into_string())
+    Ok(page(&name, "", "", &body))
 }
 
 /// The link to a file in a directory, whose path is relative to the page.
 fn link(directory: &Path, file: &str) -> String {
-    let parts = directory.components().map(|part| percent_encoded(&part.as_os_str().to_string_lossy()));
-    format!("{}/{file}", parts.collect::<Vec<_>>().join("/"))
-}
-
-/// Encodes a part of a path for a link.
-fn percent_encoded(part: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~@+".contains(&byte);
-    let encode =
-        |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    part.bytes().map(encode).collect()
+    format!("{}/{file}", utf8_percent_encode(&directory.to_string_lossy(), ENCODED))
 }
 
 /// Deletes all runs of a results directory except the newest `keep` ones, and returns the deleted ones. Keeps saved

@@ -11,3 +11,9 @@ mod terminal;
 pub use json::{JudgedRun, object};
 pub use progress::{DriveState, Progress, print_progress};
 pub use terminal::{NextSteps, outcome};
+
+/// Indented lines, of which the first begins with a label. The label is padded to `width` columns.
+pub(crate) fn labelled(label: &str, width: usize, lines: &[String]) -> String {
+    let labels = std::iter::once(label).chain(std::iter::repeat(""));
+    labels.zip(lines).map(|(label, line)| format!("  {label:<width$}{line}\n")).collect()
+}

@@ -4,9 +4,9 @@ use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use checkers::text::count;
 use checkers::history::NodeId;
 use checkers::plain::one_line;
+use checkers::text::count;
 use indicatif::{FormattedDuration, ProgressBar, ProgressStyle};
 
 /// Time between two progress lines if standard error is not a terminal.
@@ -74,8 +74,8 @@ impl Progress {
         match &self.bar {
             // `suspend` would draw an empty bar below the line if the bar has not been drawn yet.
             Some(bar) if !bar.message().is_empty() && !bar.is_finished() => {
-                bar.suspend(|| print_progress(text))
-            };
+                bar.suspend(|| print_progress(text));
+            }
             Some(_) | None => print_progress(text),
         }
     }

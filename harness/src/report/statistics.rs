@@ -13,6 +13,12 @@ pub struct Estimate {
     pub high: f64,
 }
 
+impl std::fmt::Display for Estimate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:.2} ({:.2} to {:.2})", self.value, self.low, self.high)
+    }
+}
+
 /// The maximum probability that the true value is below the interval. The same maximum applies to the probability that
 /// the true value is above the interval.
 const TAIL: f64 = 0.025;

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use checkers::plain::one_line;
+use checkers::text::count;
 use checkers::{Finding, NotChecked, Verdict};
 
 use crate::results::judgement::Judgement;
 use crate::spec::left_out::LeftOut;
-use checkers::text::count;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
@@ -103,7 +103,8 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
                 }
             }
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
-                let shown_by = format!("this command searches for it: {} bugs {}", next.program, bug.name);
+                let shown_by =
+                    format!("this command searches for it: {} suite bugs {}", next.program, bug.name);
                 line(
                     text,
                     "but",
@@ -174,7 +175,7 @@ fn details(text: &mut String, judgement: &Judgement) {
 
 /// Appends a line. Line breaks in quoted text are escaped, because a quoted line could look like a verdict.
 fn line(text: &mut String, label: &str, rest: &str) {
-    writeln!(text, "  {label:<LABEL_COLUMNS$}{}", one_line(rest)).expect("writing to a string does not fail");
+    *text += &format!("  {label:<LABEL_COLUMNS$}{}\n", one_line(rest));
 }
 
 fn run_summary(judgement: &Judgement) -> String {
@@ -200,7 +201,7 @@ fn run_summary(judgement: &Judgement) -> String {
     // A violation ends the run, so the faults that were planned for later do not matter.
     let is_invalid = judgement.verdict == Verdict::Invalid;
     for fault in summary.faults.iter().filter(|fault| !is_invalid || fault.installed > 0) {
-        write!(text, " · {} {}", fault.name, fault.installed).expect("writing to a string does not fail");
+        text += &format!(" · {} {}", fault.name, fault.installed);
         let others = [
             (if is_invalid { 0 } else { fault.skipped }, "not injected"),
             (fault.indeterminate, "uncertain"),
@@ -208,7 +209,7 @@ fn run_summary(judgement: &Judgement) -> String {
         let others = others.into_iter().filter(|(count, _)| *count > 0);
         let others = others.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ");
         if !others.is_empty() {
-            write!(text, " ({others})").expect("writing to a string does not fail");
+            text += &format!(" ({others})");
         }
     }
     text

@@ -2,5 +2,4 @@
 
 pub mod replay;
 pub mod saved;
-pub(crate) mod shrink;
-pub mod simulated;
+pub mod shrink;

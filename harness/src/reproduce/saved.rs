@@ -28,12 +28,9 @@ pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
             .help("use letters, digits and hyphens, as in stale-read-after-partition"));
     }
     // Judge the run with this build, so that the saved findings match the current checkers.
-    let judgement = judge_run(run)?;
-    if judgement.verdict != Verdict::Invalid {
-        return Err(Error::usage(format!(
-            "the run is {}; only invalid runs can be saved",
-            judgement.verdict
-        )));
+    let verdict = judge_run(run)?.verdict;
+    if verdict != Verdict::Invalid {
+        return Err(Error::usage(format!("the run is {verdict}; only invalid runs can be saved")));
     }
     let parent = results.join(DIRECTORY);
     fs::create_dir_all(&parent).map_err(|error| Error::io("create", &parent, &error))?;
@@ -63,7 +60,7 @@ pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
     for file in [run.plan(), run.history()] {
         copy(file)?;
     }
-    let traces = run.node_ids(&run.read_plan()?).into_iter().map(|node| run.trace(node));
+    let traces = run.read_plan()?.node_ids().into_iter().map(|node| run.trace(node));
     traces.filter(|file| file.exists()).try_for_each(copy)?;
     // Judge the copy to create its findings. Do not copy the findings of the original run: they may be outdated if the
     // directory of the run is read-only.
@@ -71,24 +68,15 @@ pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
     saved.unwritten.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// The paths of all saved failures, sorted by name.
+/// The paths of all saved failures in a directory, sorted by name.
 ///
 /// # Errors
 ///
 /// Fails if the directory cannot be read.
-pub fn all(results: &Path) -> Result<Vec<PathBuf>> {
-    let parent = results.join(DIRECTORY);
-    if !parent.exists() {
-        return Ok(Vec::new());
-    }
-    let entries = fs::read_dir(&parent).map_err(|error| Error::io("read", &parent, &error))?;
-    let mut places = Vec::new();
-    for entry in entries {
-        let path = entry.map_err(|error| Error::io("read", &parent, &error))?.path();
-        if path.join("plan.json").is_file() {
-            places.push(path);
-        }
-    }
+pub fn all(directory: &Path) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?.flatten();
+    let mut places =
+        entries.map(|entry| entry.path()).filter(|path| path.join("plan.json").is_file()).collect::<Vec<_>>();
     places.sort();
     Ok(places)
 }

@@ -37,7 +37,7 @@ pub(crate) fn with_traces(
     mut warnings: Vec<Warning>,
 ) -> Result<(Evidence, Vec<Warning>)> {
     let mut traces = Vec::new();
-    for node in run.node_ids(&plan) {
+    for node in plan.node_ids() {
         if let Some((trace, trace_warnings)) = read_trace(run, node)? {
             traces.push(trace);
             warnings.extend(trace_warnings);

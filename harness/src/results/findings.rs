@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use checkers::{Finding, NotChecked, Verdict};
+use checkers::{Finding, Verdict};
 use serde::Deserialize;
 use systems::file;
 
@@ -16,9 +16,6 @@ pub struct Found {
     pub verdict: Verdict,
     /// One finding per checker.
     pub findings: Vec<Finding>,
-    /// The promises that the verdict does not cover.
-    #[serde(default)]
-    pub not_checked: Vec<NotChecked>,
 }
 
 /// Reads the saved findings of a failure.
@@ -36,6 +33,11 @@ impl Found {
     /// Whether the run has a violation of one of these kinds; see [`is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
         self.findings.iter().any(|finding| is_of_kind(finding, kinds))
+    }
+
+    /// The first finding that has the verdict of the run. `None` for a valid run.
+    pub(crate) fn deciding(&self) -> Option<&Finding> {
+        self.findings.iter().find(|finding| finding.verdict == self.verdict && self.verdict != Verdict::Valid)
     }
 
     /// The checkers that found a violation.

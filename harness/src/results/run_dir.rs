@@ -18,11 +18,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use checkers::history::NodeId;
-use serde::{Deserialize, Serialize};
-use systems::file;
+use serde_json::json;
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
@@ -35,16 +34,6 @@ pub enum Purpose {
     /// A cluster for manual use, started by `harness up`.
     Up,
 }
-
-/// The content of `traffic.json`.
-#[derive(Serialize, Deserialize)]
-struct Traffic {
-    format: u32,
-    packets: u64,
-}
-
-/// The version of the format of `traffic.json`.
-const TRAFFIC_FORMAT: u32 = 1;
 
 /// The directory of one run.
 #[derive(Clone, Debug)]
@@ -64,7 +53,7 @@ impl RunDir {
             None => format!("{}-{kind}", plan.system_label()),
         };
         let run = Self { path: dated_directory(&results.join(&name), plan.seed)? };
-        for node in run.node_ids(plan) {
+        for node in plan.node_ids() {
             let data = run.data(node);
             fs::create_dir_all(&data).map_err(|error| Error::io("create", &data, &error))?;
         }
@@ -121,38 +110,28 @@ impl RunDir {
 
     /// Frees the space that the nodes have allocated but not used. Call this function only after the nodes have ended.
     pub fn free_space(&self, plan: &Plan) {
-        for node in self.node_ids(plan) {
+        for node in plan.node_ids() {
             crate::os::sparse::punch_holes(&self.node(node));
         }
     }
 
     /// Saves the number of packets that the nodes sent to each other.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file cannot be written.
-    pub fn write_traffic(&self, packets: u64) -> Result<()> {
-        let text = serde_json::to_string(&Traffic { format: TRAFFIC_FORMAT, packets }).expect("two numbers");
-        file::replace(&self.traffic(), (text + "\n").as_bytes())
-            .map_err(|error| Error::io("write", &self.traffic(), &error))
+    pub(crate) fn write_traffic(&self, packets: u64) -> Result<()> {
+        crate::os::write(
+            &self.path.join("traffic.json"),
+            &format!("{}\n", json!({ "format": 1, "packets": packets })),
+        )
     }
 
-    /// The number of packets that the nodes sent to each other. `None` for runs of earlier versions of harness, which
-    /// did not count packets.
-    pub fn read_traffic(&self) -> Option<u64> {
-        let text = fs::read_to_string(self.traffic()).ok()?;
-        let traffic: Traffic = serde_json::from_str(&text).ok()?;
-        (traffic.format == TRAFFIC_FORMAT).then_some(traffic.packets)
+    /// The number of packets that the nodes sent to each other. `None` if the run ended before it could count them.
+    pub(crate) fn read_traffic(&self) -> Option<u64> {
+        let text = fs::read_to_string(self.path.join("traffic.json")).ok()?;
+        serde_json::from_str::<serde_json::Value>(&text).ok()?["packets"].as_u64()
     }
 
     /// Reads the plan of the run.
     pub fn read_plan(&self) -> Result<Plan> {
         Plan::read(&self.plan())
-    }
-
-    /// The IDs of the nodes in a plan.
-    pub fn node_ids(&self, plan: &Plan) -> Vec<NodeId> {
-        (1..=plan.nodes).map(NodeId).collect()
     }
 
     /// The path of the run directory.
@@ -185,16 +164,6 @@ impl RunDir {
         self.path.join("report.html")
     }
 
-    /// The date and time of the run in UTC; see [`date_of`].
-    pub fn date(&self) -> String {
-        date_of(&self.path)
-    }
-
-    /// The path of `traffic.json`.
-    pub fn traffic(&self) -> PathBuf {
-        self.path.join("traffic.json")
-    }
-
     /// The path of `harness.log`.
     pub fn log(&self) -> PathBuf {
         self.path.join("harness.log")
@@ -208,6 +177,11 @@ impl RunDir {
     /// The directory of a node.
     pub fn node(&self, node: NodeId) -> PathBuf {
         self.path.join("nodes").join(node.to_string())
+    }
+
+    /// The paths of a node's logs: its standard output, its standard error, and the standard error of its client program.
+    pub fn logs(&self, node: NodeId) -> [PathBuf; 3] {
+        ["stdout.log", "stderr.log", "client.log"].map(|name| self.node(node).join(name))
     }
 
     /// The path of a node's `trace.jsonl`.
@@ -271,43 +245,17 @@ pub fn fresh_directory(parent: &Path, name: &str) -> Result<PathBuf> {
 
 /// The date in UTC, for example `2026-11-24`.
 pub fn date(time: SystemTime) -> String {
-    let (year, month, day) = civil_from_days(seconds(time) / 86_400);
-    format!("{year:04}-{month:02}-{day:02}")
+    humantime::format_rfc3339_seconds(time).to_string()[..10].to_owned()
 }
 
 /// The time in UTC, for example `20261124T101500`.
 fn timestamp(time: SystemTime) -> String {
-    let seconds = seconds(time);
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    let (year, month, day) = civil_from_days(days);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}")
-}
-
-fn seconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).expect("the wall clock is past 1970").as_secs()
-}
-
-/// Converts a number of days since 1970-01-01 to a Gregorian date: year, month, day.
-///
-/// The calculation begins each year in March. So the leap day is the last day of a year, and the lengths of the months
-/// follow a regular pattern.
-fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
-    let days = days + DAYS_TO_MARCH_OF_YEAR_0;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
+    humantime::format_rfc3339_seconds(time).to_string().replace(['-', ':', 'Z'], "")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
 

@@ -4,7 +4,6 @@
 //! A node counts as serving when it has completed an operation of the workload on a key that the run does not use.
 //! Operations during the boot are not recorded in the history and do not affect the verdict.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -157,8 +156,7 @@ fn log_excerpts_of<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeI
         for (path, lines) in streams {
             let lines = if shown > NODES_SHOWN { Vec::new() } else { excerpt(&lines) };
             let suffix = if lines.is_empty() && shown <= NODES_SHOWN { " is empty" } else { "" };
-            writeln!(text, "{} {}{suffix}", spec.id, path.display())
-                .expect("writing to a string does not fail");
+            text += &format!("{} {}{suffix}\n", spec.id, path.display());
             text.extend(lines.iter().map(|line| format!("  {line}\n")));
         }
     }

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -75,7 +74,7 @@ impl Runner {
     }
 
     /// Runs the plan up to `runs` times, `jobs` at the same time. `judge` receives the number of each run that has ended,
-    /// counted from 0, and its result. If it returns `Break`, the runs in progress are terminated and removed.
+    /// counted from 0, and its result. If it returns `false`, the runs in progress are terminated and removed.
     ///
     /// # Errors
     ///
@@ -85,7 +84,7 @@ impl Runner {
         plan: &Admitted<Plan>,
         runs: u32,
         jobs: u32,
-        judge: impl FnMut(u32, RunResult) -> Result<ControlFlow<()>> + Send,
+        judge: &mut (dyn FnMut(u32, RunResult) -> Result<bool> + Send),
     ) -> Result<()> {
         let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
         pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), jobs as usize, |nth| {
@@ -95,7 +94,7 @@ impl Runner {
                 return drop(ran.and_then(|ran| ran.run.remove()));
             }
             match ran.and_then(|ran| judge(nth, ran)) {
-                Ok(ControlFlow::Continue(())) => return,
+                Ok(true) => return,
                 ended => *result = ended.map(drop),
             }
             children.cancel();

@@ -29,11 +29,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
 use crate::os::stop::Stop;
-use crate::plan::Plan;
+use crate::plan::{OPERATION_TIMEOUT_MS, Plan};
 use crate::report::Progress;
 use crate::run::cluster::Cluster;
 use crate::run::recorder::Recorder;
-use crate::spec::OPERATION_TIMEOUT_MS;
 use crate::workload::{ClientSlot, Generator, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the

@@ -18,8 +18,7 @@ use checkers::{Consistency, Verdict};
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox};
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::Stop;
 use crate::plan::Plan;
@@ -53,7 +52,7 @@ pub async fn run(
     stop: &Stop,
 ) -> Result<Judgement> {
     self_check::test_checkers()?;
-    let network = network(plan, run, sandbox, Some(run.pcap()))?;
+    let network = network(plan, sandbox, Some(run.pcap()))?;
     let header = Header {
         origin_ns: monotonic_ns(),
         system: plan.system_label(),
@@ -99,7 +98,7 @@ pub async fn run(
         .map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")));
     let full_disks = cluster.copy_disks_to_run_dir();
     drop(cluster);
-    for node in run.node_ids(plan) {
+    for node in plan.node_ids() {
         // The mount point exists only if the plan contains disk faults.
         let _ = std::fs::remove_dir(run.mount_point(node));
     }
@@ -140,14 +139,14 @@ pub async fn run(
 }
 
 /// Creates the network of a plan.
-pub fn network(plan: &Plan, run: &RunDir, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Network> {
+pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Network> {
     let options = NetworkOptions {
         seed: plan.streams.packets,
         pcap,
         tcp: plan.tcp.clone(),
         ..NetworkOptions::default()
     };
-    sandbox.network(&run.node_ids(plan), options).map_err(|error| Error::harness(&error).help(error.help()))
+    sandbox.network(&plan.node_ids(), options).map_err(|error| Error::harness(&error).help(error.help()))
 }
 
 /// Maximum size of a node's log that is kept after a valid run, in bytes. Larger logs are deleted, but the traces still
@@ -157,11 +156,11 @@ const KEPT_LOG_BYTES_MAX: u64 = 1 << 20;
 /// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the packet
 /// capture. Keeps the packet capture if `keep_pcap` is `true`.
 fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
-    for node in run.node_ids(plan) {
+    for node in plan.node_ids() {
         let data = run.data(node);
         std::fs::remove_dir_all(&data).map_err(|error| Error::io("remove", &data, &error))?;
         let _ = std::fs::remove_file(run.disk_journal(node));
-        for log in ["stdout.log", "stderr.log", "client.log"].map(|name| run.node(node).join(name)) {
+        for log in run.logs(node) {
             if std::fs::metadata(&log).is_ok_and(|log| log.len() > KEPT_LOG_BYTES_MAX) {
                 std::fs::remove_file(&log).map_err(|error| Error::io("remove", &log, &error))?;
             }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use checkers::overload::SLOWDOWN;
 use nix::time::{ClockId, clock_gettime};
 
-use crate::error::Error;
 use crate::error::Result;
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;

@@ -15,14 +15,13 @@ use std::time::Duration;
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
-use parking_lot::Mutex;
 use checkers::linearizable::{StreamChecker, Violation};
 use nemesis::actor::FaultRecord;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
+use parking_lot::Mutex;
 
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::Stop;
 use crate::run::self_check::Ledger;

@@ -10,19 +10,19 @@ use super::tally::Coverage;
 use super::{Options, digest, guided};
 use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, plan, plan_with};
+use crate::plan::{Plan, RunConfig, plan, plan_with};
 use crate::simulation;
-use crate::spec::RunConfig;
 use crate::spec::left_out::Kind;
 
 pub(super) struct Prepared {
     pub case: Case,
     /// The error says why this machine cannot run the case.
     pub planner: Result<Planner>,
-    /// The files of the programs under test, each with its SHA-256 and the time of its last change.
-    files: Vec<(PathBuf, Option<String>, ChangedAt)>,
+    files: Vec<ProgramFile>,
 }
 
+/// The file of a program under test, with its SHA-256 and the time of its last change.
+type ProgramFile = (PathBuf, Option<String>, ChangedAt);
 /// Seconds and nanoseconds; `None` for a missing file.
 type ChangedAt = Option<(i64, i64)>;
 
@@ -68,18 +68,7 @@ impl Prepared {
                 planner => planner,
             };
             let mut prepared = Self { case, planner, files: Vec::new() };
-            let programs = prepared
-                .config()
-                .into_iter()
-                .flat_map(|config| config.program.iter().chain(&config.other_program));
-            let known = programs.map(|program| (program.path.clone(), Some(program.sha256.clone())));
-            let scripts = prepared
-                .config()
-                .and_then(|config| config.described.as_ref())
-                .into_iter()
-                .flat_map(systems::DescriptionFile::own_files);
-            let files = known.chain(scripts.map(|path| (path.clone(), sha256(&path).ok())));
-            prepared.files = files.map(|(path, sha256)| (path.clone(), sha256, changed_at(&path))).collect();
+            prepared.files = prepared.config().map(|config| files(config)).unwrap_or_default();
             all.push(prepared);
         }
         if all.iter().all(|prepared| prepared.planner.is_err()) {
@@ -139,13 +128,20 @@ impl Prepared {
             let (expected, reason) =
                 (&mut plan.expectations, "the entry uses only the faults of its scenario");
             expected.situations.drain(..).for_each(|name| plan.left_out.add(Kind::Situation, &name, reason));
-            expected
-                .bounds
-                .drain(..)
-                .for_each(|bound| plan.left_out.add(Kind::Bound, &bound.measure, reason));
+            for bound in expected.bounds.drain(..) {
+                plan.left_out.add(Kind::Bound, &bound.measure, reason);
+            }
         }
         Ok((tactic, plan))
     }
+}
+
+fn files(config: &RunConfig) -> Vec<ProgramFile> {
+    let programs = config.program.iter().chain(&config.other_program);
+    let programs = programs.map(|program| (program.path.clone(), Some(program.sha256.clone())));
+    let scripts = config.described.iter().flat_map(systems::DescriptionFile::own_files);
+    let files = programs.chain(scripts.map(|path| (path.clone(), sha256(&path).ok())));
+    files.map(|(path, sha256)| (path.clone(), sha256, changed_at(&path))).collect()
 }
 
 fn changed_at(path: &std::path::Path) -> ChangedAt {

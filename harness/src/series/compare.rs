@@ -7,7 +7,7 @@ use checkers::text::count;
 use serde::Serialize;
 
 use super::suite::Entry;
-use super::tally::Tally;
+use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
 /// The measures that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
@@ -37,11 +37,10 @@ pub(super) struct Row {
 /// The values of the pairs with a seed below `end`, in the order of their seeds.
 fn pairs(tallies: &[Tally], measure: &str, end: u64) -> Vec<(f64, f64)> {
     let [a, b] = tallies else { return Vec::new() };
-    let values = a
-        .samples
-        .range(..end)
-        .filter_map(|(seed, a)| Some((*a.values.get(measure)?, *b.samples.get(seed)?.values.get(measure)?)));
-    values.collect()
+    let pair = |(seed, a): (&u64, &Sample)| {
+        Some((*a.values.get(measure)?, *b.samples.get(seed)?.values.get(measure)?))
+    };
+    a.samples.range(..end).filter_map(pair).collect()
 }
 
 fn differences(pairs: &[(f64, f64)]) -> Vec<f64> {
@@ -103,9 +102,10 @@ pub(super) fn answer(labels: [&str; 2], rows: &[Row]) -> String {
         let avoided = rows.iter().filter(|row| row.is_higher(1 - better)).collect::<Vec<_>>();
         let pairs = avoided.iter().map(|row| row.higher[1 - better]).min()?;
         let all = avoided.iter().map(|row| row.pairs).max()?;
-        let amounts = avoided.iter().map(amount).collect::<Vec<_>>().join(", ");
+        let amounts = avoided.iter().map(amount).collect::<Vec<_>>();
+        let (last, others) = amounts.split_last()?;
         let amounts =
-            amounts.rsplit_once(", ").map_or(amounts.clone(), |(first, last)| format!("{first} and {last}"));
+            if others.is_empty() { last.clone() } else { format!("{} and {last}", others.join(", ")) };
         Some(format!("{} avoided {amounts} in {pairs} of {all} pairs", labels[better]))
     };
     let sentences = [0, 1].into_iter().filter_map(sentence).collect::<Vec<_>>();
@@ -123,7 +123,6 @@ pub(super) fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tally::Sample;
     use super::*;
 
     #[test]

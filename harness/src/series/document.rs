@@ -2,9 +2,9 @@
 
 use checkers::Verdict;
 use checkers::plain::one_line;
-use maud::{DOCTYPE, PreEscaped, html};
+use maud::html;
 
-use crate::report::page::{STYLE, content_security_policy};
+use crate::report::page::frame::{self, table_head};
 
 const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
     .table { overflow-x: auto; } td { font-variant-numeric: tabular-nums; overflow-wrap: normal; } img { max-width: 100%; }";
@@ -20,6 +20,14 @@ pub(super) enum Block {
     Item(String, Vec<String>, Option<String>),
     /// A file beside the report.
     Picture(&'static str),
+}
+
+impl Block {
+    /// A table with these column headings.
+    pub(super) fn table(head: &[&str], mut rows: Vec<(Option<Verdict>, Vec<String>)>) -> Self {
+        rows.insert(0, (None, head.iter().map(ToString::to_string).collect()));
+        Self::Table(rows)
+    }
 }
 
 /// Formats the blocks for the terminal. Paths begin with `directory`.
@@ -63,12 +71,9 @@ pub(super) fn markdown(blocks: &[Block]) -> String {
             let line = |(_, row): &(_, Vec<String>)| {
                 format!("| {} |\n", row.iter().map(|cell| plain(cell)).collect::<Vec<_>>().join(" | "))
             };
-            format!(
-                "{}|{}\n{}",
-                line(&rows[0]),
-                "---|".repeat(rows[0].1.len()),
-                rows[1..].iter().map(line).collect::<String>()
-            )
+            let (rule, body) =
+                ("---|".repeat(rows[0].1.len()), rows[1..].iter().map(line).collect::<String>());
+            format!("{}|{rule}\n{body}", line(&rows[0]))
         }
         Block::Item(name, lines, example) => {
             let lines = lines
@@ -83,38 +88,24 @@ pub(super) fn markdown(blocks: &[Block]) -> String {
 }
 
 pub(super) fn page(title: &str, blocks: &[Block]) -> String {
-    let style = format!("{STYLE}{PAGE_STYLE}");
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta http-equiv="Content-Security-Policy" content={ (content_security_policy("", &[&style])) "; img-src 'self' file:" };
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                meta name="color-scheme" content="light dark";
-                title { (title) }
-                style { (PreEscaped(&style)) }
-            }
-            body { p.note { (title) } @for block in blocks { @match block {
-                Block::Title(verdict, text) => h1 class=(verdict) { span.verdict { (verdict) } " " (one_line(text)) },
-                Block::Heading(text) => h2 { (one_line(text)) },
-                Block::Text(text) => p { (one_line(text)) },
-                Block::Table(rows) => div.table { table {
-                    thead { tr { @for cell in &rows[0].1 { th scope="col" { (one_line(cell)) } } } }
-                    tbody { @for (verdict, row) in &rows[1..] { tr class=[verdict] {
-                        @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
-                    } } }
-                } },
-                Block::Item(name, lines, example) => {
-                    h3 { (one_line(name)) }
-                    ul {
-                        @for line in lines { li { (one_line(line)) } }
-                        @if let Some(path) = example { li { a href={ (path) "/report.html" } { "report of an example" } } }
-                    }
-                },
-                Block::Picture(file) => p { img src=(file) alt="Leaders over time"; },
+    let body = html! { p.note { (title) } @for block in blocks { @match block {
+        Block::Title(verdict, text) => h1 class=(verdict) { span.verdict { (verdict) } " " (one_line(text)) },
+        Block::Heading(text) => h2 { (one_line(text)) },
+        Block::Text(text) => p { (one_line(text)) },
+        Block::Table(rows) => div.table { table {
+            (table_head(&rows[0].1))
+            tbody { @for (verdict, row) in &rows[1..] { tr class=[verdict] {
+                @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
             } } }
-        }
-    };
-    page.into_string()
+        } },
+        Block::Item(name, lines, example) => {
+            h3 { (one_line(name)) }
+            ul {
+                @for line in lines { li { (one_line(line)) } }
+                @if let Some(path) = example { li { a href={ (path) "/report.html" } { "report of an example" } } }
+            }
+        },
+        Block::Picture(file) => p { img src=(file) alt="Leaders over time"; },
+    } } };
+    frame::page(title, PAGE_STYLE, "", &body)
 }

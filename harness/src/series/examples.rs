@@ -1,11 +1,12 @@
 //! One small example of each signature, with the logs of the nodes around the failure. Examples of new violations are
 //! repeated, to measure how often they fail, and shrunk, as far as the budget allows.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::{Budget, CHECKERS, Timeline, Verdict};
+use checkers::{Budget, CHECKERS, Timeline};
 
 use super::history::Night;
 use super::journal::Line;
@@ -17,7 +18,7 @@ use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::reproduce::replay::{Repetition, replay};
 use crate::reproduce::saved;
-use crate::reproduce::shrink::{Effort, shrink};
+use crate::reproduce::shrink::{Effort, shrink, simulated};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::{Found, found};
 use crate::results::judgement::Judgement;
@@ -40,8 +41,12 @@ pub(super) fn exists(series: &Path, signature: &Signature) -> bool {
     series.join(path(signature)).join("findings.json").exists()
 }
 
-pub(super) fn is_violation(group: &Group) -> bool {
-    group.verdict == Verdict::Invalid
+/// Copies the example of a signature from the first shard that has one, unless the series has one already.
+pub(super) fn gather(shards: &[PathBuf], signature: &Signature, series: &Path) -> Result<()> {
+    let shard = shards.iter().find(|shard| !exists(series, signature) && exists(shard, signature));
+    shard.map_or(Ok(()), |shard| {
+        copy(&RunDir::open(&shard.join(path(signature)))?, &series.join(path(signature)))
+    })
 }
 
 /// Copies the files that are needed to judge a run, its logs around the failure, and its smallest plan.
@@ -50,23 +55,19 @@ pub(super) fn copy(run: &RunDir, place: &Path) -> Result<()> {
     let Judgement { findings, diagnosis, .. } = judge_run(run)?;
     let (_, until_ms) = Timeline::new(&evidence, &findings, &[], diagnosis.as_ref(), 1).focus;
     let until_ns = evidence.history.header().origin_ns + (until_ms * 1e6) as u64;
-    let nodes = run.node_ids(&run.read_plan()?).into_iter().map(|node| run.node(node));
-    let logs = nodes.flat_map(|node| ["stdout.log", "stderr.log", "client.log"].map(|name| node.join(name)));
+    let logs = run.read_plan()?.node_ids().into_iter().flat_map(|node| run.logs(node));
     // A shard from an untrusted source could contain links to any file of the user.
     let is_own = |file: &PathBuf| file.is_file() && file.canonicalize().is_ok_and(|real| real == *file);
     let smallest = run.path().join(SMALLEST);
     for from in logs.chain([run.log(), smallest.clone()]).filter(is_own) {
         let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
-        let copy = |()| {
-            if from == smallest {
-                fs::copy(&from, &to).map(drop)
-            } else {
-                logs::copy_around(&from, &to, until_ns)
-            }
+        let created = fs::create_dir_all(to.parent().unwrap_or(place));
+        let copied = if from == smallest {
+            fs::copy(&from, &to).map(drop)
+        } else {
+            logs::copy_around(&from, &to, until_ns)
         };
-        fs::create_dir_all(to.parent().unwrap_or(place))
-            .and_then(copy)
-            .map_err(|error| Error::io("copy", &from, &error))?;
+        created.and(copied).map_err(|error| Error::io("copy", &from, &error))?;
     }
     // This comes last, because the report of the copy shows the logs.
     saved::copy(run, place)
@@ -76,26 +77,25 @@ pub(super) fn copy(run: &RunDir, place: &Path) -> Result<()> {
 pub(super) fn investigate(runner: &Runner<'_>, earlier: &[Night]) -> Result<()> {
     let Some(budget_s) = runner.budget.map(|budget| budget.as_secs_f64()) else { return Ok(()) };
     let tallies = runner.state().tallies.clone();
-    let groups = tallies
-        .iter()
-        .enumerate()
-        .flat_map(|(case, tally)| tally.failures.iter().map(move |group| (case, group)));
-    let is_new = |group: &Group| {
-        earlier.iter().flat_map(|night| &night.failures).all(|known| known.signature != group.signature)
+    let is_new = |group: &&Group| {
+        let mut known = earlier.iter().flat_map(|night| &night.failures);
+        group.is_violation() && known.all(|known| known.signature != group.signature)
     };
-    let mut new = groups.filter(|(_, group)| is_violation(group) && is_new(group)).collect::<Vec<_>>();
-    new.sort_by_key(|(_, group)| &group.signature);
-    new.dedup_by_key(|(_, group)| group.signature.clone());
+    // Each signature is investigated in the first case that has it.
+    let mut new = BTreeMap::new();
+    for (case, tally) in tallies.iter().enumerate().rev() {
+        new.extend(tally.failures.iter().filter(is_new).map(|group| (&group.signature, case)));
+    }
     let end_s = budget_s.min(runner.elapsed_s() + budget_s * SHARE);
     let results = runner.journal.directory.join("repetitions");
-    for (nth, (case, group)) in new.iter().enumerate().take_while(|_| !is_interrupted()) {
+    for (nth, (&signature, case)) in new.iter().enumerate().take_while(|_| !is_interrupted()) {
         let time = Duration::from_secs_f64((end_s - runner.elapsed_s()).max(0.0) / (new.len() - nth) as f64);
-        match repeat(runner, *case, &group.signature, &results, time) {
+        match repeat(runner, *case, signature, &results, time) {
             Ok(remarks) => remarks
                 .into_iter()
-                .try_for_each(|text| runner.journal.append(&Line::Example(group.signature.clone(), text)))?,
+                .try_for_each(|text| runner.journal.append(&Line::Example(signature.clone(), text)))?,
             // The example itself is worth more than its repetitions.
-            Err(error) => print_progress(&format!("warning  {}: {}", group.signature, error.message)),
+            Err(error) => print_progress(&format!("warning  {signature}: {}", error.message)),
         }
         let _ = fs::remove_dir_all(&results);
     }
@@ -116,7 +116,7 @@ fn repeat(
         plan.write(&failed.path().join(SMALLEST)).map(|()| format!("{SMALLEST}: {}", plan.summary()))
     };
     if plan.simulation.is_some() {
-        return Ok(vec![keep(&crate::reproduce::simulated::shrink(&plan, &signature.checker, deadline))?]);
+        return Ok(vec![keep(&simulated::shrink(&plan, &signature.checker, deadline))?]);
     }
     let (jobs, run_time) =
         (pool::cores() as u32, Duration::from_millis(plan.time_limit_ms) + Duration::from_secs(5));
@@ -129,15 +129,13 @@ fn repeat(
         child::Runner { results: results.to_owned(), tun: series.options.tun.clone(), keep_going: false };
     let hits =
         replay(&failed, &plan, &runner, Repetition { times: REPETITIONS, jobs, as_planned: false })?.hits();
-    let (mut remarks, left) = (
-        vec![format!("recurred in {hits} of {REPETITIONS} replays")],
-        deadline.saturating_duration_since(Instant::now()),
-    );
+    let mut remarks = vec![format!("recurred in {hits} of {REPETITIONS} replays")];
+    let left = deadline.saturating_duration_since(Instant::now());
     // A search shorter than a few runs finds nothing.
     if hits > 0 && left > run_time * 4 {
         let effort = Effort { tries: 4, jobs, confirmations: 1, budget: left - run_time };
         let shrunk = shrink(&failed, &plan, &results.join("shrink"), &runner, effort)
-            .and_then(|shrunk| keep(&shrunk.plan));
+            .and_then(|shrunk| keep(shrunk.plan()));
         remarks.push(shrunk.unwrap_or_else(|error| format!("not shrunk: {}", error.message)));
     }
     Ok(remarks)
@@ -146,23 +144,16 @@ fn repeat(
 /// Checks the saved failures in a directory again. Returns those for which this version has other findings.
 pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
     let mut changed = Vec::new();
-    let places = fs::read_dir(directory).map_err(|error| Error::io("read", directory, &error))?;
-    let places = places
-        .flatten()
-        .map(|place| place.path())
-        .filter(|place| place.join("plan.json").is_file())
-        .collect::<Vec<_>>();
+    let places = saved::all(directory)?;
     changed.extend(places.is_empty().then(|| format!("{} contains no saved failure", directory.display())));
     for place in places {
         let findings =
             checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
-        let current = Found { verdict: checkers::verdict(&findings), findings, not_checked: Vec::new() };
+        let current = Found { verdict: checkers::verdict(&findings), findings };
         let [then, now] = [found(&place)?, current].map(|found| found.failed_checkers().join(", "));
-        changed.extend(
-            (then != now)
-                .then(|| format!("{}: found by {then} when it was saved, now by {now}", place.display())),
-        );
+        if then != now {
+            changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));
+        }
     }
-    changed.sort();
     Ok(changed)
 }

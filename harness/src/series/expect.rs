@@ -78,6 +78,21 @@ impl Expect {
         is_of_kind(finding, &self.violations) || is_of_kind(finding, &self.allowed)
     }
 
+    /// An unknown finding for the first of these measures that is below its minimum.
+    pub(super) fn too_low(&self, values: &BTreeMap<String, f64>) -> Option<Finding> {
+        self.at_least.iter().find_map(|(name, least)| {
+            let value = match values.get(name) {
+                Some(value) if *value >= *least as f64 => return None,
+                Some(value) => format!("{value:.0}"),
+                None => "not measured".to_owned(),
+            };
+            Some(Finding {
+                checker: "expect".to_owned(),
+                ..Finding::limit(format!("{name} was {value}, less than {least}"))
+            })
+        })
+    }
+
     /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
     pub(super) fn fits(&self, evidence: &Evidence, run: Option<&RunDir>) -> bool {
         let injections = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
@@ -89,11 +104,8 @@ impl Expect {
             _ => None,
         });
         let has_logged = |text: &String| {
-            let mut logs = evidence
-                .expectations
-                .nodes
-                .iter()
-                .filter_map(|&node| std::fs::read(run?.node(node).join("stderr.log")).ok());
+            let nodes = evidence.expectations.nodes.iter();
+            let mut logs = nodes.filter_map(|&node| std::fs::read(run?.node(node).join("stderr.log")).ok());
             logs.any(|log| String::from_utf8_lossy(&log).contains(text))
         };
         let is_listed = |fault: &String| self.faults.iter().any(|start| fault.starts_with(start));

@@ -34,9 +34,7 @@ impl Night {
         for (case, runs) in &self.runs {
             night.runs.entry(case.clone()).and_modify(|most| *most = *runs.max(most)).or_insert(*runs);
         }
-        let written =
-            fs::create_dir_all(history).and_then(|()| file::replace(&path, super::json(&night).as_bytes()));
-        written.map_err(|error| Error::io("write", &path, &error))
+        crate::os::write(&path, &super::json(&night))
     }
 }
 
@@ -120,17 +118,12 @@ pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
                 clean: 0,
                 group: group.clone(),
             });
-            let had = |case: &String| {
-                nights[..nth]
-                    .iter()
-                    .flat_map(|night| &night.failures)
-                    .any(|known| known.signature == group.signature && known.cases.contains_key(case))
+            let earlier = || nights[..nth].iter().flat_map(|night| &night.failures);
+            let had = |case| {
+                earlier().any(|known| known.signature == group.signature && known.cases.contains_key(case))
             };
-            row.state = if row.state == State::Gone || !group.cases.keys().all(had) {
-                State::New
-            } else {
-                State::Known
-            };
+            let is_known = row.state != State::Gone && group.cases.keys().all(had);
+            row.state = if is_known { State::Known } else { State::New };
             row.failures += failures;
             row.runs += row.clean + runs_of(night, group);
             row.clean = 0;

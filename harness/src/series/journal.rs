@@ -12,8 +12,7 @@ use systems::names::is_plain_name;
 
 use super::suite::{Entry, cases, within};
 use super::tally::Tally;
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
 use crate::results::signature::Signature;
@@ -123,14 +122,10 @@ impl Journal {
                 // If this attempt is killed, no earlier end may stand for it.
                 journal.append(&Line::End(End { is_interrupted: true, ..End::default() }))?;
                 super::report::FILES.iter().for_each(|name| drop(fs::remove_file(directory.join(name))));
-                let done = lines
-                    .into_iter()
-                    .filter_map(|line| if let Line::Work(record) = line { Some(*record) } else { None });
-                let done = done.collect::<Vec<_>>();
-                print_progress(&format!(
-                    "continuing after {} runs",
-                    done.iter().map(|record| record.tally.runs).sum::<u64>()
-                ));
+                let work = |line| if let Line::Work(record) = line { Some(*record) } else { None };
+                let done = lines.into_iter().filter_map(work).collect::<Vec<_>>();
+                let runs = done.iter().map(|record| record.tally.runs).sum::<u64>();
+                print_progress(&format!("continuing after {runs} runs"));
                 return Ok((journal, done));
             }
         };

@@ -26,12 +26,6 @@ mod work;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use systems::program::{sha256, sha256_of};
-
-use crate::error::Error;
-use crate::error::Result;
-use crate::run::child::cancel_on_signals;
-use crate::report::print_progress;
 use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
@@ -39,7 +33,12 @@ use journal::{Header, Journal, Line};
 pub(crate) use report::Finished;
 use runner::Runner;
 use suite::Suite;
-pub(crate) use summary::{FailOn, Judging};
+pub(crate) use summary::Judging;
+use systems::program::{sha256, sha256_of};
+
+use crate::error::{Error, Result};
+use crate::report::print_progress;
+use crate::run::child::cancel_on_signals;
 
 /// The budget of a suite with an entry that has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
@@ -67,7 +66,7 @@ pub(crate) struct Options {
 ///
 /// # Errors
 ///
-/// Fails if an entry is invalid or a file cannot be written. Trouble with a single run is part of the result.
+/// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
 pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
     let is_open = suite.entries.iter().any(|entry| entry.runs.is_none());
     let (budget, began) = (options.budget.or(is_open.then_some(BUDGET)), Instant::now());
@@ -106,12 +105,8 @@ pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
         }
         examples::investigate(&runner, &earlier)?;
         journal.append(&Line::End(end))?;
-        return report::write(
-            std::slice::from_ref(&directory),
-            Some(&directory),
-            &options.results,
-            &options.judging,
-        );
+        let shards = std::slice::from_ref(&directory);
+        return report::write(shards, Some(&directory), &options.results, &options.judging);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
 }

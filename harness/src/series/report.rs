@@ -1,29 +1,28 @@
 //! The reports of a series. All forms are made from its [`Summary`].
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use checkers::Verdict;
 use checkers::picture::{self, Panel, Strip};
 use checkers::plain::one_line;
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
-use systems::file;
+use checkers::text::count;
+use maud::html;
 
-use super::compare::{answer, number};
+use super::compare::{self, answer, number};
 use super::document::{self, Block};
-use super::history::State;
+use super::history::{Row, State};
 use super::journal::Shard;
 use super::summary::{CaseResult, Judging, Outcome, Summary};
 use super::tally::{Group, Kind, Sample, Tally};
 use super::{examples, work};
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::report::statistics::{Estimate, median, rate};
 use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
-use checkers::text::count;
+use crate::spec::left_out::LeftOut;
 
 pub(super) const FILES: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 const PICTURE: &str = "leaders.svg";
@@ -52,21 +51,13 @@ pub(super) fn write(
     let mut summary = Summary::of(shards, own.is_none(), results, judging)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
-    fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
-    let mut remarks = Vec::new();
-    let groups =
-        summary.cases.iter().flat_map(|case| case.tally.failures.iter().chain(&case.tally.tolerated));
-    for Group { signature, .. } in groups.filter(|group| !examples::exists(directory, &group.signature)) {
-        if let Some(shard) = shards.iter().find(|shard| examples::exists(shard, signature)) {
-            let path = examples::path(signature);
-            let copied =
-                RunDir::open(&shard.join(&path)).and_then(|run| examples::copy(&run, &directory.join(path)));
-            remarks.extend(
-                copied.err().map(|error| (signature.clone(), format!("no example: {}", error.message))),
-            );
+    for case in &summary.cases {
+        for Group { signature, .. } in case.tally.failures.iter().chain(&case.tally.tolerated) {
+            if let Err(error) = examples::gather(shards, signature, directory) {
+                summary.remarks.push((signature.clone(), format!("no example: {}", error.message)));
+            }
         }
     }
-    summary.remarks.extend(remarks);
     let (drawn, mut blocks) = (draw(&summary), blocks(&summary, directory));
     blocks.extend(drawn.as_ref().map(|_| Block::Picture(PICTURE)));
     let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
@@ -78,20 +69,12 @@ pub(super) fn write(
     }
     text += &format!("  report   {shown}/index.html\n");
     blocks.extend(tested(&summary, false).into_iter().chain(trend(&summary)));
-    let title = format!(
-        "{} {}{}",
-        header.suite,
-        header.label,
-        if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) }
-    );
-    let junit = junit(&summary)
-        .to_string()
-        .map_err(|error| Error::harness(format!("failed to write junit.xml: {error}")))?;
-    let texts =
-        [document::markdown(&blocks), junit, document::page(&title, &blocks), super::json(&summary) + "\n"];
+    let shard =
+        if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) };
+    let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
+    let texts = [document::markdown(&blocks), junit(&summary), page, super::json(&summary) + "\n"];
     for (name, text) in FILES.into_iter().zip(&texts).chain(drawn.iter().map(|svg| (PICTURE, svg))) {
-        let path = directory.join(name);
-        file::replace(&path, text.as_bytes()).map_err(|error| Error::io("write", &path, &error))?;
+        crate::os::write(&directory.join(name), text)?;
     }
     // The failures of a single shard would hide those of the others.
     if let Some(night) =
@@ -116,8 +99,13 @@ impl Summary {
 
     /// The answer of an entry that is a comparison.
     fn answer(&self, entry: usize) -> Option<String> {
-        let (rows, cases) = (self.comparisons.get(&self.header.entries[entry].name)?, self.cases_of(entry));
-        Some(answer([0, 1].map(|side| cases[side].label()), rows))
+        let rows = self.comparisons.get(&self.header.entries[entry].name)?;
+        Some(answer(self.labels(entry), rows))
+    }
+
+    /// The names of the two cases of a comparison.
+    fn labels(&self, entry: usize) -> [&str; 2] {
+        [0, 1].map(|side| self.cases_of(entry)[side].label())
     }
 
     fn headline(&self) -> String {
@@ -179,7 +167,7 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
 
 fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
     let mut blocks = vec![Block::Title(summary.verdict, summary.headline())];
-    blocks.extend(summary.trouble.iter().map(|trouble| Block::Text(format!("trouble: {trouble}"))));
+    blocks.extend(summary.trouble.iter().map(|trouble| Block::Text(format!("error: {trouble}"))));
     let mut section = |title: &str, items: Vec<Block>| {
         blocks.extend((!items.is_empty()).then(|| Block::Heading(title.to_owned())));
         blocks.extend(items);
@@ -189,40 +177,27 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
         lines.insert(0, group.summary.clone());
         for (name, seed) in seeds.iter().take(1) {
             let options = summary.cases.iter().find(|result| result.name == *name && !result.case.is_guided);
-            lines.push(format!(
-                "seed {seed} of {name}{}",
-                options
-                    .map(|result| format!(": harness test {} --seed {seed}", result.options))
-                    .unwrap_or_default()
-            ));
+            let command = options.map(|result| format!(": harness test {} --seed {seed}", result.options));
+            lines.push(format!("seed {seed} of {name}{}", command.unwrap_or_default()));
         }
-        lines.extend(
-            summary.remarks.iter().filter(|(known, _)| known == signature).map(|(_, remark)| remark.clone()),
-        );
+        let remarks = summary.remarks.iter().filter(|(known, _)| known == signature);
+        lines.extend(remarks.map(|(_, remark)| remark.clone()));
         let example =
             examples::exists(directory, signature).then(|| examples::path(signature).display().to_string());
         Block::Item(format!("{}: {signature}", group.verdict), lines, example)
     };
     let new = if summary.header.night().is_some() { "New failures" } else { "Failures" };
     for (title, state) in [(new, State::New), ("Known failures", State::Known), ("Gone", State::Gone)] {
-        let rows = summary
-            .failures
-            .iter()
-            .filter(|row| row.state == state && (row.is_news || state == State::Known));
-        let items = rows.map(|row| {
-            let share = rate(row.failures.min(row.runs) as usize, row.runs as usize);
-            let share = share
-                .map(|share| format!(" ({:.1} % to {:.1} %)", share.low * 100.0, share.high * 100.0))
-                .unwrap_or_default();
-            let seen = summary
-                .header
-                .night()
-                .map(|_| format!(", first on {}, last on {}", row.first, row.last))
-                .unwrap_or_default();
-            item(
-                &row.group,
-                vec![format!("in {} of {}{share}{seen}", row.failures, count(row.runs as usize, "run"))],
-            )
+        let is_shown = |row: &&Row| row.state == state && (row.is_news || state == State::Known);
+        let items = summary.failures.iter().filter(is_shown).map(|row| {
+            let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
+            if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
+                line += &format!(" ({:.1} % to {:.1} %)", share.low * 100.0, share.high * 100.0);
+            }
+            if summary.header.night().is_some() {
+                line += &format!(", first on {}, last on {}", row.first, row.last);
+            }
+            item(&row.group, vec![line])
         });
         section(title, items.collect());
     }
@@ -239,43 +214,12 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
     let runs =
         |group: &Group| vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))];
     section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
-    section("Cases", table(summary));
+    section("Cases", vec![case_table(summary)]);
     for (position, entry) in summary.header.entries.iter().enumerate() {
-        let (Some(rows), Some(answer), cases) =
-            (summary.comparisons.get(&entry.name), summary.answer(position), summary.cases_of(position))
-        else {
-            continue;
-        };
-        let head = [
-            "measure",
-            cases[0].label(),
-            cases[1].label(),
-            "second − first, within pairs",
-            "first higher",
-            "second higher",
-            "difference",
-        ];
-        let rows = rows.iter().map(|row| {
-            let test =
-                row.differs.map_or("not tested", |differs| if differs { "significant" } else { "undecided" });
-            let [first, second] = row.higher.map(|pairs| format!("{pairs}/{}", row.pairs));
-            (
-                None,
-                vec![
-                    row.measure.clone(),
-                    interval(row.a),
-                    interval(row.b),
-                    interval(row.difference),
-                    first,
-                    second,
-                    test.to_owned(),
-                ],
-            )
-        });
-        section(
-            &format!("{}: {answer}", entry.name),
-            vec![Block::Table([(None, head.map(str::to_owned).into())].into_iter().chain(rows).collect())],
-        );
+        if let Some(answer) = summary.answer(position) {
+            let table = comparison_table(summary.labels(position), &summary.comparisons[&entry.name]);
+            section(&format!("{}: {answer}", entry.name), vec![table]);
+        }
     }
     if summary.header.entries.iter().any(super::suite::Entry::is_measured) {
         let note = "Measures are medians, with their 95 % confidence interval, or their range in fewer than 6 runs; see `harness list measures`.";
@@ -284,53 +228,45 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
     blocks
 }
 
-fn table(summary: &Summary) -> Vec<Block> {
-    let mut measures = Vec::<&String>::new();
-    for measure in summary
-        .header
-        .entries
-        .iter()
-        .filter(|entry| entry.compare.is_empty())
-        .flat_map(|entry| &entry.measures)
-    {
+fn comparison_table([a, b]: [&str; 2], rows: &[compare::Row]) -> Block {
+    let row = |row: &compare::Row| {
+        let test =
+            row.differs.map_or("not tested", |differs| if differs { "significant" } else { "undecided" });
+        let mut cells = vec![row.measure.clone(), interval(row.a), interval(row.b), interval(row.difference)];
+        cells.extend(row.higher.map(|pairs| format!("{pairs}/{}", row.pairs)));
+        cells.push(test.to_owned());
+        (None, cells)
+    };
+    let head =
+        ["measure", a, b, "second − first, within pairs", "first higher", "second higher", "difference"];
+    Block::table(&head, rows.iter().map(row).collect())
+}
+
+/// One row per case, with the medians of the measures that no comparison shows.
+fn case_table(summary: &Summary) -> Block {
+    let mut measures = Vec::<&str>::new();
+    let uncompared = summary.header.entries.iter().filter(|entry| entry.compare.is_empty());
+    for measure in uncompared.flat_map(|entry| &entry.measures).map(String::as_str) {
         measures.extend((!measures.contains(&measure)).then_some(measure));
     }
-    let head = ["case", "result", "runs", "valid", "invalid", "unknown"]
-        .map(str::to_owned)
-        .into_iter()
-        .chain(measures.iter().copied().cloned());
-    let rows = summary.cases.iter().map(|case| {
-        let (Tally { runs, invalid, unknown, samples, failures, tolerated, .. }, (verdict, result)) =
-            (&case.tally, case.result());
-        let counts =
-            [*runs, runs.saturating_sub(invalid + unknown), *invalid, *unknown].map(|runs| runs.to_string());
-        let medians = measures.iter().map(|measure| {
-            let values = samples
-                .values()
-                .filter_map(|sample| sample.values.get(*measure).copied())
-                .collect::<Vec<_>>();
-            median(&values).map_or("–".to_owned(), interval)
-        });
-        let mut by = failures
-            .iter()
-            .chain(tolerated)
-            .filter(|group| examples::is_violation(group))
-            .map(|group| &*group.signature.checker)
-            .collect::<Vec<_>>();
-        by.dedup();
-        (
-            verdict,
-            [case.name.clone(), result]
-                .into_iter()
-                .chain(counts)
-                .chain(medians)
-                .chain([by.join(", ")])
-                .collect(),
-        )
-    });
-    vec![Block::Table(
-        [(None, head.chain(["violations".to_owned()]).collect())].into_iter().chain(rows).collect(),
-    )]
+    let row = |case: &CaseResult| {
+        let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
+        let (verdict, result) = case.result();
+        let mut cells = vec![case.name.clone(), result];
+        cells.extend([runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string));
+        for &measure in &measures {
+            let values = samples.values().filter_map(|sample| sample.values.get(measure).copied());
+            cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
+        }
+        let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
+        let mut checkers = violations.map(|group| &*group.signature.checker).collect::<Vec<_>>();
+        checkers.dedup();
+        cells.push(checkers.join(", "));
+        (verdict, cells)
+    };
+    let head =
+        [&["case", "result", "runs", "valid", "invalid", "unknown"], &*measures, &["violations"]].concat();
+    Block::table(&head, summary.cases.iter().map(row).collect())
 }
 
 /// What each case has tested and what not, or the sum of all cases.
@@ -339,13 +275,11 @@ fn tested(summary: &Summary, is_brief: bool) -> Vec<Block> {
         summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.first_errors.is_empty());
     let mut blocks = vec![Block::Heading("What was tested".to_owned())];
     if is_brief {
-        let (mut sum, mut left_out) = (Tally::default(), crate::spec::left_out::LeftOut::default());
+        let (mut sum, mut left_out) = (Tally::default(), LeftOut::default());
         cases.clone().flat_map(|case| &case.tally.left_out).for_each(|own| left_out.extend(own));
         cases.for_each(|case| sum.add(case.tally.clone()));
-        let lines = details(
-            &Tally { left_out: Some(left_out), ..sum },
-            summary.cases.iter().any(|result| result.case.spec.simulated),
-        );
+        let is_simulated = summary.cases.iter().any(|result| result.case.spec.simulated);
+        let lines = details(&Tally { left_out: Some(left_out), ..sum }, is_simulated);
         blocks.push(Block::Item("all cases together; the report has each one".to_owned(), lines, None));
     } else {
         let lines = |case: &CaseResult| {
@@ -360,101 +294,65 @@ fn tested(summary: &Summary, is_brief: bool) -> Vec<Block> {
 fn details(tally: &Tally, is_simulated: bool) -> Vec<String> {
     let items = |kind| tally.covered.0.get(&kind).into_iter().flatten();
     let counts = |kind| {
-        items(kind)
-            .filter(|(_, times)| **times > 0)
-            .map(|(name, times)| format!("{name} {times}"))
-            .collect::<Vec<_>>()
-            .join(", ")
+        let covered = items(kind).filter(|(_, times)| **times > 0);
+        covered.map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ")
     };
-    let never =
-        items(Kind::Faults).filter(|(_, times)| **times == 0).map(|(name, _)| &**name).collect::<Vec<_>>();
-    let sample = if is_simulated && tally.runs > work::OBSERVED_RUNS {
-        format!(" (simulated: of the first {})", work::OBSERVED_RUNS)
-    } else {
-        String::new()
+    let mut lines = Vec::new();
+    let mut add = |label: &str, text: &str| {
+        lines.extend((!text.is_empty()).then(|| format!("{label}: {}", one_line(text))));
     };
-    let lines = [
-        (
-            "Installed faults",
-            Some(counts(Kind::Faults)).filter(|text| !text.is_empty()).unwrap_or("none".to_owned()),
-        ),
-        ("Planned, but never installed", never.join(", ")),
-        ("Leader changes", tally.leader_changes.to_string()),
-        ("Runs by tactic", counts(Kind::Tactics)),
-        ("Runs by workload", counts(Kind::Workloads)),
-        (&format!("Runs by situation{sample}"), counts(Kind::Situations)),
-        ("Runs that have not checked", counts(Kind::NotChecked)),
-    ];
-    let left_out =
-        tally.left_out.iter().flat_map(crate::spec::left_out::LeftOut::lines).map(|line| ("Left out", line));
-    let lines = lines
-        .into_iter()
-        .chain(left_out)
-        .chain(tally.first_errors.iter().map(|error| ("Attempted twice", error.clone())));
+    let installed = counts(Kind::Faults);
+    add("Installed faults", if installed.is_empty() { "none" } else { &installed });
+    let never = items(Kind::Faults).filter(|(_, times)| **times == 0).map(|(name, _)| &**name);
+    add("Planned, but never installed", &never.collect::<Vec<_>>().join(", "));
+    add("Leader changes", &tally.leader_changes.to_string());
+    add("Runs by tactic", &counts(Kind::Tactics));
+    add("Runs by workload", &counts(Kind::Workloads));
+    let sample = (is_simulated && tally.runs > work::OBSERVED_RUNS)
+        .then(|| format!(" (simulated: of the first {})", work::OBSERVED_RUNS));
+    add(&format!("Runs by situation{}", sample.unwrap_or_default()), &counts(Kind::Situations));
+    add("Runs that have not checked", &counts(Kind::NotChecked));
+    tally.left_out.iter().flat_map(LeftOut::lines).for_each(|line| add("Left out", &line));
+    tally.first_errors.iter().for_each(|error| add("Attempted twice", error));
     lines
-        .filter(|(_, text)| !text.is_empty())
-        .map(|(label, text)| format!("{label}: {}", one_line(&text)))
-        .collect()
 }
 
 fn trend(Summary { nights, .. }: &Summary) -> Vec<Block> {
     let rows = nights.iter().rev().take(NIGHTS_MAX).map(|night| {
-        let violations = night.failures.iter().filter(|group| examples::is_violation(group)).count();
+        let violations = night.failures.iter().filter(|group| group.is_violation()).count();
         let counts =
             [night.runs.values().sum::<u64>() as usize, violations, night.failures.len() - violations];
         (None, [night.night.clone()].into_iter().chain(counts.map(|count| count.to_string())).collect())
     });
-    let head = (
-        None,
-        ["night", "runs", "different violations", "different unknown results"].map(str::to_owned).into(),
-    );
-    let blocks =
-        vec![Block::Heading("Nights".to_owned()), Block::Table([head].into_iter().chain(rows).collect())];
-    if nights.len() > 1 { blocks } else { Vec::new() }
+    let table =
+        Block::table(&["night", "runs", "different violations", "different unknown results"], rows.collect());
+    if nights.len() > 1 { vec![Block::Heading("Nights".to_owned()), table] } else { Vec::new() }
 }
 
-/// One test case per case. The names are the same every night, so that CI servers can show a history.
-fn junit(summary: &Summary) -> Report {
-    let mut suite = TestSuite::new(&*summary.header.suite);
-    let mut add = |name: &str,
-                   failure: Option<(NonSuccessKind, Vec<String>)>,
-                   tally: &Tally,
-                   is_simulated| {
-        let status = failure.map_or_else(TestCaseStatus::success, |(kind, lines)| {
-            let mut status = TestCaseStatus::non_success(kind);
-            status.set_message(lines.first().cloned().unwrap_or_default()).set_description(lines.join("\n"));
-            status
-        });
-        let mut case = TestCase::new(name, status);
-        case.set_classname(&*summary.header.suite)
-            .set_time(Duration::try_from_secs_f64(tally.seconds).unwrap_or_default());
-        case.set_system_out(details(tally, is_simulated).join("\n"));
-        suite.add_test_case(case);
-    };
-    for case in summary.cases.iter().filter(|case| case.outcome != Outcome::Open) {
-        let failures =
-            case.tally.failures.iter().map(|group| format!("{}: {}", group.signature, group.summary));
-        let failure = match case.result() {
-            (Some(Verdict::Invalid), _) => Some((NonSuccessKind::Failure, failures.collect())),
-            (Some(Verdict::Unknown), result) => Some((
-                NonSuccessKind::Error,
-                [result].into_iter().chain(failures).chain(case.expectation(summary)).collect(),
-            )),
-            _ => None,
-        };
-        add(&case.name, failure, &case.tally, case.case.spec.simulated);
-    }
-    for (nth, trouble) in summary.trouble.iter().enumerate() {
-        add(
-            &format!("trouble {}", nth + 1),
-            Some((NonSuccessKind::Error, vec![trouble.clone()])),
-            &Tally::default(),
-            false,
-        );
-    }
-    let mut report = Report::new("harness");
-    report.add_test_suite(suite);
-    report
+/// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
+fn junit(summary: &Summary) -> String {
+    let suite = &summary.header.suite;
+    let cases = summary.cases.iter().filter(|case| case.outcome != Outcome::Open).collect::<Vec<_>>();
+    let with = |verdict| cases.iter().filter(|case| case.result().0 == Some(verdict)).count();
+    let (tests, errors) =
+        (cases.len() + summary.trouble.len(), with(Verdict::Unknown) + summary.trouble.len());
+    // XML does not allow control characters.
+    let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
+    let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(Verdict::Invalid)) errors=(errors) {
+        @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
+            @let failures = case.tally.failures.iter().map(|group| format!("{}: {}", group.signature, group.summary)).collect::<Vec<_>>();
+            @match case.result() {
+                (Some(Verdict::Invalid), _) => failure message=(text(&failures[..1])) { (text(&failures)) },
+                (Some(Verdict::Unknown), result) => error message=(result) { (text(&[failures, case.expectation(summary)].concat())) },
+                (Some(Verdict::Valid) | None, _) => {},
+            }
+            system-out { (text(&details(&case.tally, case.case.spec.simulated))) }
+        } }
+        @for (nth, message) in summary.trouble.iter().enumerate() {
+            testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }
+        }
+    } } };
+    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", xml.into_string())
 }
 
 /// Draws the leaders over time in a typical run of each case that measures the time without a leader. The cases of a
@@ -463,37 +361,30 @@ fn draw(summary: &Summary) -> Option<String> {
     const MEASURE: &str = "leaderless_ms";
     let value = |sample: &Sample, measure: &str| sample.values.get(measure).copied();
     let typical = |case: &CaseResult| {
-        let mut seeds = case
-            .tally
-            .samples
-            .iter()
+        let samples = case.tally.samples.iter();
+        let seeds = samples
             .filter_map(|(seed, sample)| Some((value(sample, MEASURE)? as u64, *seed)))
-            .collect::<Vec<_>>();
-        seeds.sort_unstable();
-        seeds.get(seeds.len() / 2).map(|(_, seed)| *seed)
+            .collect::<BTreeSet<_>>();
+        seeds.iter().nth(seeds.len() / 2).map(|(_, seed)| *seed)
     };
-    let entries = summary
-        .header
-        .entries
-        .iter()
-        .enumerate()
-        .filter(|(_, entry)| entry.measures.iter().any(|name| name == MEASURE));
-    let entries = entries.map(|(position, entry)| {
+    let mut entries = Vec::new();
+    for (position, entry) in summary.header.entries.iter().enumerate() {
         let cases = summary.cases_of(position);
-        let runs = cases.iter().filter_map(|case| {
-            let seed = typical(if entry.compare.is_empty() { case } else { cases[0] })?;
-            let sample = case.tally.samples.get(&seed)?;
-            let (evidence, _) = read_evidence(&RunDir::open(sample.run.as_ref()?).ok()?).ok()?;
-            let changes = count(value(sample, "leader_changes")? as usize, "leader change");
-            Some((
-                case.label().trim_start_matches("system="),
-                format!("no leader for {:.1} s · {changes} · seed {seed}", value(sample, MEASURE)? / 1000.0),
-                evidence,
-            ))
-        });
-        (entry, runs.collect::<Vec<_>>())
-    });
-    match &entries.filter(|(_, runs)| !runs.is_empty()).collect::<Vec<_>>()[..] {
+        let runs =
+            cases.iter().filter(|_| entry.measures.iter().any(|name| name == MEASURE)).filter_map(|case| {
+                let seed = typical(if entry.compare.is_empty() { case } else { cases[0] })?;
+                let sample = case.tally.samples.get(&seed)?;
+                let (evidence, _) = read_evidence(&RunDir::open(sample.run.as_ref()?).ok()?).ok()?;
+                let changes = count(value(sample, "leader_changes")? as usize, "leader change");
+                let measures = format!(
+                    "no leader for {:.1} s · {changes} · seed {seed}",
+                    value(sample, MEASURE)? / 1000.0
+                );
+                Some((case.label().trim_start_matches("system="), measures, evidence))
+            });
+        entries.extend(Some((entry, runs.collect::<Vec<_>>())).filter(|(_, runs)| !runs.is_empty()));
+    }
+    match &entries[..] {
         [] => None,
         [(entry, runs)] if !entry.compare.is_empty() => {
             let titles =

@@ -10,14 +10,13 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use checkers::text::count;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
 use super::history::Night;
 use super::journal::{End, Journal, Line, Record};
 use super::suite::Entry;
-use super::tally::Tally;
+use super::tally::{Group, Tally};
 use super::{Options, compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
@@ -176,11 +175,8 @@ impl<'a> Runner<'a> {
             // Simulated runs are too many for a line each.
             if !self.cases[unit.case].case.spec.simulated || now_s - *printed_s > 10.0 {
                 *printed_s = now_s;
-                progress.line(&format!(
-                    "after {now_s:.0} s · {name} · seed {} · {}",
-                    record.seed,
-                    result(&record.tally)
-                ));
+                let (seed, result) = (record.seed, result(&record.tally));
+                progress.line(&format!("after {now_s:.0} s · {name} · seed {seed} · {result}"));
             }
             let line = Line::Work(record.into());
             state.error = state.error.take().or(self.journal.append(&line).err());
@@ -229,8 +225,7 @@ impl<'a> Runner<'a> {
     }
 
     fn select(&self, state: &mut State) -> Option<Unit> {
-        let has_failures =
-            state.tallies.iter().any(|tally| tally.failures.iter().any(examples::is_violation));
+        let has_failures = state.tallies.iter().any(|tally| tally.failures.iter().any(Group::is_violation));
         let share = if has_failures { 1.0 - examples::SHARE } else { 1.0 };
         let left_s =
             self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share) - self.elapsed_s();
@@ -256,12 +251,8 @@ impl<'a> Runner<'a> {
             // Pairs begin with either case in turn.
             let turn =
                 if state.cases[case].started.len().is_multiple_of(2) { case } else { usize::MAX - case };
-            (
-                (spent_s * 1000.0) as u64 / u64::from(self.entry(case).weight.unwrap_or(1)),
-                cases.start,
-                next,
-                turn,
-            )
+            let share_ms = (spent_s * 1000.0) as u64 / u64::from(self.entry(case).weight.unwrap_or(1));
+            (share_ms, cases.start, next, turn)
         };
         let case = (0..self.cases.len())
             .filter(|&case| fits(state, case) && self.open_seeds(state, case).is_some())
@@ -342,10 +333,8 @@ impl<'a> Runner<'a> {
 }
 
 fn result(tally: &Tally) -> String {
-    let (failure, tolerated) = (
-        tally.failures.first().map(|group| (group, "")),
-        tally.tolerated.first().map(|group| (group, ", tolerated")),
-    );
+    let failure = tally.failures.first().map(|group| (group, ""));
+    let tolerated = tally.tolerated.first().map(|group| (group, ", tolerated"));
     match (tally.errors.first(), failure.or(tolerated)) {
         (Some(error), _) => error.lines().next().unwrap_or_default().to_owned(),
         (None, Some((group, remark))) => format!("{}{remark}: {}", group.verdict, group.signature),

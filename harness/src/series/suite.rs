@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use raft_kv::bugs::{BUGS, Bug};
 use raft_kv::hash::Hasher;
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use systems::{file, names};
 
@@ -43,7 +43,6 @@ pub(crate) struct Entry {
     pub name: String,
     /// Why this result is expected.
     pub about: String,
-    #[serde(deserialize_with = "options")]
     pub run: RunSpec,
     /// Changes of `run`, such as `pre-vote=off`. Each is a case, and all cases get the same seeds.
     pub vary: Vec<String>,
@@ -89,13 +88,6 @@ pub(crate) struct Case {
     pub is_guided: bool,
 }
 
-fn options<'de, D: Deserializer<'de>>(table: D) -> std::result::Result<RunSpec, D::Error> {
-    let explained = |error: Error| {
-        format!("{}; {}", error.message, error.help.as_deref().unwrap_or("see `harness test --help`"))
-    };
-    RunSpec::from_table(Deserialize::deserialize(table)?).map_err(|error| de::Error::custom(explained(error)))
-}
-
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
@@ -107,6 +99,14 @@ struct File {
 }
 
 impl Suite {
+    /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
+    pub(crate) fn single(name: &str, entry: Entry) -> Self {
+        let (name, search) = (name.to_owned(), entry.search.or(Some(Search::Random)));
+        let entry =
+            Entry { name: name.clone(), expect: Some(Expect::default()), seed: Some(1), search, ..entry };
+        Self { name, entries: vec![entry], ..Self::default() }
+    }
+
     /// Reads a file, or returns the built-in suite with this name. The suite `bugs` has more runs if it `is_simulated`.
     pub(crate) fn find(text: &str, is_simulated: bool) -> Result<Self> {
         let built_in = |suite| Self { is_built_in: true, ..suite };
@@ -171,13 +171,8 @@ impl Suite {
         };
         if let Some(name) = wanted.iter().find(|name| !self.entries.iter().any(|entry| matches(entry, name)))
         {
-            return Err(names::unknown(
-                "entry",
-                name,
-                self.entries.iter().map(|entry| &*entry.name),
-                "--list",
-            )
-            .into());
+            let known = self.entries.iter().map(|entry| &*entry.name);
+            return Err(names::unknown("entry", name, known, "--list").into());
         }
         self.entries.retain(|entry| wanted.is_empty() || wanted.iter().any(|name| matches(entry, name)));
         self.is_changed |= !wanted.is_empty();
@@ -247,22 +242,16 @@ impl Entry {
         let variations =
             self.controls.iter().map(|text| (text, true)).chain(varied.iter().map(|text| (text, false)));
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
-        for (is_wrong, mistake) in [
-            (self.weight == Some(0) || self.runs == Some(0), "weight and runs must be at least 1"),
-            (!self.compare.is_empty() && variations.clone().count() != 2, "compare needs exactly two cases"),
-            (
-                is_higher && (self.compare.is_empty() || self.controls.len() != 1),
-                "expect.higher needs compare and one control",
-            ),
-            (
-                self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40)).is_none(),
-                "--seed: choose a smaller seed",
-            ),
-        ] {
-            if is_wrong {
-                return Err(Error::usage(mistake));
-            }
-        }
+        let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
+        require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
+        require(
+            self.compare.is_empty() || variations.clone().count() == 2,
+            "compare needs exactly two cases",
+        )?;
+        let has_control = !self.compare.is_empty() && self.controls.len() == 1;
+        require(has_control || !is_higher, "expect.higher needs compare and one control")?;
+        let last_seed = self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40));
+        require(last_seed.is_some(), "--seed: choose a smaller seed")?;
         let case = |(variation, is_control): (&String, bool)| {
             let spec = RunSpec::from_settings(variation)
                 .map_err(|error| within(&format!("`{variation}`"), error))?

@@ -7,11 +7,10 @@ use checkers::Verdict;
 use serde::Serialize;
 
 use super::compare;
-use super::examples::is_violation;
 use super::history::{self, Night, Row, State};
 use super::journal::{self, Header, Line, Shard};
 use super::suite::{Case, cases};
-use super::tally::{Tally, add_group};
+use super::tally::{Group, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::results::signature::Signature;
 
@@ -36,6 +35,13 @@ pub(crate) struct Judging {
 }
 
 impl Judging {
+    /// Refuses the options that need earlier nights, unless the series `is_night`. `case` describes any other series.
+    pub(crate) fn check(&self, case: &str, is_night: bool) -> Result<()> {
+        let options =
+            [("--history", self.history.is_some()), ("--fail-on new", self.fail_on == Some(FailOn::New))];
+        crate::spec::refuse_unused(case, if is_night { &[] } else { &options })
+    }
+
     pub(super) fn history(&self, results: &Path, suite: &str) -> PathBuf {
         self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
     }
@@ -170,35 +176,18 @@ impl Summary {
             let outcome =
                 outcome(&case, &tally, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
             let is_incomplete = matches!(outcome, Outcome::Missed | Outcome::Untested);
-            let outcome = if tally.failures.iter().any(is_violation) { Outcome::Violated } else { outcome };
+            let outcome =
+                if tally.failures.iter().any(Group::is_violation) { Outcome::Violated } else { outcome };
             // With some planted bugs, a cluster does not even boot.
-            trouble.extend(
-                tally
-                    .errors
-                    .iter()
-                    .filter(|_| case.spec.cluster.bug.is_none() || tally.runs == 0)
-                    .map(|error| format!("{}: {error}", case.name)),
-            );
+            if case.spec.cluster.bug.is_none() || tally.runs == 0 {
+                trouble.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
+            }
             night.runs.insert(case.name.clone(), tally.runs);
             tally.failures.iter().for_each(|group| add_group(&mut night.failures, group.clone()));
-            all.push(CaseResult {
-                name: case.name.clone(),
-                options: case.spec.to_options(),
-                case,
-                outcome,
-                is_incomplete,
-                unfinished,
-                tally,
-            });
+            let (name, options) = (case.name.clone(), case.spec.to_options());
+            all.push(CaseResult { name, options, case, outcome, is_incomplete, unfinished, tally });
         }
-        let of_nights = [
-            ("--history", judging.history.is_some()),
-            ("--fail-on new", judging.fail_on == Some(FailOn::New)),
-        ];
-        crate::spec::refuse_unused(
-            "for a series that is no night",
-            if header.night().is_some() { &[] } else { &of_nights },
-        )?;
+        judging.check("for a series that is no night", header.night().is_some())?;
         let mut nights = judging.earlier(results, &header.suite, header.night())?;
         nights.push(night);
         let failures = history::rows(&nights);

@@ -60,6 +60,12 @@ pub(super) struct Group {
     pub summary: String,
 }
 
+impl Group {
+    pub(super) fn is_violation(&self) -> bool {
+        self.verdict == Verdict::Invalid
+    }
+}
+
 /// A dimension of the coverage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

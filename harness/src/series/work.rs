@@ -64,26 +64,16 @@ impl Runner<'_> {
         }
         tally.seconds = began.elapsed().as_secs_f64();
         tally.cpu_s += own_cpu().saturating_sub(cpu_before).as_secs_f64();
-        Record {
-            case: unit.case,
-            unit: unit.number,
-            seed: unit.seeds.start,
-            run,
-            ended_s: self.elapsed_s(),
-            tally,
-        }
+        let (seed, ended_s) = (unit.seeds.start, self.elapsed_s());
+        Record { case: unit.case, unit: unit.number, seed, run, ended_s, tally }
     }
 
     /// Performs one run. Returns its directory too, if that is kept.
     fn attempt(&self, case: usize, seed: u64) -> Result<(Tally, Option<PathBuf>)> {
         let (prepared, entry, directory) = (&self.cases[case], self.entry(case), &self.journal.directory);
-        let covered = if prepared.case.is_guided {
-            self.state().tallies[case].covered.clone()
-        } else {
-            Coverage::default()
-        };
+        let covered = prepared.case.is_guided.then(|| self.state().tallies[case].covered.clone());
         let first = &self.cases[self.cases_of(prepared.case.entry).start];
-        let (tactic, plan) = prepared.plan(entry, first, seed, &covered)?;
+        let (tactic, plan) = prepared.plan(entry, first, seed, &covered.unwrap_or_default())?;
         let is_first = |group: &&Group| {
             self.state().examples.insert(group.signature.clone())
                 && !examples::exists(directory, &group.signature)
@@ -116,16 +106,12 @@ impl Runner<'_> {
             &Judged { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
         );
         tally.cpu_s = cpu_s;
-        found.not_checked.iter().for_each(|item| {
-            tally.covered.add(Kind::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
-        });
         if let Some(tactic) = tactic {
             tally.covered.add(Kind::Tactics, tactic, 1);
             tally.covered.add(Kind::Workloads, &plan.workload, 1);
-            plan.scenario
-                .iter()
-                .filter(|name| *name != tactic)
-                .for_each(|name| tally.covered.add(Kind::Scenarios, name, 1));
+            if let Some(name) = plan.scenario.as_ref().filter(|name| *name != tactic) {
+                tally.covered.add(Kind::Scenarios, name, 1);
+            }
         }
         let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
         for group in tally.failures.iter().chain(&tally.tolerated).filter(is_first) {
@@ -133,11 +119,8 @@ impl Runner<'_> {
             // Only the complete run has the data of the nodes and the packets.
             is_kept |= tally.failures.contains(group);
         }
-        let inside = directory
-            .canonicalize()
-            .ok()
-            .and_then(|root| Some(run.path().strip_prefix(root).ok()?.to_owned()));
-        let kept = inside.filter(|_| is_kept);
+        let root = directory.canonicalize().ok().filter(|_| is_kept);
+        let kept = root.and_then(|root| Some(run.path().strip_prefix(root).ok()?.to_owned()));
         tally.samples.values_mut().for_each(|sample| sample.run.clone_from(&kept));
         if !is_kept {
             run.remove().unwrap_or_else(warn);
@@ -155,26 +138,8 @@ impl Runner<'_> {
             BTreeMap::new()
         };
         let mut verdict = checkers::verdict(findings);
-        let is_too_low =
-            |(name, least): &(&String, &u64)| values.get(*name).is_none_or(|value| *value < **least as f64);
-        let too_low = expect.at_least.iter().find(is_too_low).filter(|_| verdict == Verdict::Valid).map(
-            |(name, least)| {
-                verdict = Verdict::Unknown;
-                let summary = format!(
-                    "{name} was {}, less than {least}",
-                    values.get(name).map_or("not measured".to_owned(), |value| format!("{value:.0}"))
-                );
-                Finding {
-                    checker: "expect".to_owned(),
-                    verdict,
-                    summary,
-                    anomalies: Vec::new(),
-                    checked: BTreeMap::new(),
-                    not_checked: Vec::new(),
-                    is_skipped: false,
-                }
-            },
-        );
+        let too_low = expect.too_low(&values).filter(|_| verdict == Verdict::Valid);
+        verdict = too_low.as_ref().map_or(verdict, |finding| finding.verdict);
         let hit = findings
             .iter()
             .find(|finding| is_of_kind(finding, &expect.violations))
@@ -187,28 +152,23 @@ impl Runner<'_> {
             leader_changes: summary.leader_changes,
             covered: Coverage::of(plan, evidence, &summary),
             left_out: Some(plan.left_out.clone()),
-            samples: entry
-                .is_measured()
-                .then_some((plan.seed, Sample { verdict, run: None, values }))
-                .into_iter()
-                .collect(),
             ..Tally::default()
         };
+        if entry.is_measured() {
+            tally.samples.insert(plan.seed, Sample { verdict, run: None, values });
+        }
         if run.is_some() || plan.seed.wrapping_sub(entry.seed.unwrap_or(0)) < OBSERVED_RUNS {
             let observed = situations::observe(evidence).into_iter().filter(situations::Observed::reached);
             observed.for_each(|situation| tally.covered.add(Kind::Situations, situation.name, 1));
         }
-        for item in checkers::finding::not_checked(findings).into_iter().filter(|_| run.is_none()) {
+        for item in checkers::finding::not_checked(findings) {
             tally.covered.add(Kind::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
         }
         let label = plan.system_label();
         let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
+        let system = format!("{}{bug}", label.split('@').next().unwrap_or_default());
         let group = |finding: &Finding| {
-            let mut signature = Signature::of(
-                &format!("{}{bug}", label.split('@').next().unwrap_or_default()),
-                finding,
-                evidence,
-            );
+            let mut signature = Signature::of(&system, finding, evidence);
             // A known find must not hide another failure that has the same signature.
             if let Some(find) = run.and_then(|run| known_find(&label, finding, evidence, run)) {
                 signature.shape = format!("like {find}");
@@ -216,14 +176,11 @@ impl Runner<'_> {
             let (cases, seeds) = ([(known.name.clone(), 1)].into(), [(known.name.clone(), plan.seed)].into());
             Group { signature, verdict, cases, seeds, summary: finding.summary.clone() }
         };
-        // A search for a flaw, the control of a planted bug, and a search with guessed faults have runs that miss their aim.
-        let is_tolerated = |finding: &&Finding| {
-            expect.allows(finding)
-                || verdict == Verdict::Unknown
-                    && (expect.is_flaw()
-                        || known.is_guided
-                        || entry.run.cluster.bug.is_some() && known.spec.cluster.bug.is_none())
-        };
+        // Unknown runs are normal in a search for a flaw, in a guided search, and in the control of a planted bug.
+        let is_control = entry.run.cluster.bug.is_some() && known.spec.cluster.bug.is_none();
+        let allows_unknown =
+            verdict == Verdict::Unknown && (expect.is_flaw() || known.is_guided || is_control);
+        let is_tolerated = |finding: &&Finding| allows_unknown || expect.allows(finding);
         let deciding = findings
             .iter()
             .chain(&too_low)

@@ -19,7 +19,7 @@ use super::machine::Machine;
 use super::world::Shared;
 use crate::plan::Plan;
 use crate::run::drive::{PROBE_PERIOD, RETRY_DELAY};
-use crate::workload::{ClientSlot, Generator, has_written};
+use crate::workload::{ClientSlot, has_written};
 
 /// What a client does.
 pub(super) enum Job {

@@ -157,7 +157,7 @@ impl World {
                 return Progress::Waiting;
             }
             Model::CutInTurn(_, _, then) => {
-                // The history has no place for the first cut, which has delayed messages of every node.
+                // The effect lists only the links of the second cut. The first cut has delayed messages, so all nodes are impaired.
                 effect.impaired.extend(self.nodes());
                 active.model = Model::Links(then.clone(), Rule::BLOCK);
             }

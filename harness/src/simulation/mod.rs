@@ -26,14 +26,13 @@ mod world;
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
+pub use planner::Planner;
+pub use saved::{is_same, save, save_in};
 use systems::{RaftKv, System};
 
 use crate::error::{Error, Result};
-use crate::plan::{Environment, Plan};
-
 pub use crate::os::pool::sweep;
-pub use planner::Planner;
-pub use saved::{is_same, save, save_in};
+use crate::plan::{Environment, Plan};
 
 /// The result of a simulated run.
 #[derive(Clone, Debug)]

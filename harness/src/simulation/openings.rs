@@ -10,7 +10,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::dense::{Draft, after_event};
 use super::planner::pick;
-use crate::spec::RunConfig;
+use crate::plan::RunConfig;
 
 /// One in this number of seeds has an opening.
 const SEEDS_PER_OPENING: u64 = 4;

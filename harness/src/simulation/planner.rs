@@ -14,8 +14,8 @@ use super::openings::Opening;
 use super::{Environment, check_plan, check_system, dense};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, plan};
-use crate::spec::{RunConfig, RunSpec, Variety};
+use crate::plan::{Plan, RunConfig, Variety, plan};
+use crate::spec::RunSpec;
 
 /// The workloads that a seed draws from. The more often a value occurs in a list of this file, the more often it is drawn.
 const WORKLOADS: &[&str] = &[
@@ -52,8 +52,8 @@ impl Planner {
     pub fn new(spec: &RunSpec) -> Result<Self> {
         let spec = RunSpec { simulated: true, ..spec.clone() };
         spec.cluster.system.as_deref().map(check_system).transpose()?;
-        let config = Admitted::spec(spec.clone(), false)?.resolve(None)?;
-        let config = RunConfig { spec: None, draws_operation_timeout: false, ..RunConfig::clone(&config) };
+        let mut config = RunConfig::clone(&*Admitted::spec(spec.clone(), false)?.resolve(None)?);
+        (config.spec, config.draws_operation_timeout) = (None, false);
         let planner = Self { spec, config };
         check_plan(&planner.plan(1)?).map(|()| planner)
     }

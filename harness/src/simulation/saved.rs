@@ -16,10 +16,7 @@ use crate::results::run_dir::{RunDir, dated_directory};
 /// Fails if the plan cannot be simulated, or if a file cannot be written.
 pub fn save(directory: &Path, plan: &Plan) -> Result<RunDir> {
     for (name, text) in simulate_with_files(plan)?.files {
-        let path = directory.join(name);
-        let written =
-            fs::create_dir_all(path.parent().unwrap_or(directory)).and_then(|()| fs::write(&path, text));
-        written.map_err(|error| Error::io("write", &path, &error))?;
+        crate::os::write(&directory.join(name), &text)?;
     }
     plan.write(&directory.join("plan.json"))?;
     let run = RunDir::open(directory)?;

@@ -13,19 +13,15 @@ const HEADING: &str = "TCP settings";
 pub struct TcpSpec {
     /// Congestion control algorithm of nodes and clients, such as reno or bbr [default: cubic, or as in the scenario]
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_congestion: Option<String>,
     /// Minimum retransmission timeout [default: 200ms, or as in the scenario]
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_rto_min: Option<Timeout>,
     /// Initial congestion window, in segments [default: 10, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_initial_window: Option<u32>,
     /// An idle connection returns to its initial window [default: on, or as in the scenario]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub tcp_slow_start_after_idle: Option<Switch>,
 }
 

@@ -14,11 +14,10 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::plan::plan;
+use harness::plan::{RunConfig, plan};
 use harness::report::files::judge_run;
 use harness::results::run_dir::RunDir;
 use harness::simulation::{Planner, simulate_with_files};
-use harness::spec::RunConfig;
 use serde_json::{Value as Json, json};
 use systems::Settings;
 

@@ -34,7 +34,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[test]
 fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
-    let places = saved::all(&results()).expect("the saved failures can be read");
+    let places = saved::all(&results().join(saved::DIRECTORY)).expect("the saved failures can be read");
     assert!(!places.is_empty(), "without saved failures, this test checks nothing");
     let scratch = std::env::temp_dir().join(format!("harness-saved-{}", std::process::id()));
     for place in &places {
@@ -44,8 +44,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
         let original = found(place).expect("findings are saved with the failure");
         let judgement =
             judge_run(&RunDir::open(&copied).expect("it has a history")).expect("it can be judged");
-        let current =
-            Found { verdict: judgement.verdict, findings: judgement.findings, not_checked: Vec::new() };
+        let current = Found { verdict: judgement.verdict, findings: judgement.findings };
         assert_eq!(current.verdict, original.verdict, "{}", place.display());
         assert_eq!(current.anomalies(), original.anomalies(), "{}", place.display());
     }

@@ -8,7 +8,7 @@ use checkers::situations::{self, Observed};
 use checkers::{Finding, Verdict};
 use harness::plan::Plan;
 use harness::report::files::judge_run;
-use harness::reproduce::simulated::shrink;
+use harness::reproduce::shrink::simulated::shrink;
 use harness::results::evidence::read_evidence;
 use harness::simulation::{Planner, is_same, save_in, simulate, sweep};
 use harness::spec::RunSpec;

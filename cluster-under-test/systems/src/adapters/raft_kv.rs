@@ -102,6 +102,7 @@ impl System for RaftKv {
     fn facts(&self) -> Facts {
         Facts {
             about: "this project's Raft key-value store, in which bugs can be planted by name",
+            has_exact_timers: true,
             // An old leader steps down within two election timeouts. A follower then becomes candidate within two more
             // election timeouts. The last two election timeouts allow for one election that ends in a split vote.
             elects_within: Some(6),

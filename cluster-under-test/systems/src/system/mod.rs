@@ -121,6 +121,8 @@ pub struct Facts {
     pub trace_coverage: TraceCoverage,
     /// Whether the harness can observe which node leads, so that faults can target the leader.
     pub shows_leader: bool,
+    /// Whether the nodes keep exactly to the heartbeat interval and the election timeout of their settings.
+    pub has_exact_timers: bool,
     /// Gets a digest of the state of every node, all at the same index. `None` if the nodes cannot report a digest of
     /// their state.
     pub states: Option<AskStates>,
@@ -175,6 +177,7 @@ impl Default for Facts {
             elects_within: None,
             trace_coverage: TraceCoverage::Everything,
             shows_leader: true,
+            has_exact_timers: false,
             states: None,
             has_leases: false,
             compares_ranges: false,

@@ -3,28 +3,27 @@
 //! The summary, the counterexample and the tables are static HTML. The timeline needs the script. All text from the run is escaped by
 //! maud, or is data that the script shows as text; a content security policy blocks every other script.
 
+pub(crate) mod frame;
+
 use std::cmp::Reverse;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use checkers::history::NodeId;
 use checkers::plain::{lines, one_line};
 use checkers::situations::Observed;
 use checkers::timeline::{Fault, ShownFinding, period};
 use checkers::{Diagnosis, Evidence, Finding, Timeline, Verdict};
 use maud::{Markup, html};
+use nemesis::schedule::Step;
+use nemesis::target::Target;
 use serde_json::{Value as Json, json};
-use sha2::{Digest, Sha256};
 use systems::shell::quoted;
 
+use self::frame::{STYLE, content_security_policy, table_head};
 use crate::os::logs;
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
-use nemesis::schedule::Step;
-use nemesis::target::Target;
 
 const PAGE: &str = include_str!("page.html");
-pub(crate) const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
 /// The maximum size of a report, in bytes.
@@ -71,6 +70,11 @@ impl Report<'_> {
         let logs = Json::Object(logs.collect());
         let mut data = serde_json::to_value(&timeline).expect("a timeline has string keys only");
         data["logs"] = logs;
+        // The data must not be able to end the script element that contains it.
+        let escape = |text: String, character: char| {
+            text.replace(character, &format!("\\u{:04x}", u32::from(character)))
+        };
+        let data = ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(data.to_string(), escape);
         let title = format!("{}: {}", checkers::verdict(self.findings), self.title());
         let picture = self.picture.unwrap_or_default();
         let of_picture = picture.split_once("<style>").and_then(|(_, rest)| rest.split_once("</style>"));
@@ -82,7 +86,7 @@ impl Report<'_> {
             ("css", STYLE),
             ("summary", &self.summary(&timeline).into_string()),
             ("counterexample", picture),
-            ("data", &script_json(&data)),
+            ("data", &data),
             ("js", SCRIPT),
         ])
     }
@@ -101,11 +105,17 @@ impl Report<'_> {
     fn summary(&self, timeline: &Timeline) -> Markup {
         let verdict = checkers::verdict(self.findings);
         let plan = self.plan;
-        let about =
-            [plan.system_label(), plan.workload.clone(), format!("seed {}", plan.seed), self.run.date()];
+        let about = [
+            plan.system_label(),
+            plan.workload.clone(),
+            format!("seed {}", plan.seed),
+            crate::results::run_dir::date_of(self.run.path()),
+        ];
         let about = about.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ");
         let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
+        let mut findings = timeline.findings.iter().enumerate().collect::<Vec<_>>();
+        findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
         html! {
             header id="summary" class=(verdict.to_string()) {
                 p.run { (one_line(&about)) " · harness " (plan.harness) }
@@ -126,9 +136,9 @@ impl Report<'_> {
             section #findings {
                 h2 { "Findings" }
                 table {
-                    thead { tr { th scope="col" { "Verdict" } th scope="col" { "Checker" } th scope="col" { "Finding" } th scope="col" { "Time" } } }
+                    (table_head(&["Verdict", "Checker", "Finding", "Time"]))
                     tbody {
-                        @for (number, finding) in by_severity(&timeline.findings) { (finding_row(number, finding)) }
+                        @for (number, finding) in findings { (finding_row(number, finding)) }
                         @for item in &not_checked {
                             tr { td { "not checked" } th scope="row" { (item.checker) } td.text { p { (item.promise) ": " (item.missing) } } td {} }
                         }
@@ -139,7 +149,7 @@ impl Report<'_> {
                 section #faults {
                     h2 { "Faults" }
                     table {
-                        thead { tr { th scope="col" { "Fault" } th scope="col" { "Nodes" } th scope="col" { "Time" } th scope="col" { "Outcome" } th scope="col" { "Evidence" } } }
+                        (table_head(&["Fault", "Nodes", "Time", "Outcome", "Evidence"]))
                         tbody { @for (number, fault) in timeline.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault)) { (fault_row(number, fault)) } }
                     }
                     @let unlisted = timeline.faults.iter().filter(|fault| fault.text.is_empty()).count();
@@ -155,15 +165,15 @@ impl Report<'_> {
 
     fn commands(&self, verdict: Verdict) -> Vec<(&'static str, String)> {
         let run = quoted(self.run.path().display().to_string());
-        let mut commands = vec![("Check this run again", format!("harness check {run}"))];
-        if verdict == Verdict::Invalid {
-            commands = vec![
-                ("Explain this run", format!("harness explain {run}")),
-                ("Run it again", format!("harness replay {run}")),
-                ("Find a smaller example", format!("harness shrink {run}")),
-            ];
-        }
-        commands
+        let commands: &[_] = match verdict {
+            Verdict::Invalid => &[
+                ("Explain this run", "explain"),
+                ("Run it again", "replay"),
+                ("Find a smaller example", "shrink"),
+            ],
+            Verdict::Valid | Verdict::Unknown => &[("Check this run again", "check")],
+        };
+        commands.iter().map(|(label, command)| (*label, format!("harness {command} {run}"))).collect()
     }
 
     fn tables(&self) -> [(&'static str, Vec<(String, String)>); 3] {
@@ -223,13 +233,6 @@ impl Report<'_> {
     }
 }
 
-/// The findings with their numbers: violations first, then unknown results.
-fn by_severity(findings: &[ShownFinding]) -> Vec<(usize, &ShownFinding)> {
-    let mut findings = findings.iter().enumerate().collect::<Vec<_>>();
-    findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
-    findings
-}
-
 fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
     html! {
         tr class=(finding.verdict.to_string()) {
@@ -287,28 +290,4 @@ fn fill(parts: &[(&str, &str)]) -> String {
         page.push_str(rest);
     }
     page
-}
-
-/// JSON that cannot end the script element that contains it.
-fn script_json(data: &Json) -> String {
-    let mut text = String::new();
-    for character in data.to_string().chars() {
-        match character {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                text.push_str(&format!("\\u{:04x}", u32::from(character)));
-            }
-            _ => text.push(character),
-        }
-    }
-    text
-}
-
-/// Allows only this script and these styles.
-pub(crate) fn content_security_policy(script: &str, styles: &[&str]) -> String {
-    let hash = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
-    let styles = styles.iter().map(|style| hash(style)).collect::<Vec<_>>().join(" ");
-    format!(
-        "default-src 'none'; script-src {}; style-src {styles}; base-uri 'none'; form-action 'none'",
-        hash(script)
-    )
 }

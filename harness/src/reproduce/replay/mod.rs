@@ -7,23 +7,20 @@
 mod anchor;
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
+pub use anchor::{anchor, resolve};
 use checkers::Verdict;
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Progress;
-use crate::report::print_progress;
 use crate::report::statistics::rate;
+use crate::report::{Progress, print_progress};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::found;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation::save_in;
-
-pub use anchor::{anchor, resolve};
 
 /// The result of repeating a recorded run.
 #[derive(Debug)]
@@ -93,10 +90,7 @@ pub fn replay(
         };
         let is_same_kind =
             if original_kinds.is_empty() { is_same } else { found_again.shows(&original_kinds) };
-        let first = found_again
-            .findings
-            .iter()
-            .find(|finding| finding.verdict == found_again.verdict && found_again.verdict != Verdict::Valid);
+        let first = found_again.deciding();
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
         progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
@@ -109,8 +103,8 @@ pub fn replay(
     let repeated = if plan.simulation.is_some() {
         (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
     } else {
-        runner.repeat(&admitted.consent().admit(plan.clone())?, times, jobs, |nth, ran| {
-            record(nth, ran.run).map(ControlFlow::Continue)
+        runner.repeat(&admitted.admit(plan.clone())?, times, jobs, &mut |nth, ran| {
+            record(nth, ran.run).map(|()| true)
         })
     };
     progress.clear();
@@ -142,8 +136,7 @@ impl Replayed {
         };
         let same_kind = self.runs.iter().filter(|repeat| repeat.is_same_kind).count();
         let rate_text = |hits: usize| {
-            let share = rate(hits, times).expect("there was at least one run");
-            format!("{hits} of {times}, a rate of {:.2} ({:.2} to {:.2})", share.value, share.low, share.high)
+            format!("{hits} of {times}, a rate of {}", rate(hits, times).expect("there was at least one run"))
         };
         let mut text =
             format!("  {:<9}{original}\n  {:<9}{}\n", "original", "recurred", rate_text(self.hits()));

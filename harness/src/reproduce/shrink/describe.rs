@@ -5,29 +5,22 @@ use nemesis::faults::{self, Needs};
 use nemesis::schedule::Step;
 use nemesis::schedule::trigger::Condition;
 use nemesis::target::Target;
-use systems::Reads;
 
 use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
+use crate::spec::{ClusterSpec, RunSpec, SYSTEM, Span, Switch};
 
-/// Formats the plan as text, with one line per fault.
-pub(crate) fn describe_plan(plan: &Plan) -> String {
-    let mut text = format!(
-        "  {:<13}{}, {}, {} operations/s, {:.1} s{}\n",
-        "smallest",
-        count(plan.nodes.into(), "node"),
-        count(plan.concurrency as usize, "client"),
-        plan.rate,
-        plan.time_limit_ms as f64 / 1000.0,
-        if plan.schedule.steps.is_empty() { ", no faults" } else { "" }
+/// Describes the plan, with one line per fault.
+pub(super) fn describe_plan(plan: &Plan) -> Vec<String> {
+    let (schedule, seconds) = (&plan.schedule, plan.time_limit_ms as f64 / 1000.0);
+    let (nodes, clients) = (count(plan.nodes.into(), "node"), count(plan.concurrency as usize, "client"));
+    let faults = if schedule.steps.is_empty() { ", no faults" } else { "" };
+    let mut lines = vec![format!("{nodes}, {clients}, {} operations/s, {seconds:.1} s{faults}", plan.rate)];
+    lines.extend(
+        schedule.roles.iter().map(|(name, target)| format!("@{name} is {}", describe_target(target))),
     );
-    for (name, target) in &plan.schedule.roles {
-        text.push_str(&format!("  {:<13}@{name} is {}\n", "", describe_target(target)));
-    }
-    for (nth, step) in plan.schedule.steps.iter().enumerate() {
-        text.push_str(&format!("  {:<13}{}. {}\n", "", nth + 1, describe_step(step)));
-    }
-    text
+    lines.extend(schedule.steps.iter().zip(1..).map(|(step, nth)| format!("{nth}. {}", describe_step(step))));
+    lines
 }
 
 fn describe_step(step: &Step) -> String {
@@ -79,25 +72,20 @@ pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
     let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", then ") };
     let bug = plan.settings.bug.as_ref().map(|bug| format!(", with the bug {bug}")).unwrap_or_default();
     Scenario {
-        name: String::new(),
         about: format!("{faults}: the smallest schedule found by `harness shrink`; it fails {rate}{bug}"),
         must: "Each fault is injected at least once.".to_owned(),
         may: "While a fault is active, operations wait, or their outcome is unknown.".to_owned(),
         must_not: "A checker finds a violation.".to_owned(),
-        fails: None,
         nodes: plan.nodes,
         time_limit_s: plan.time_limit_ms.div_ceil(1000).max(1),
         rate: Some(plan.rate),
         concurrency: Some(plan.concurrency),
         snapshot_entries: Some(plan.settings.snapshot_entries),
-        heartbeat_ms: None,
-        election_ms: None,
         operation_timeout_ms: Some(plan.operation_timeout_ms),
         tcp: plan.tcp.clone(),
         roles: plan.schedule.roles.clone(),
-        situations: Vec::new(),
-        bounds: Vec::new(),
         steps: plan.schedule.steps.clone(),
+        ..Scenario::default()
     }
 }
 
@@ -106,42 +94,37 @@ pub(crate) fn options(plan: &Plan) -> String {
     let (settings, defaults) = (&plan.settings, plan.default_settings());
     let declared = systems::of(&plan.system, plan.described.as_ref()).map(|system| system.facts().parameters);
     let parameters = declared.map(|declared| settings.parameters.changed(declared)).unwrap_or_default();
-    let switch = |on: bool| if on { "on" } else { "off" };
-    let reads = match settings.reads {
-        Reads::ReadIndex => "read-index",
-        Reads::Lease => "lease",
-        Reads::Serializable => "serializable",
+    let system = match (&plan.described, &plan.program) {
+        (Some(file), Some(program)) if program.package.is_some() => {
+            format!("{}@{}", file.selector(), program.version)
+        }
+        (Some(file), _) => file.selector().to_string(),
+        (None, _) => plan.system_label(),
     };
-    let options = [
-        (plan.system != "raft-kv").then(|| match &plan.described {
-            Some(file) => match plan.program.as_ref().filter(|program| program.package.is_some()) {
-                Some(program) => format!("--system {}@{}", file.selector(), program.version),
-                None => format!("--system {}", file.selector()),
-            },
-            None => format!("--system {}", plan.system_label()),
-        }),
-        plan.other_program.as_ref().filter(|_| plan.schedule.needs(Needs::Versions)).map(|other| match other
-            .package
-        {
-            Some(_) => format!("--other-version {}", other.version),
-            None => format!("--other-binary {}", systems::shell::quoted(&other.path)),
-        }),
-        (!parameters.is_empty()).then(|| format!("--param {parameters}")),
-        settings.unsafe_no_fsync.then(|| "--unsafe-no-fsync".to_owned()),
-        settings.bug.as_ref().map(|bug| format!("--bug {bug}")),
-        (plan.workload != "register").then(|| format!("--workload {}", plan.workload)),
-        (settings.pre_vote != defaults.pre_vote)
-            .then(|| format!("--pre-vote {}", switch(settings.has_pre_vote()))),
-        (settings.check_quorum != defaults.check_quorum)
-            .then(|| format!("--check-quorum {}", switch(settings.has_check_quorum()))),
-        (settings.heartbeat_ms != defaults.heartbeat_ms)
-            .then(|| format!("--heartbeat {}ms", settings.heartbeat_ms)),
-        (settings.election_ms != defaults.election_ms)
-            .then(|| format!("--election-timeout {}ms", settings.election_ms)),
-        (settings.reads != defaults.reads).then(|| format!("--reads {reads}")),
-        Some(format!("--seed {}", plan.seed)),
-    ];
-    options.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    let switch = |own: Option<bool>, default| own.filter(|_| own != default).map(Switch::from);
+    let time = |own_ms, default_ms| (own_ms != default_ms).then_some(Span(own_ms));
+    let other = plan.other_program.as_ref().filter(|_| plan.schedule.needs(Needs::Versions));
+    let spec = RunSpec {
+        cluster: ClusterSpec {
+            system: Some(system).filter(|system| system != SYSTEM),
+            param: Some(parameters).filter(|changed| !changed.is_empty()),
+            pre_vote: switch(settings.pre_vote, defaults.pre_vote),
+            check_quorum: switch(settings.check_quorum, defaults.check_quorum),
+            heartbeat: time(settings.heartbeat_ms, defaults.heartbeat_ms),
+            election_timeout: time(settings.election_ms, defaults.election_ms),
+            reads: Some(settings.reads).filter(|reads| *reads != defaults.reads),
+            unsafe_no_fsync: settings.unsafe_no_fsync,
+            bug: settings.bug.clone(),
+            ..ClusterSpec::default()
+        },
+        workload: Some(plan.workload.clone()).filter(|name| name != "register"),
+        other_version: other.filter(|other| other.package.is_some()).map(|other| other.version.clone()),
+        other_binary: other
+            .filter(|other| other.package.is_none())
+            .map(|other| other.path.display().to_string()),
+        ..RunSpec::default()
+    };
+    format!("{} --seed {}", spec.to_options(), plan.seed).trim_start().to_owned()
 }
 
 #[cfg(test)]
@@ -150,8 +133,7 @@ mod tests {
     use systems::Settings;
 
     use super::*;
-    use crate::plan::plan;
-    use crate::spec::RunConfig;
+    use crate::plan::{RunConfig, plan};
     use crate::spec::scenario;
 
     #[test]
@@ -162,7 +144,7 @@ mod tests {
         config.faults = selection::parse("kill:leader,pause:minority").expect("these exist");
         (config.time_limit_ms, config.rate, config.concurrency) = (20_000, 120, 6);
         let drawn = plan(&config, 1).expect("there is time");
-        let text = describe_plan(&drawn);
+        let text = describe_plan(&drawn).join("\n");
         assert!(text.contains("1. at ") && text.contains("of the leader for"), "{text}");
         assert!(text.contains("kill the target nodes with SIGKILL"), "{text}");
         assert_eq!(options(&drawn), "--bug stale-read --seed 1");

@@ -90,10 +90,7 @@ fn fewer_faults(plan: &Plan) -> Vec<Edit> {
 pub(super) fn up_to(plan: &Plan, begun: usize, at_ms: u64) -> Plan {
     edit(String::new(), plan, |plan| {
         plan.schedule.steps.truncate(begun);
-        // `begun` may be too high by one, so remove the last step if it begins after the time limit.
-        let limit_ms = at_ms + idle_ms(plan);
-        plan.schedule.steps.pop_if(|step| step.at_ms >= limit_ms);
-        plan.time_limit_ms = limit_ms.min(plan.time_limit_ms);
+        plan.time_limit_ms = (at_ms + idle_ms(plan)).min(plan.time_limit_ms);
     })
     .plan
 }
@@ -160,7 +157,7 @@ fn fewer_nodes(plan: &Plan) -> Vec<Edit> {
             let steps = fitted(nodes)?;
             Some(edit(format!("on {nodes} of {} nodes", plan.nodes), plan, |plan| {
                 plan.nodes = nodes;
-                plan.expectations.nodes = (1..=nodes).map(NodeId).collect();
+                plan.expectations.nodes = plan.node_ids();
                 plan.schedule.steps = steps;
             }))
         })
@@ -298,8 +295,9 @@ fn edit(about: String, plan: &Plan, change: impl FnOnce(&mut Plan)) -> Edit {
     plan.time_limit_ms = plan.time_limit_ms.max(plan.needs_ms());
     let names = plan.schedule.steps.iter().map(|step| step.fault.clone()).collect::<BTreeSet<_>>();
     plan.expectations.faults = names.into_iter().map(|name| ExpectedFault { name, times: 1 }).collect();
-    plan.expectations.ok_operations_min = u64::from(plan.rate) * plan.time_limit_ms / 10_000;
-    Edit { about, plan }
+    plan.expectations.ok_operations_min = plan.ok_operations_min();
+    let simulation = plan.simulation;
+    Edit { about, plan: plan.in_environment(simulation) }
 }
 
 #[cfg(test)]
@@ -308,13 +306,12 @@ mod tests {
     use systems::Settings;
 
     use super::*;
-    use crate::plan::plan;
-    use crate::spec::RunConfig;
+    use crate::plan::{RunConfig, plan};
 
     fn drawn(faults: &str) -> Plan {
         let faults = selection::parse(faults).expect("these exist");
         let mut config = RunConfig::idle("raft-kv", 5, Settings::default());
-        config = RunConfig { faults, time_limit_ms: 30_000, rate: 300, concurrency: 10, ..config };
+        (config.faults, config.time_limit_ms, config.rate, config.concurrency) = (faults, 30_000, 300, 10);
         plan(&config, 1).expect("30 s are enough")
     }
 

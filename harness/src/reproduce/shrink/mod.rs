@@ -15,12 +15,10 @@
 
 mod describe;
 mod edit;
+pub mod simulated;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::fs;
-use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::fmt::Display;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Event, FaultPhase, Outcome, Phase};
@@ -28,22 +26,21 @@ use checkers::text::count;
 use checkers::{Counterexample, Verdict};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::describe::options;
 use self::edit::{Edit, PASSES};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Progress;
 use crate::report::statistics::rate;
+use crate::report::{Progress, labelled};
 use crate::reproduce::replay::{anchor, resolve};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::found;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 
-pub(crate) use self::describe::describe_plan;
-
 /// The version of the format of `shrink.json`.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 /// The minimum failure rate of an accepted candidate, as a share of the failure rate of the first plan.
 const KEPT: f64 = 0.75;
 /// The search for smaller plans starts with the first plan that has at least this failure rate. The plans are tried
@@ -69,7 +66,7 @@ pub(crate) struct Effort {
 }
 
 /// The state of a search. Saved after every candidate.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Search {
     format: u32,
@@ -91,8 +88,8 @@ struct Search {
     candidates: usize,
     /// The candidates with their results, in the order in which they were tried.
     log: Vec<Candidate>,
-    /// The plans that failed too rarely. Each plan is stored as JSON, with the number of its runs.
-    refused: BTreeMap<String, u32>,
+    /// The plans that failed too rarely.
+    refused: Vec<Plan>,
 }
 
 /// A candidate plan and its result.
@@ -111,41 +108,17 @@ struct Candidate {
 }
 
 /// The result of a search: the smallest plan that still fails.
-#[derive(Debug)]
 pub(crate) struct Shrunk {
-    /// The smallest plan that still fails.
-    pub plan: Plan,
-    /// Path of the plan file.
-    pub saved: PathBuf,
-    /// Path of the scenario file with the same schedule.
-    pub scenario: PathBuf,
-    /// The options of `harness test` with which to run the scenario.
-    pub options: String,
-    /// The directory of a final run that failed.
-    pub run: Option<RunDir>,
-    /// Number of final runs that failed.
-    pub hits: u32,
-    /// Number of final runs.
-    pub tries: u32,
-    /// The checkers that found the failure in the recorded run.
-    pub checkers: Vec<String>,
+    search: Search,
+    /// The final runs of the smallest plan.
+    confirmed: Repeated,
     /// `true` if every edit that would make the plan even smaller was refused. `false` if the search reached its time
     /// limit.
-    pub is_minimal: bool,
-    /// Number of candidate plans that were tried.
-    pub candidates: usize,
-    /// Descriptions of the accepted edits, in order.
-    pub not_needed: Vec<String>,
-    /// Descriptions of the refused edits of the smallest plan, each with the number of failed runs.
-    pub needed: Vec<String>,
-    /// Summary of the first plan.
-    pub first: String,
-    /// Duration of the search, including earlier `harness shrink` commands for the same failed run.
-    pub spent: Duration,
+    is_minimal: bool,
 }
 
 /// Shrinks the plan of a failed run. `directory` contains the state of the search, so an unfinished search is
-/// continued.
+/// continued. It also gets the result, as `plan.json` and as `scenario.toml`.
 ///
 /// # Errors
 ///
@@ -158,94 +131,72 @@ pub(crate) fn shrink(
     runner: &Runner,
     effort: Effort,
 ) -> Result<Shrunk> {
-    let file = directory.join("shrink.json");
-    let began = Instant::now();
-    let last_measured = Cell::new(began);
-    let progress = Progress::new("shrink", effort.budget.as_secs());
-    let context = SearchContext { original, runner, effort, began, last_measured, progress };
-    let mut search = match Search::read(&file, original)? {
+    let (file, progress) = (&directory.join("shrink.json"), Progress::new("shrink", effort.budget.as_secs()));
+    let mut context =
+        SearchContext { original, runner, effort, file, began: Instant::now(), earlier_ms: 0, progress };
+    let mut search = match Search::read(file, original)? {
         Some(search) => {
+            context.earlier_ms = search.spent_ms;
             context.progress.line(&format!("continuing after {}", count(search.candidates, "candidate")));
             search
         }
         None => Search::begin(failed, &context)?,
     };
-    fs::create_dir_all(directory).map_err(|error| Error::io("create", directory, &error))?;
-    search.write(&file)?;
+    search.write(&context)?;
     let (outcome, is_minimal) = loop {
-        let is_minimal = search.run(&file, &context)?;
+        let is_minimal = search.run(&context)?;
         let confirmations = effort.confirmations;
         let runs = count(confirmations as usize, "run");
         context.progress.line(&format!("measuring the failure rate of the smallest plan in {runs}"));
-        let outcome = context.repeat(&search.best, &search.checkers, confirmations, |_, _| true)?;
+        let outcome = context.repeat(&search.best, &search.checkers, confirmations, &|_, _| true)?;
         let is_frequent = outcome.hits >= search.needed_hits(confirmations);
         // A plan that never fails is no result, even if the time is over.
         if is_frequent || (outcome.hits > 0 && context.is_over(&search.best)) || !search.revert(&outcome) {
             break (outcome, is_minimal);
         }
-        search.write(&file)?;
+        search.write(&context)?;
         let (hits, left) = (outcome.hits, search.best.summary());
         context.progress.line(&format!("  failed in {hits} of {confirmations}, too rarely; back to {left}"));
     };
     context.progress.clear();
-    let saved = directory.join("plan.json");
-    search.best.write(&saved)?;
-    let options = describe::options(&search.best);
+    search.write(&context)?;
+    search.best.write(&directory.join("plan.json"))?;
     let rate = format!("in {} of {} runs ({})", outcome.hits, outcome.tries, search.checkers.join(", "));
-    let scenario = directory.join("scenario.toml");
-    let text = format!(
-        "# harness test --scenario scenario.toml {options}\n{}",
-        describe::scenario(&search.best, &rate).to_toml()
-    );
-    systems::file::replace(&scenario, text.as_bytes())
-        .map_err(|error| Error::io("write", &scenario, &error))?;
-    Ok(Shrunk {
-        saved,
-        scenario,
-        options,
-        run: outcome.failed,
-        hits: outcome.hits,
-        tries: outcome.tries,
-        is_minimal,
-        candidates: search.candidates,
-        not_needed: search.accepted().map(|candidate| candidate.about.clone()).collect(),
-        needed: search.needed(),
-        first: search.first,
-        spent: Duration::from_millis(search.spent_ms) + context.last_measured.get().elapsed(),
-        plan: search.best,
-        checkers: search.checkers,
-    })
+    let (options, scenario) = (options(&search.best), describe::scenario(&search.best, &rate).to_toml());
+    let text = format!("# harness test --scenario scenario.toml {options}\n{scenario}");
+    crate::os::write(&directory.join("scenario.toml"), &text)?;
+    Ok(Shrunk { search, confirmed: outcome, is_minimal })
 }
 
 impl Search {
     fn read(file: &Path, original: &Admitted<Plan>) -> Result<Option<Self>> {
-        let text = match fs::read_to_string(file) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(Error::io("read", file, &error)),
+        if !file.exists() {
+            return Ok(None);
+        }
+        let refuse = |reason: &dyn Display| {
+            Error::usage(format!("{}: {reason}", file.display()))
+                .help("delete the file to start a new search")
         };
-        let search: Self = serde_json::from_str(&text).map_err(|error| {
-            Error::usage(format!("{}: {error}", file.display())).help("delete the file to start a new search")
-        })?;
+        let search: Self =
+            serde_json::from_str(&systems::file::read(file)?).map_err(|error| refuse(&error))?;
         if search.format != FORMAT {
-            return Err(Error::usage(format!("{}: unknown format {}", file.display(), search.format))
-                .help("delete the file to start a new search"));
+            return Err(refuse(&format_args!("unknown format {}", search.format)));
         }
         for plan in search.before.iter().chain([&search.best]) {
             plan.check(file)?;
             let named =
                 |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
-            if original.consent().admit(plan.clone()).map_err(named)?.streams != original.streams {
-                return Err(Error::usage(format!("{}: this search belongs to another run", file.display()))
-                    .help("delete the file to start a new search"));
+            if original.admit(plan.clone()).map_err(named)?.streams != original.streams {
+                return Err(refuse(&"this search belongs to another run"));
             }
         }
         Ok(Some(search))
     }
 
-    fn write(&self, file: &Path) -> Result<()> {
+    fn write(&mut self, context: &SearchContext<'_>) -> Result<()> {
+        self.spent_ms = context.earlier_ms + context.began.elapsed().as_millis() as u64;
         let text = serde_json::to_string_pretty(self).expect("a search has only string keys") + "\n";
-        systems::file::replace(file, text.as_bytes()).map_err(|error| Error::io("write", file, &error))
+        crate::os::write(context.file, &text)
     }
 
     /// Starts a search: selects the first plan and measures its failure rate.
@@ -261,7 +212,7 @@ impl Search {
         let mut best: Option<(Plan, u32, u32)> = None;
         context.progress.line(&format!("reproducing the failure ({})", checkers.join(", ")));
         for (about, plan) in first_plans(failed, Plan::clone(context.original))? {
-            let Repeated { hits, tries, .. } = context.repeat(&plan, &checkers, tries, can_succeed)?;
+            let Repeated { hits, tries, .. } = context.repeat(&plan, &checkers, tries, &can_succeed)?;
             context.progress.line(&format!("  {about}, {}: failed in {hits} of {tries}", plan.summary()));
             // Prefer the plan with the most failures per second: a short plan that fails sometimes is better than a
             // long plan that always fails.
@@ -279,7 +230,7 @@ impl Search {
         let (best, hits, tried) = best.expect("there are several first plans");
         // The selected plan may have had fewer than `tries` runs. Execute the remaining runs to measure the failure
         // rate of this plan.
-        let more = context.repeat(&best, &checkers, tries - tried, |_, _| true)?;
+        let more = context.repeat(&best, &checkers, tries - tried, &|_, _| true)?;
         let hits = hits + more.hits;
         if hits == 0 {
             return Err(Error::usage(format!("the plan did not fail again in {tries} runs"))
@@ -292,27 +243,23 @@ impl Search {
             first_tries: tries,
             first: best.summary(),
             best,
-            before: Vec::new(),
-            spent_ms: context.spent_ms(),
-            candidates: 0,
-            log: Vec::new(),
-            refused: BTreeMap::new(),
+            ..Self::default()
         })
     }
 
     /// Tries edits until no edit is accepted. Returns `false` if the search reached its time limit first.
-    fn run(&mut self, file: &Path, context: &SearchContext<'_>) -> Result<bool> {
+    fn run(&mut self, context: &SearchContext<'_>) -> Result<bool> {
         if self.log.is_empty()
             && let Some(edit) = edit::no_faults(&self.best)
         {
-            self.first_that_fails(vec![edit], file, context)?;
+            self.first_that_fails(vec![edit], context)?;
         }
         loop {
             let mut is_smaller = false;
             for pass in PASSES {
                 context.report(pass.name, &self.best);
                 // After an accepted edit, try edits of the same kind on the smaller plan.
-                while let Some(accepted) = self.first_that_fails((pass.edits)(&self.best), file, context)? {
+                while let Some(accepted) = self.first_that_fails((pass.edits)(&self.best), context)? {
                     context.progress.line(&format!("  accepted: {accepted}; now {}", self.best.summary()));
                     context.report(pass.name, &self.best);
                     is_smaller = true;
@@ -329,17 +276,11 @@ impl Search {
     }
 
     /// Accepts the first of these edits whose plan still fails, and returns the description of the accepted edit.
-    fn first_that_fails(
-        &mut self,
-        edits: Vec<Edit>,
-        file: &Path,
-        context: &SearchContext<'_>,
-    ) -> Result<Option<String>> {
+    fn first_that_fails(&mut self, edits: Vec<Edit>, context: &SearchContext<'_>) -> Result<Option<String>> {
         for edit in edits {
-            let text = serde_json::to_string(&edit.plan).expect("a plan has only string keys");
             // The system might not support the smaller plan, for example a cluster with a single node.
             let can_run = has_valid_schedule(&edit.plan) && edit.plan.check_system().is_ok();
-            if self.refused.contains_key(&text) || !can_run {
+            if self.refused.contains(&edit.plan) || !can_run {
                 continue;
             }
             if context.is_over(&self.best) {
@@ -347,7 +288,7 @@ impl Search {
             }
             let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
             let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
-            let outcome = context.repeat(&edit.plan, &self.checkers, tries, is_undecided)?;
+            let outcome = context.repeat(&edit.plan, &self.checkers, tries, &is_undecided)?;
             let is_accepted = outcome.hits >= needed;
             let candidate = Candidate {
                 about: edit.about.clone(),
@@ -359,14 +300,13 @@ impl Search {
             context.progress.line(&format!("  {}", candidate.summary()));
             self.log.push(candidate);
             self.candidates += 1;
-            self.spent_ms += context.spent_ms();
             if is_accepted {
                 self.before.push(std::mem::replace(&mut self.best, edit.plan));
-                self.write(file)?;
+                self.write(context)?;
                 return Ok(Some(edit.about));
             }
-            self.refused.insert(text, outcome.tries);
-            self.write(file)?;
+            self.refused.push(edit.plan);
+            self.write(context)?;
         }
         Ok(None)
     }
@@ -379,9 +319,7 @@ impl Search {
     /// accepted.
     fn revert(&mut self, outcome: &Repeated) -> bool {
         let Some(before) = self.before.pop() else { return false };
-        let reverted = std::mem::replace(&mut self.best, before);
-        let text = serde_json::to_string(&reverted).expect("a plan has only string keys");
-        self.refused.insert(text, outcome.tries);
+        self.refused.push(std::mem::replace(&mut self.best, before));
         // Delete the results for edits of the reverted plan, because they do not apply to the previous plan.
         let accepted = self.accepted().count();
         self.log.retain(|candidate| candidate.after < accepted);
@@ -429,9 +367,7 @@ fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>>
             }
             _ => false,
         });
-        // Histories of earlier versions record the time at which a fault was confirmed, and not the time at which it
-        // began. So one more fault may have begun before the failure than a history of an earlier version shows.
-        let (begun, at_ms) = (begun.count() + 1, at.saturating_sub(drive) / 1_000_000);
+        let (begun, at_ms) = (begun.count(), at.saturating_sub(drive) / 1_000_000);
         let until_failure = edit::up_to(&resolved, begun, at_ms);
         plans.extend(edit::active_at(&until_failure, at_ms).map(|plan| ("active faults", plan)));
         plans.push(("faults until the failure", until_failure));
@@ -467,20 +403,15 @@ struct SearchContext<'a> {
     original: &'a Admitted<Plan>,
     runner: &'a Runner,
     effort: Effort,
+    /// The path of `shrink.json`.
+    file: &'a Path,
     began: Instant,
-    /// The time of the last call of `spent_ms`.
-    last_measured: Cell<Instant>,
+    /// The duration of earlier commands for the same failed run.
+    earlier_ms: u64,
     progress: Progress,
 }
 
 impl SearchContext<'_> {
-    /// The time since the last call of this method, in milliseconds.
-    fn spent_ms(&self) -> u64 {
-        let now = Instant::now();
-        let spent = now - self.last_measured.replace(now);
-        u64::try_from(spent.as_millis()).unwrap_or(u64::MAX)
-    }
-
     /// Whether the search must end, because the final runs of the smallest plan need the remaining time.
     fn is_over(&self, best: &Plan) -> bool {
         let rounds = self.effort.confirmations.div_ceil(self.effort.jobs);
@@ -501,27 +432,17 @@ impl SearchContext<'_> {
         plan: &Plan,
         checkers: &[String],
         tries: u32,
-        goes_on: impl Fn(u32, u32) -> bool + Sync,
+        goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Repeated> {
         let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
-        self.runner.repeat(
-            &self.original.consent().admit(plan.clone())?,
-            tries,
-            self.effort.jobs,
-            |_, ran| {
-                outcome.tries += 1;
-                if ran.found.shows(checkers) {
-                    outcome.hits += 1;
-                    outcome.failed.replace(ran.run).map(RunDir::remove).transpose()?;
-                } else {
-                    ran.run.remove()?;
-                }
-                Ok(match goes_on(outcome.hits, tries - outcome.tries) {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                })
-            },
-        )?;
+        self.runner.repeat(&self.original.admit(plan.clone())?, tries, self.effort.jobs, &mut |_, ran| {
+            outcome.tries += 1;
+            outcome.hits += u32::from(ran.found.shows(checkers));
+            let unneeded =
+                if ran.found.shows(checkers) { outcome.failed.replace(ran.run) } else { Some(ran.run) };
+            unneeded.map(RunDir::remove).transpose()?;
+            Ok(goes_on(outcome.hits, tries - outcome.tries))
+        })?;
         Ok(outcome)
     }
 }
@@ -532,36 +453,35 @@ fn run_duration(plan: &Plan) -> Duration {
 }
 
 impl Shrunk {
+    /// The smallest plan that still fails.
+    pub(crate) fn plan(&self) -> &Plan {
+        &self.search.best
+    }
+
+    /// The directory of a final run that failed.
+    pub(crate) fn run(&self) -> Option<&RunDir> {
+        self.confirmed.failed.as_ref()
+    }
+
     pub(crate) fn to_text(&self) -> String {
-        let mut text = format!("  {:<13}{}\n", "first plan", self.first);
-        for (heading, edits) in [("still fails", &self.not_needed), ("too rarely", &self.needed)] {
-            for (nth, edit) in edits.iter().enumerate() {
-                text.push_str(&format!("  {:<13}{edit}\n", if nth == 0 { heading } else { "" }));
-            }
-        }
-        text.push_str(&describe_plan(&self.plan));
-        let share = rate(self.hits as usize, self.tries as usize);
-        let interval = share.map_or_else(String::new, |share| {
-            format!(", failure rate {:.2} ({:.2} to {:.2})", share.value, share.low, share.high)
-        });
-        text.push_str(&format!(
-            "  {:<13}{} of {} runs, found by {}{interval}\n",
-            "fails",
-            self.hits,
-            self.tries,
-            self.checkers.join(", ")
-        ));
+        let (search, Repeated { hits, tries, .. }) = (&self.search, &self.confirmed);
+        let interval = rate(*hits as usize, *tries as usize).map(|share| format!(", failure rate {share}"));
+        let fails = format!("{hits} of {tries} runs, found by {}", search.checkers.join(", "));
         let end = if self.is_minimal {
             "no smaller plan fails"
         } else {
             "reached the time limit; run the same command again to continue"
         };
-        text.push_str(&format!(
-            "  {:<13}{} in {:.1} minutes; {end}\n",
-            "search",
-            count(self.candidates, "candidate"),
-            self.spent.as_secs_f64() / 60.0
-        ));
-        text
+        let (candidates, minutes) =
+            (count(search.candidates, "candidate"), search.spent_ms as f64 / 60_000.0);
+        let sections = [
+            ("first plan", vec![search.first.clone()]),
+            ("still fails", search.accepted().map(|candidate| candidate.about.clone()).collect()),
+            ("too rarely", search.needed()),
+            ("smallest", describe::describe_plan(&search.best)),
+            ("fails", vec![fails + &interval.unwrap_or_default()]),
+            ("search", vec![format!("{candidates} in {minutes:.1} minutes; {end}")]),
+        ];
+        sections.iter().map(|(label, lines)| labelled(label, 13, lines)).collect()
     }
 }

@@ -4,8 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use checkers::history::{Event, NodeId};
 use nemesis::cluster::{ClusterError, Processes};
@@ -16,10 +15,8 @@ use systems::Observe;
 
 use super::Cluster;
 use super::errors::Errors;
-use super::machine::End;
-use crate::error::Error;
+use super::machine::{End, Machine};
 use crate::error::Result;
-use super::machine::Machine;
 use crate::os::logs;
 use crate::os::periodic::Periodic;
 use crate::run::recorder::Recorder;

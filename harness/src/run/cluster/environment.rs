@@ -178,7 +178,7 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         Ok((node, Arc::new(disk)))
     };
-    run.node_ids(plan).into_iter().map(mount).collect()
+    plan.node_ids().into_iter().map(mount).collect()
 }
 
 fn sync_below(path: &Path) -> std::io::Result<()> {

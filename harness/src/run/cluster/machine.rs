@@ -13,11 +13,10 @@
 //! For example, the main process may be a supervisor. If the supervisor restarts a worker process that ended, the node
 //! has not died. If the supervisor itself crashes, the node has died.
 
-use std::io;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use nemesis::clock::Child;
 use nemesis::disk::{Disk, FaultyDisk};

@@ -14,8 +14,7 @@ use std::sync::Arc;
 
 use checkers::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
-use parking_lot::Condvar;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use systems::{Change, Members, Removed};
 
 use super::Cluster;

@@ -10,6 +10,11 @@ use std::time::Instant;
 
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse};
+use clients::PausedClients;
+use deaths::UnreportedDeath;
+use errors::Errors;
+use machine::Machine;
+use members::Changes;
 use nemesis::clock::NodeClock;
 use nemesis::cluster::{
     Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Signals,
@@ -17,8 +22,7 @@ use nemesis::cluster::{
 use nemesis::disk::Disk;
 use nemesis::faults::Needs;
 use nemesis::net::Network;
-use parking_lot::Mutex;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::{NodeSpec, State, System};
@@ -28,14 +32,6 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;
 use crate::run::observer::{Observed, Observer};
-use clients::PausedClients;
-use deaths::UnreportedDeath;
-use errors::Errors;
-use failpoints::ArmedFailpoints;
-use machine::Machine;
-use maintenance::Maintained;
-use members::{Changes, RemovedNodes};
-use restarts::Restarts;
 
 mod audit;
 mod clients;
@@ -107,7 +103,7 @@ impl Cluster {
     /// Creates the cluster of a plan on this network, without starting the nodes.
     pub fn new(plan: &Admitted<Plan>, run: &RunDir, network: Network) -> Result<Self> {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
-        let nodes = run.node_ids(plan);
+        let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
         let disks = environment::disks(plan, run)?;
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);

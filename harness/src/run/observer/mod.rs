@@ -15,18 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::NodeId;
-use nemesis::cluster::NodeSignals;
-use nemesis::cluster::Signals;
+use nemesis::cluster::{NodeSignals, Signals};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use systems::Observe;
-use crate::error::{Error, Result};
-
-use crate::os::logs::BoundedLog;
-use crate::os::periodic::Periodic;
 use source::Source;
 pub(crate) use source::Tail;
+use systems::Observe;
+
+use crate::error::{Error, Result};
+use crate::os::logs::BoundedLog;
+use crate::os::periodic::Periodic;
 
 mod source;
 
@@ -97,11 +96,11 @@ impl Observer {
                 }
             }
             if is_last {
-                logs.drain(..).for_each(BoundedLog::finish)
+                logs.drain(..).for_each(BoundedLog::finish);
             } else {
                 logs.iter_mut().for_each(BoundedLog::trim);
             }
-        };;
+        };
         let (view, sources, error) = shared;
         let thread = Mutex::new(Some(Periodic::start("observer", READ_PERIOD, Box::new(read))?));
         Ok(Self { view, sources, error, thread })

@@ -18,9 +18,9 @@ use self::tactics::ROTATION;
 use super::tally::Coverage;
 use crate::error::Result;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, plan};
+use crate::plan::{Plan, RunConfig, plan};
+use crate::spec::RunSpec;
 use crate::spec::left_out::Kind;
-use crate::spec::{RunConfig, RunSpec};
 
 /// The workloads of the search. Those with leases are left out, because correct systems can fail some of them.
 const WORKLOADS: &[&str] =
@@ -50,18 +50,19 @@ impl Planner {
         let admitted =
             Admitted::spec(given.over(&RunSpec::from_settings("nodes=3,rate=100,faults=all")?), true)?
                 .resolve(Some(tun))?;
-        let mut base = RunConfig { spec: None, ..RunConfig::clone(&admitted) };
+        let mut base = RunConfig::clone(&admitted);
+        base.spec = None;
         if given.recovery_limit.is_none() {
             base.recovery_limit_ms = base.recovery_limit_ms.max(RECOVERY_LIMIT_MS);
         }
-        // A description names its own default workload if the system does not promise what the others check.
+        // If a description sets a default workload, the system may not support the guarantees that other workloads check.
         let is_fixed = given.workload.is_some() || base.workload != WORKLOADS[0];
         let mut workloads = if is_fixed {
             vec![base.workload.clone()]
         } else {
             WORKLOADS.iter().map(ToString::to_string).collect()
         };
-        let try_plan = |workload: &String| plan(&RunConfig { workload: workload.clone(), ..base.clone() }, 0);
+        let try_plan = |workload: &String| plan(&with_workload(&base, workload), 0);
         let first = try_plan(&workloads[0]);
         workloads.retain(|workload| try_plan(workload).is_ok());
         let traced = workloads.first().map_or(first, try_plan)?.expectations.trace_coverage;
@@ -102,18 +103,22 @@ impl Planner {
             config.settings.snapshot_entries =
                 self.given.cluster.snapshot_entries.unwrap_or(config.settings.snapshot_entries);
             systems::of(&config.system, config.described.as_ref())?.adapt(&mut config.settings);
-            config.tcp = self.given.tcp.over(config.tcp);
-            config
-                .scenario
-                .iter_mut()
-                .filter(|drawn| drawn.name.is_empty())
-                .for_each(|drawn| name.clone_into(&mut drawn.name));
+            config.tcp = self.given.tcp.over(config.tcp.clone());
+            if let Some(drawn) = config.scenario.as_mut().filter(|drawn| drawn.name.is_empty()) {
+                name.clone_into(&mut drawn.name);
+            }
             if let Ok(plan) = plan(&config, seed) {
                 return Ok((name, plan));
             }
         }
         Ok(("uniform", plan(&self.config(&[], rng), seed)?))
     }
+}
+
+fn with_workload(base: &RunConfig, workload: &str) -> RunConfig {
+    let mut config = base.clone();
+    workload.clone_into(&mut config.workload);
+    config
 }
 
 #[cfg(test)]
@@ -123,25 +128,17 @@ mod tests {
 
     use super::super::tally::{Kind, pair};
     use super::*;
-    use crate::plan::Environment;
+    use crate::plan::{Environment, Variety};
     use crate::simulation::simulate;
-    use crate::spec::Variety;
 
     fn planner(given: &str) -> Planner {
         let mut faults = selection::parse("all").expect("a group");
         faults.retain(|choice| faults::find(&choice.fault).is_ok_and(faults::Fault::is_simulated));
-        let idle = RunConfig::idle("raft-kv", 3, Settings::default());
+        let mut idle = RunConfig::idle("raft-kv", 3, Settings::default());
+        (idle.time_limit_ms, idle.recovery_limit_ms, idle.rate, idle.concurrency) = (30_000, 20_000, 20, 6);
         Planner {
             given: RunSpec::from_settings(given).expect("these are options"),
-            base: RunConfig {
-                faults,
-                variety: Variety::Mix,
-                time_limit_ms: 30_000,
-                rate: 20,
-                concurrency: 6,
-                recovery_limit_ms: 20_000,
-                ..idle
-            },
+            base: RunConfig { faults, variety: Variety::Mix, ..idle },
             workloads: vec!["register".to_owned()],
             situations: vec!["two-leaders"],
             admitted: Admitted::spec(RunSpec::default(), false)

@@ -1,6 +1,7 @@
 //! The tactics of the guided search. Each draws the faults, the workload and the clients of one kind of run.
 
-use nemesis::faults::{self, selection::Choice};
+use nemesis::faults::selection::Choice;
+use nemesis::faults::{self};
 use nemesis::net::Tcp;
 use nemesis::schedule::Step;
 use nemesis::target::Target;
@@ -10,10 +11,10 @@ use rand_pcg::Pcg64Mcg;
 
 use super::Planner;
 use super::leader::{self, CUTS};
+use crate::plan::{RunConfig, Variety};
 use crate::series::expect::FINDS;
 use crate::series::tally::{Coverage, Kind, pair};
 use crate::spec::scenario::{self, SCENARIOS, Scenario};
-use crate::spec::{RunConfig, Variety};
 
 /// The name of a tactic, and the function that draws its run. It returns `None` if it does not apply to the system.
 type Tactic = (&'static str, fn(&Planner, &Coverage, &mut Pcg64Mcg) -> Option<RunConfig>);
@@ -40,8 +41,9 @@ impl Planner {
     /// Clients wait until a cut-off leader returns. So they see what it does with requests that it could not commit,
     /// and counters show whether it executes them twice.
     fn waiting_clients(&self, _: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
-        let config = self.cut_off(&["unguarded-counter", "unguarded-append", "counter", "set"], rng)?;
-        Some(RunConfig { operation_timeout_ms: (10 * self.election_ms()).max(10_000), ..config })
+        let mut config = self.cut_off(&["unguarded-counter", "unguarded-append", "counter", "set"], rng)?;
+        config.operation_timeout_ms = (10 * self.election_ms()).max(10_000);
+        Some(config)
     }
 
     /// Many clients time out early, so that new requests reach the old leader while it is cut off and when it returns.
@@ -51,10 +53,10 @@ impl Planner {
 
     /// Messages outlive their term. TCP must not mistake the delay for congestion.
     fn late_messages(&self, _: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
-        let config =
+        let mut config =
             self.with_steps(self.config(&["register"], rng), leader::slow_down(self.election_ms(), rng))?;
-        let tcp = Tcp { initial_window: 400, ..Tcp::default() };
-        Some(busy(RunConfig { tcp, ..config }, rng))
+        config.tcp = Tcp { initial_window: 400, ..Tcp::default() };
+        Some(busy(config, rng))
     }
 
     /// All nodes crash at once, so that no replica can repair what another has lost.
@@ -116,7 +118,7 @@ impl Planner {
     /// A run of one of the preferred workloads, or of any workload if the system supports none of them.
     pub(super) fn config(&self, preferred: &[&str], rng: &mut Pcg64Mcg) -> RunConfig {
         let workload = least(self.workloads.clone(), |name| !preferred.contains(&name.as_str()), rng);
-        RunConfig { workload: workload.expect("`new` has found a workload"), ..self.base.clone() }
+        super::with_workload(&self.base, &workload.expect("`new` has found a workload"))
     }
 
     fn cut_off(&self, workloads: &[&str], rng: &mut Pcg64Mcg) -> Option<RunConfig> {
@@ -127,7 +129,7 @@ impl Planner {
         self.with_steps(config, leader::cut_off(&cuts, self.election_ms(), rng))
     }
 
-    fn with_steps(&self, config: RunConfig, mut steps: Vec<Step>) -> Option<RunConfig> {
+    fn with_steps(&self, mut config: RunConfig, mut steps: Vec<Step>) -> Option<RunConfig> {
         let fits = |step: &&Step| {
             self.given
                 .time_limit
@@ -135,12 +137,9 @@ impl Planner {
         };
         steps.truncate(steps.iter().take_while(fits).count());
         let end_ms = steps.last().filter(|_| self.allows(&steps))?.end_ms();
-        Some(RunConfig {
-            time_limit_ms: end_ms + leader::return_ms(self.election_ms()),
-            scenario: Some(Scenario { steps, ..Scenario::default() }),
-            draws_operation_timeout: false,
-            ..config
-        })
+        config.time_limit_ms = end_ms + leader::return_ms(self.election_ms());
+        let scenario = Some(Scenario { steps, ..Scenario::default() });
+        Some(RunConfig { scenario, draws_operation_timeout: false, ..config })
     }
 
     fn with_faults(&self, faults: Vec<Choice>, rng: &mut Pcg64Mcg) -> RunConfig {
@@ -149,10 +148,12 @@ impl Planner {
 }
 
 /// Gives a run many clients with a short timeout. Each client of a described system may be an OS process.
-fn busy(config: RunConfig, rng: &mut Pcg64Mcg) -> RunConfig {
+fn busy(mut config: RunConfig, rng: &mut Pcg64Mcg) -> RunConfig {
     let (per_node, operation_timeout_ms) =
         if config.described.is_some() { (4, 2000) } else { (10, rng.random_range(1200..=2000)) };
-    RunConfig { concurrency: u32::from(config.nodes) * per_node, operation_timeout_ms, ..config }
+    (config.concurrency, config.operation_timeout_ms) =
+        (u32::from(config.nodes) * per_node, operation_timeout_ms);
+    config
 }
 
 /// Returns a random one of the items with the lowest key.

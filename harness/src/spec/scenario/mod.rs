@@ -116,7 +116,6 @@ pub struct Scenario {
     /// description.
     pub must_not: String,
     /// A change of the system with which the scenario fails. Every built-in scenario has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fails: Option<Failure>,
     /// Default number of nodes (`--nodes`).
     pub nodes: u16,
@@ -124,22 +123,16 @@ pub struct Scenario {
     /// (`--time-limit`).
     pub time_limit_s: u64,
     /// Default number of operations per second (`--rate`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
     /// Default number of clients (`--concurrency`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
     /// Default number of applied entries between two snapshots (`--snapshot-entries`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
     /// Default interval between heartbeats (`--heartbeat`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u64>,
     /// Default minimum election timeout (`--election-timeout`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u64>,
     /// Default timeout of the clients (`--operation-timeout`).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation_timeout_ms: Option<u64>,
     /// Default TCP parameters (`--tcp-congestion` and others).
     #[serde(default, skip_serializing_if = "Tcp::is_default")]

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use checkers::Verdict;
 
+use super::edit::{PASSES, no_faults};
 use crate::plan::Plan;
 use crate::simulation::{simulate, sweep};
 
@@ -32,18 +33,9 @@ pub fn shrink(plan: &Plan, checker: &str, deadline: Instant) -> Plan {
     smallest
 }
 
+/// The edits that `shrink` tries on real processes, and a lower rate.
 fn smaller(plan: &Plan) -> Vec<Plan> {
-    let steps = &plan.schedule.steps;
-    let without = |step| Plan { schedule: plan.schedule.only(|other| other != step), ..plan.clone() };
-    let mut three = Plan { nodes: plan.nodes.min(3), ..plan.clone() };
-    three.expectations.nodes.truncate(3);
-    let needed_ms = plan.needs_ms() + 2 * plan.settings.election_ms;
-    let others = [
-        three,
-        Plan { time_limit_ms: plan.time_limit_ms.min(needed_ms), ..plan.clone() },
-        Plan { rate: plan.rate.div_ceil(2), ..plan.clone() },
-        Plan { concurrency: plan.concurrency.div_ceil(2), ..plan.clone() },
-    ];
-    let all = (0..steps.len()).rev().map(without).chain(others);
+    let edits = no_faults(plan).into_iter().chain(PASSES.iter().flat_map(|pass| (pass.edits)(plan)));
+    let all = edits.map(|edit| edit.plan).chain([Plan { rate: plan.rate.div_ceil(2), ..plan.clone() }]);
     all.filter(|other| other != plan && other.schedule.check(other.nodes.into()).is_ok()).collect()
 }

@@ -1,0 +1,279 @@
+//! The configuration of a run: the resolved and checked specification, before a plan is drawn from it with a seed.
+
+use std::ops::{Deref, DerefMut};
+use std::path::Path;
+
+use checkers::Expectations;
+use nemesis::faults::selection::Choice;
+use systems::Settings;
+use systems::program::Program;
+
+use super::Plan;
+use crate::error::{Error, Result};
+use crate::spec::left_out::Kind;
+use crate::spec::scenario::{self, Scenario};
+use crate::spec::{ClusterSpec, RunSpec, SYSTEM, Span, Switch, faults, parse_consistency, refuse_unused};
+use crate::workload::{self, Load};
+
+const WORKLOAD: &str = "register";
+const FAULTS: &str = "kill,pause,partition";
+const MAX_CONCURRENT_FAULTS: usize = 2;
+const RATE: u32 = 300;
+const TIME_LIMIT_S: u64 = 30;
+/// The default time limit is at least this number of election timeouts, which is enough for about eight faults.
+const TIME_LIMIT_ELECTIONS: u64 = 30;
+pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
+const RECOVERY_LIMIT_S: u64 = 20;
+/// Minimum of the default number of clients. In a cluster of more than 5 nodes, the default number of clients is
+/// higher: 2 clients per node.
+const CONCURRENCY_MIN: u32 = 10;
+
+/// The complete configuration of a run, without random choices.
+#[derive(Clone, Debug, Default)]
+pub struct RunConfig {
+    /// The values that every plan of this configuration starts with: the system, its settings, the clients and the limits.
+    /// The configuration dereferences to them.
+    pub base: Plan,
+    /// The selected faults, each with its target and parameters.
+    pub faults: Vec<Choice>,
+    /// Which choices depend on the seed.
+    pub variety: Variety,
+    /// Maximum number of faults that are active at the same time.
+    pub max_concurrent_faults: usize,
+    /// Whether concurrent faults may affect so many nodes that no majority is left.
+    pub allow_quorum_loss: bool,
+    /// The situations that the run must reach.
+    pub required_situations: Vec<String>,
+    /// Whether the seed may replace `operation_timeout_ms`, because the user has not set it.
+    pub draws_operation_timeout: bool,
+    /// The scenario whose faults are injected instead of random faults.
+    pub scenario: Option<Scenario>,
+}
+
+/// Which choices depend on the seed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Variety {
+    /// Every run injects each selected fault at least once.
+    #[default]
+    Every,
+    /// The seed selects some of the faults.
+    Mix,
+    /// The seed selects some of the faults, and changes the settings of cluster and clients.
+    Swarm,
+}
+
+impl RunConfig {
+    /// The configuration of a cluster without faults and with almost no client requests.
+    pub fn idle(system: &str, nodes: u16, settings: Settings) -> Self {
+        let (system, workload) = (system.to_owned(), WORKLOAD.to_owned());
+        let mut base = Plan { system, nodes, settings, workload, ..Plan::default() };
+        (base.time_limit_ms, base.recovery_limit_ms, base.rate, base.concurrency) = (1, 1, 1, 1);
+        base.operation_timeout_ms = OPERATION_TIMEOUT_MS;
+        Self { base, max_concurrent_faults: 1, ..Self::default() }
+    }
+}
+
+impl Deref for RunConfig {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.base
+    }
+}
+
+impl DerefMut for RunConfig {
+    fn deref_mut(&mut self) -> &mut Plan {
+        &mut self.base
+    }
+}
+
+impl RunSpec {
+    /// Sets all missing fields and checks the result.
+    pub(crate) fn complete(
+        &self,
+        program: Option<Program>,
+        other_program: Option<Program>,
+        tun: Option<&Path>,
+    ) -> Result<RunConfig> {
+        let (system, _) = self.cluster.system()?;
+        self.refuse_unused_fault_options()?;
+        let facts = system.facts();
+        if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
+            return Err(Error::usage("--scenario cannot be used with --faults or --swarm"));
+        }
+        let scenario = self.scenario.as_deref().map(scenario::find).transpose()?;
+        let defaults = facts.described.and_then(|file| file.description.defaults.clone()).unwrap_or_default();
+        let workload =
+            workload::find(self.workload.as_deref().or(defaults.workload.as_deref()).unwrap_or(WORKLOAD))?;
+        let mut spec = self.clone();
+        if let Some(scenario) = &scenario {
+            let cluster = &mut spec.cluster;
+            cluster.nodes.get_or_insert(scenario.nodes);
+            cluster.snapshot_entries = cluster.snapshot_entries.or(scenario.snapshot_entries);
+            cluster.heartbeat = cluster.heartbeat.or(scenario.heartbeat_ms.map(Span));
+            cluster.election_timeout = cluster.election_timeout.or(scenario.election_ms.map(Span));
+            spec.time_limit.get_or_insert(seconds(scenario.time_limit_s));
+            spec.rate = spec.rate.or(scenario.rate);
+            spec.concurrency = spec.concurrency.or(scenario.concurrency);
+            spec.operation_timeout
+                .get_or_insert(Span(scenario.operation_timeout_ms.unwrap_or(OPERATION_TIMEOUT_MS)));
+        }
+        spec.time_limit = spec.time_limit.or(defaults.time_limit_s.map(seconds));
+        spec.recovery_limit = spec.recovery_limit.or(defaults.recovery_limit_s.map(seconds));
+        if let Some(Load { concurrency, rate, time_limit_s }) = workload.load {
+            spec.time_limit = spec.time_limit.or(Some(seconds(time_limit_s)));
+            (spec.rate, spec.concurrency) =
+                (spec.rate.or(Some(rate)), spec.concurrency.or(Some(concurrency)));
+        }
+        let nodes = spec.cluster.nodes();
+        let settings = spec.cluster.settings(system);
+        spec.cluster = explicit(spec.cluster, &settings);
+
+        let faults = match &scenario {
+            Some(scenario) => scenario.faults(),
+            None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
+        };
+        let mut chosen = faults::choose(&faults, system, tun)?;
+        chosen.match_versions(&faults, other_program.is_some())?;
+        let variety = match (spec.swarm, chosen.is_all) {
+            (true, _) => Variety::Swarm,
+            (false, true) => Variety::Mix,
+            (false, false) => Variety::Every,
+        };
+        let (mut left_out, mut required_situations) = (chosen.left_out, Vec::new());
+        for name in scenario.iter().flat_map(|known| known.situations(&settings)) {
+            if checkers::situations::find(&name).is_some_and(|known| facts.trace_coverage.covers(known.needs))
+            {
+                required_situations.push(name);
+            } else {
+                let reason = format!("{} does not record the necessary events", system.name());
+                left_out.add(Kind::Situation, &name, reason);
+            }
+        }
+        scenario.iter().for_each(|scenario| scenario.leave_out_unstated(&settings, &mut left_out));
+        let requested = spec.require_situation.iter().flat_map(|names| names.split(','));
+        required_situations.extend(requested.map(|name| name.trim().to_owned()));
+
+        let consistency = match &spec.consistency {
+            Some(text) => parse_consistency(text)
+                .map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?,
+            None => workload.consistency,
+        };
+        let time_limit_s = TIME_LIMIT_S.max(settings.election_ms.saturating_mul(TIME_LIMIT_ELECTIONS) / 1000);
+        let unavailable_max_ms = spec.unavailable_max.map(|time| time.0);
+        let max_concurrent_faults = *spec.max_concurrent_faults.get_or_insert(MAX_CONCURRENT_FAULTS);
+        let base = Plan {
+            system: system.name().to_owned(),
+            described: facts.described.cloned(),
+            program,
+            other_program,
+            nodes,
+            workload: spec.workload.get_or_insert_with(|| workload.name.to_owned()).clone(),
+            time_limit_ms: spec.time_limit.get_or_insert(seconds(time_limit_s)).0,
+            rate: *spec.rate.get_or_insert(RATE),
+            // Two clients per node: one client sends all kinds of requests, and the other client only reads.
+            concurrency: *spec.concurrency.get_or_insert_with(|| (u32::from(nodes) * 2).max(CONCURRENCY_MIN)),
+            operation_timeout_ms: spec.operation_timeout.map_or(OPERATION_TIMEOUT_MS, |time| time.0),
+            tcp: spec.tcp.over(scenario.as_ref().map(|scenario| scenario.tcp.clone()).unwrap_or_default()),
+            recovery_limit_ms: spec.recovery_limit.get_or_insert(seconds(RECOVERY_LIMIT_S)).0,
+            expectations: Expectations { consistency, unavailable_max_ms, ..Expectations::default() },
+            settings,
+            left_out,
+            spec: Some(spec.clone()),
+            ..Plan::default()
+        };
+        let config = RunConfig {
+            base,
+            faults: chosen.faults,
+            variety,
+            max_concurrent_faults,
+            allow_quorum_loss: spec.allow_quorum_loss,
+            required_situations,
+            draws_operation_timeout: spec.operation_timeout.is_none(),
+            scenario,
+        };
+        config.check()?;
+        Ok(config)
+    }
+
+    /// Refuses the options that shape a schedule of faults, if the schedule of this run does not depend on them.
+    fn refuse_unused_fault_options(&self) -> Result<()> {
+        let is_dense = self.simulated && self.faults.is_none() && self.scenario.is_none();
+        if self.skewed_clocks && !is_dense {
+            return Err(Error::usage(
+                "--skewed-clocks has no effect without --simulated, or with --faults or --scenario",
+            ));
+        }
+        let has_limit = self.max_concurrent_faults.is_some_and(|limit| limit != MAX_CONCURRENT_FAULTS);
+        let options = [
+            ("--max-concurrent-faults", has_limit),
+            ("--allow-quorum-loss", self.allow_quorum_loss),
+            ("--swarm", self.swarm),
+        ];
+        match &self.scenario {
+            Some(_) => refuse_unused("with a scenario, which has its own schedule", &options),
+            None if is_dense => {
+                refuse_unused("in a simulation without --faults, which draws its own schedule", &options)
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The specification of a cluster with all its defaults written out.
+fn explicit(cluster: ClusterSpec, settings: &Settings) -> ClusterSpec {
+    ClusterSpec {
+        nodes: Some(cluster.nodes()),
+        system: cluster.system.or(Some(SYSTEM.to_owned())),
+        param: Some(settings.parameters.clone()).filter(|values| !values.is_empty()),
+        pre_vote: settings.pre_vote.map(Switch::from),
+        check_quorum: settings.check_quorum.map(Switch::from),
+        heartbeat: Some(Span(settings.heartbeat_ms)),
+        election_timeout: Some(Span(settings.election_ms)),
+        snapshot_entries: Some(settings.snapshot_entries),
+        reads: Some(settings.reads),
+        ..cluster
+    }
+}
+
+fn seconds(seconds: u64) -> Span {
+    Span(seconds.saturating_mul(1000))
+}
+
+#[cfg(test)]
+mod tests {
+    use checkers::Consistency;
+
+    use super::*;
+
+    #[test]
+    fn consistency_levels_are_parsed() {
+        assert_eq!(parse_consistency("sequential"), Ok(Consistency::Sequential));
+        assert_eq!(parse_consistency("stale-ms=250"), Ok(Consistency::StaleWithinMs(250)));
+        assert!(parse_consistency("stale-ms=fast").expect_err("not a number").contains("fast"));
+        for unknown in ["strict", "stale-ms", "sequential=1"] {
+            assert!(parse_consistency(unknown).expect_err("not a level").contains("stale-ms=N"));
+        }
+    }
+
+    #[test]
+    fn errors_name_the_option_whose_number_is_out_of_range() {
+        let error = |change: fn(&mut RunConfig)| {
+            let mut config = RunConfig::idle("raft-kv", 5, Settings::default());
+            assert!(config.check().is_ok());
+            change(&mut config);
+            config.check().expect_err("out of range").message
+        };
+        assert_eq!(error(|config| config.time_limit_ms = u64::MAX), "--time-limit must be 1ms to 24h");
+        assert!(error(|config| config.rate = 0).starts_with("--rate"));
+        assert!(error(|config| config.concurrency = u32::MAX).starts_with("--concurrency"));
+        assert!(error(|config| config.recovery_limit_ms = u64::MAX).starts_with("--recovery-limit"));
+        assert!(error(|config| config.operation_timeout_ms = u64::MAX).starts_with("--operation-timeout"));
+        assert!(error(|config| config.settings.heartbeat_ms = u64::MAX).starts_with("--heartbeat"));
+        let lease = error(|config| {
+            config.settings.reads = systems::Reads::Lease;
+            config.settings.check_quorum = Some(false);
+        });
+        assert!(lease.starts_with("--reads lease"));
+    }
+}

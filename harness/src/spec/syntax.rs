@@ -1,0 +1,225 @@
+//! Parses and formats a [`RunSpec`]: as options of the command line, as a list of settings, and as a table in a file.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde_json::{Map, Value as Json};
+use systems::{names, shell};
+
+use super::{RunSpec, list};
+use crate::error::{Error, Result};
+
+/// Writes only the options that are set.
+impl Serialize for RunSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.collect_map(self.options())
+    }
+}
+
+impl<'de> Deserialize<'de> for RunSpec {
+    fn deserialize<D: Deserializer<'de>>(table: D) -> std::result::Result<Self, D::Error> {
+        Self::from_table(Map::deserialize(table)?).map_err(|error| {
+            let help = error.help.as_deref().unwrap_or("see `harness test --help`");
+            de::Error::custom(format!("{}; {help}", error.message))
+        })
+    }
+}
+
+impl RunSpec {
+    /// Parses options in the format of `compare` and `vary`, for example `pre-vote=off,faults=kill,pause,param.w=2`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error that names the invalid option.
+    pub fn from_settings(text: &str) -> Result<Self> {
+        let (known, mut settings) = (Self::names(), Vec::<String>::new());
+        for item in text.split(',').filter(|item| !item.is_empty()) {
+            let name = item.split(['=', '.']).next().unwrap_or_default().trim_start_matches('-');
+            let is_list = |last: &&mut String| {
+                ["faults=", "require-situation="].iter().any(|start| last.starts_with(start))
+            };
+            match settings.last_mut().filter(is_list) {
+                Some(list) if !known.iter().any(|known| known == name) => *list += &format!(",{item}"),
+                _ => settings.push(item.to_owned()),
+            }
+        }
+        Self::from_options(settings.iter().map(|item| name_and_value(item)).collect())
+    }
+
+    /// Parses options in the format of the command line, for example `--faults kill --time-limit 40`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error that names the invalid option.
+    pub fn from_words(text: &str) -> Result<Self> {
+        let mut words = text.split_whitespace().peekable();
+        let mut options = Vec::new();
+        while let Some(word) = words.next() {
+            let (name, value) = name_and_value(word);
+            options.push((name, value.or_else(|| words.next_if(|next| !next.starts_with("--")))));
+        }
+        Self::from_options(options)
+    }
+
+    fn from_options(options: Vec<(&str, Option<&str>)>) -> Result<Self> {
+        let mut fields = Map::new();
+        let mut parameters = Vec::new();
+        for (name, value) in options {
+            let name = name.trim_start_matches('-');
+            if let Some(parameter) = name.strip_prefix("param.") {
+                parameters.push(format!("{parameter}={}", value.unwrap_or_default()));
+            } else if name == "param" {
+                parameters.push(value.unwrap_or_default().to_owned());
+            } else {
+                let typed = |text: &str| text.parse::<u64>().map_or_else(|_| Json::from(text), Json::from);
+                fields.insert(name.to_owned(), value.map_or(Json::Bool(true), typed));
+            }
+        }
+        let mut spec = Self::from_table(fields)?;
+        if !parameters.is_empty() {
+            let parsed = parameters.join(",").parse();
+            spec.cluster.param = Some(parsed.map_err(|reason| Error::usage(format!("--param: {reason}")))?);
+        }
+        Ok(spec)
+    }
+
+    /// Parses the fields of a table in a file. The fields have the names of the options of `harness test`.
+    fn from_table(fields: Map<String, Json>) -> Result<Self> {
+        let known = Self::names();
+        if let Some(name) = fields.keys().find(|name| !known.contains(name)) {
+            let known = known.iter().map(|known| format!("--{known}")).collect::<Vec<_>>();
+            let known = known.iter().map(String::as_str);
+            return Err(names::unknown("option", &format!("--{name}"), known, "harness test --help").into());
+        }
+        let spec = Self::from_fields(fields.clone()).map_err(|error| {
+            // Serde does not name the invalid field. An invalid field is also invalid by itself, so parse each field
+            // separately to find the invalid field.
+            let parse = |(name, value): (String, Json)| Self::from_fields(Map::from_iter([(name, value)]));
+            let invalid = fields.into_iter().find(|field| parse(field.clone()).is_err());
+            let name = invalid.map(|(name, _)| format!("--{name}: ")).unwrap_or_default();
+            Error::usage(format!("{name}{error}"))
+        })?;
+        let mut lists = spec.faults.iter().chain(&spec.require_situation);
+        lists.try_for_each(|text| list(text).map(drop)).map_err(Error::usage)?;
+        Ok(spec)
+    }
+
+    /// The names of all fields, in the order of the options.
+    fn names() -> Vec<String> {
+        let command = <Self as clap::Args>::augment_args(clap::Command::new("run"));
+        command.get_arguments().filter_map(|argument| argument.get_long().map(str::to_owned)).collect()
+    }
+
+    fn from_fields(fields: Map<String, Json>) -> serde_json::Result<Self> {
+        Self::deserialize(Json::Object(fields))
+    }
+
+    /// The fields that are set.
+    fn fields(&self) -> Map<String, Json> {
+        let Ok(Json::Object(mut fields)) = Self::serialize(self, serde_json::value::Serializer) else {
+            unreachable!("a specification is serialized as an object")
+        };
+        fields.retain(|_, value| !matches!(value, Json::Null | Json::Bool(false)));
+        fields
+    }
+
+    /// The fields that are set, in the order of the options.
+    fn options(&self) -> Vec<(String, Json)> {
+        let mut fields = self.fields();
+        Self::names().iter().filter_map(|name| fields.remove_entry(name)).collect()
+    }
+
+    /// A copy of this specification, in which the fields that are not set are taken from `base`. An empty value, as in
+    /// `bug=`, removes the option.
+    #[must_use]
+    pub fn over(&self, base: &Self) -> Self {
+        let mut fields = base.fields();
+        fields.extend(self.fields());
+        fields.retain(|_, value| *value != "");
+        if let (Some(own), Some(base)) = (&self.cluster.param, &base.cluster.param) {
+            fields["param"] = serde_json::json!(own.over(base));
+        }
+        // A specification cannot contain both faults and a scenario. If this specification contains only faults or only
+        // a scenario, ignore the other field in `base`.
+        if self.scenario.is_some() && self.faults.is_none() {
+            fields.remove("faults");
+        } else if self.faults.is_some() && self.scenario.is_none() {
+            fields.remove("scenario");
+        }
+        Self::from_fields(fields).expect("all fields come from valid specifications")
+    }
+
+    /// The specification as TOML, with one line per field.
+    pub fn to_toml(&self) -> String {
+        toml::to_string(self).expect("numbers are in range, as the specification was checked")
+    }
+
+    /// The specification as options of `harness test`, quoted for a shell.
+    pub fn to_options(&self) -> String {
+        let options = self.options().into_iter().map(|(name, value)| match (value, &self.cluster.param) {
+            (Json::Object(_), Some(param)) => format!("--{name} {}", shell::quoted(param.to_string())),
+            (Json::Bool(_), _) => format!("--{name}"),
+            (Json::String(text), _) => format!("--{name} {}", shell::quoted(text)),
+            (number, _) => format!("--{name} {number}"),
+        });
+        options.collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn name_and_value(option: &str) -> (&str, Option<&str>) {
+    option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::Switch;
+
+    #[test]
+    fn options_can_be_parsed_after_formatting() {
+        let words = "--system etcd@3.4.23 --nodes 3 --pre-vote off --faults kill,pause:leader --swarm";
+        let spec = RunSpec::from_words(words).expect("these are options");
+        assert_eq!(spec.to_options(), words);
+        assert_eq!(
+            (spec.cluster.nodes, spec.cluster.pre_vote, spec.swarm),
+            (Some(3), Some(Switch::Off), true)
+        );
+        let side = RunSpec::from_settings("--pre-vote=off,nodes=3").expect("these are options");
+        assert_eq!((side.cluster.nodes, side.cluster.pre_vote), (Some(3), Some(Switch::Off)));
+        assert_eq!(toml::from_str::<RunSpec>(&spec.to_toml()).expect("it was just written"), spec);
+    }
+
+    #[test]
+    fn errors_name_the_invalid_option() {
+        let refused = |text| RunSpec::from_settings(text).expect_err("it is refused");
+        let error = refused("prevote=off");
+        assert_eq!(error.message, "there is no option `--prevote`");
+        assert!(error.help.is_some_and(|help| help.contains("did you mean `--pre-vote`?")));
+        assert!(
+            refused("nodes=many").message.starts_with("--nodes: invalid type"),
+            "{}",
+            refused("nodes=many")
+        );
+        assert!(refused("pre-vote=maybe").message.starts_with("--pre-vote: unknown variant `maybe`"));
+        assert!(refused("nodes=70000").message.starts_with("--nodes: "));
+    }
+
+    #[test]
+    fn parameters_are_overridden_one_by_one() {
+        let common = RunSpec::from_words("--param r=1,w=1 --rate 5").expect("these are options");
+        let side = RunSpec::from_settings("param.w=all").expect("these are options").over(&common);
+        assert_eq!(side, RunSpec::from_words("--param r=1,w=all --rate 5").expect("these are options"));
+        assert_eq!(RunSpec::from_words(&side.to_options()).expect("it was just written"), side);
+        assert_eq!(toml::from_str::<RunSpec>(&side.to_toml()).expect("it was just written"), side);
+    }
+
+    #[test]
+    fn set_fields_override_those_of_the_base() {
+        let read = |text| RunSpec::from_settings(text).expect("these are options");
+        let common = read("nodes=3,election-timeout=800ms,scenario=half-split");
+        let side = read("pre-vote=off,election-timeout=500ms").over(&common);
+        assert_eq!(side, read("nodes=3,election-timeout=500ms,pre-vote=off,scenario=half-split"));
+        assert_eq!(read("faults=kill").over(&common).scenario, None);
+        assert_eq!(read("bug=").over(&read("bug=stale-read")), RunSpec::default());
+        let list = read("faults=kill,delay:delay_ms=5,nodes=3");
+        assert_eq!((list.faults.as_deref(), list.cluster.nodes), (Some("kill,delay:delay_ms=5"), Some(3)));
+    }
+}
