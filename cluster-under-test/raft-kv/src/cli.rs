@@ -18,7 +18,6 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use tokio::net::TcpListener;
-use tracing_subscriber::EnvFilter;
 
 use crate::bugs::{self, BUGS, Bug};
 use crate::hash::Hasher;
@@ -130,9 +129,9 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
         Err(cli_error) => return print_error(&cli_error, 2),
     };
     exit_on_panic();
-    let filter = EnvFilter::try_from_env("RAFT_KV_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    let level = std::env::var("RAFT_KV_LOG").ok().and_then(|level| level.parse().ok());
     tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_max_level(level.unwrap_or(tracing::Level::INFO))
         .with_writer(io::stderr)
         .with_ansi(false)
         .with_target(false)

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nemesis::net::{self, Request, Sandbox};
-use tracing_subscriber::EnvFilter;
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
@@ -34,8 +33,12 @@ impl Place {
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;
-        let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
-        tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(Arc::new(file)).init();
+        let level = std::env::var("RUST_LOG").ok().and_then(|level| level.parse().ok());
+        tracing_subscriber::fmt()
+            .with_max_level(level.unwrap_or(tracing::Level::INFO))
+            .with_ansi(false)
+            .with_writer(Arc::new(file))
+            .init();
         Ok((sandbox, run))
     }
 }
