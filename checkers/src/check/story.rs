@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! # What the story shows and why it matters.
-//! check linearizable            (for a situation: look split-vote)
+//! check linearizable            (for a situation: look two-leaders)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect known-limit faulty-disk the reason
-//! expect situation split-vote   (a situation that the run should reach)
+//! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership      (which events the traces contain; default: all)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-within 500, in milliseconds)

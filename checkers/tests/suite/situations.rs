@@ -29,18 +29,11 @@ fn both(name: &str) -> [String; 2] {
 }
 
 situations! {
-    two_leaders, isolated_leader_with_uncommitted_tail, isolated_leader_returns, paused_leader_returns,
-    leader_killed_with_unacknowledged_writes, leader_stepped_down, split_vote, leaderless_term, term_jump,
-    candidate_killed, restart_after_vote, campaign_under_skewed_clock, divergent_logs, tail_truncated,
-    tail_survives, figure_8_window, figure_8_overwritable, crash_between_append_and_ack, snapshot_installed,
-    snapshot_during_partition, read_during_leader_change, answered_by_old_leader, read_at_deposed_leader,
-    info_operation_took_effect, client_deposed, session_expired, two_believers, quorum_lost, all_nodes_down,
-    overlapping_faults, commit_indexes_differ, pre_vote_refused, constrained_election,
-    restart_with_torn_tail, died_at_failpoint, lease_under_skewed_clock, leader_removed_itself,
-    change_during_partition, configuration_rolled_back, transfer_completed, campaign_against_working_leader,
-    leader_lost_and_found, removed_server_campaigns, restart_lost_entries;
+    campaign_against_working_leader, campaign_under_skewed_clock, constrained_election, died_at_failpoint,
+    isolated_leader_returns, isolated_leader_with_uncommitted_tail,
+    leader_killed_with_unacknowledged_writes, leader_stepped_down, overlapping_faults,
+    paused_leader_returns, pre_vote_refused, quorum_lost, read_at_deposed_leader, removed_server_campaigns,
+    snapshot_during_partition, snapshot_installed, tail_truncated, transfer_completed, two_leaders;
     a_leader_stops_leading_when_its_process_ends: "situations/two-leaders/ended_by_itself.txt",
-    the_shutdown_kills_no_candidate: "situations/candidate-killed/shutdown.txt",
-    an_open_election_is_no_leaderless_term: "situations/leaderless-term/still_open.txt",
     healing_one_of_two_partitions_keeps_the_other: "situations/quorum-lost/overlapping_cuts.txt";
 }

@@ -109,8 +109,11 @@ fn situations_with_candidates_are_left_out_if_traces_contain_only_leaders() {
         observed.into_iter().map(|situation| situation.name).collect::<Vec<_>>()
     };
     let (of_leaders, of_roles) = (seen(TraceCoverage::Leaders), seen(TraceCoverage::Leadership));
-    assert!(of_leaders.contains(&"two-leaders") && !of_leaders.contains(&"split-vote"), "{of_leaders:?}");
-    assert!(of_leaders.iter().all(|name| of_roles.contains(name)) && of_roles.contains(&"split-vote"));
+    assert!(
+        of_leaders.contains(&"two-leaders") && !of_leaders.contains(&"pre-vote-refused"),
+        "{of_leaders:?}"
+    );
+    assert!(of_leaders.iter().all(|name| of_roles.contains(name)) && of_roles.contains(&"pre-vote-refused"));
     assert!(seen(TraceCoverage::Nothing).iter().all(|name| of_leaders.contains(name)));
 }
 

@@ -51,7 +51,7 @@ fn a_mistyped_workload_is_corrected() {
 #[test]
 fn a_mistyped_situation_is_corrected() {
     assert_error(
-        &run(&["test", "--require-situation", "split-vote,two-leader"]),
+        &run(&["test", "--require-situation", "pre-vote-refused,two-leader"]),
         254,
         &["there is no situation `two-leader`", "did you mean `two-leaders`?"],
     );

@@ -45,11 +45,14 @@ fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_lea
     let output = harness(scratch.path(), &[&args[..], &rest].concat()).output().expect("the harness starts");
     let object = object(&output);
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
-    let reached = |name: &str| {
-        let mut all = object["situations"].as_array().expect("a list").iter();
-        all.any(|situation| situation["name"] == name && situation["reached"] == true)
-    };
-    assert!(reached("client-deposed") && reached("two-believers"), "{object}");
+    let run =
+        harness::results::run_dir::RunDir::open(&scratch.path().join("latest")).expect("the run exists");
+    let (evidence, _) = harness::results::evidence::read_evidence(&run).expect("it was judged");
+    let deposed = Some(checkers::history::Completion::Ok(checkers::history::Reply::Deposed));
+    assert!(
+        evidence.history.operations().iter().any(|operation| operation.completion == deposed),
+        "{object}"
+    );
 }
 
 #[test]
@@ -92,7 +95,7 @@ fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_start
     assert!(rejection(&["--election-timeout", "1050ms"]).contains("a multiple of --heartbeat"));
     assert!(rejection(&["--workload", "guarded-txn"]).contains("compare ranges"));
     assert!(rejection(&["--workload", "unguarded-append"]).contains("guards every update"));
-    // The logs of ZooKeeper do not mention candidates, so split votes cannot be detected.
-    assert!(rejection(&["--require-situation", "split-vote"]).contains("does not record"));
+    // The logs of ZooKeeper do not mention candidates, so refused PreVotes cannot be detected.
+    assert!(rejection(&["--require-situation", "pre-vote-refused"]).contains("does not record"));
     assert!(rejection(&["--binary", "Cargo.toml"]).contains("must be in the same directory"));
 }

@@ -1,15 +1,14 @@
-//! Situations with unnecessary campaigns: campaigns against a working leader, repeated campaigns, and campaigns of
-//! removed nodes.
+//! Situations with unnecessary campaigns: campaigns against a working leader, and campaigns of removed nodes.
 //!
 //! PreVote and leader stickiness prevent unnecessary campaigns. The detectors in this file need only the roles of the
 //! nodes, the faults and the replies to clients. So the detectors also work if the traces of a system contain only
 //! roles.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterState;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch, WatchClients};
+use super::{Detector, Sightings, Situation};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
@@ -36,7 +35,7 @@ pub(super) const CAMPAIGN_AGAINST_WORKING_LEADER: Situation = Situation {
         "a client then requested an update",
         "the update succeeded without a new leader",
     ],
-    watch: || Box::<WorkingLeader>::default(),
+    detector: || Box::<WorkingLeader>::default(),
 };
 
 #[derive(Default)]
@@ -53,12 +52,8 @@ struct Campaign {
     update_requested: bool,
 }
 
-impl Watch for WorkingLeader {
-    fn of_clients(&mut self) -> Option<&mut dyn WatchClients> {
-        Some(self)
-    }
-
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for WorkingLeader {
+    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some((id, &TraceEvent::Role { role, .. })) = now.traced() {
             // If another node is elected, or if the leader changes its role, a later successful update does not prove
             // that the campaign was against a working leader.
@@ -77,10 +72,14 @@ impl Watch for WorkingLeader {
                 .insert(id, Campaign { at: now.time, leader, leader_term, events, update_requested: false });
         }
     }
-}
 
-impl WatchClients for WorkingLeader {
-    fn client(&mut self, event: Recorded<'_>, now: &Moment<'_>, _cluster: &Cluster<'_>, seen: &mut Seen) {
+    fn client(
+        &mut self,
+        event: Recorded<'_>,
+        now: &Moment<'_>,
+        _cluster: &ClusterState<'_>,
+        seen: &mut Sightings,
+    ) {
         match event {
             Recorded::Invoke(operation) if operation.op.kind() != OpKind::Read => {
                 for campaign in self.campaigns.values_mut().filter(|campaign| !campaign.update_requested) {
@@ -104,65 +103,6 @@ impl WatchClients for WorkingLeader {
     }
 }
 
-/// An unstable link can separate a node from its leader again and again, and the node campaigns each time.
-pub(super) const LEADER_LOST_AND_FOUND: Situation = Situation {
-    name: "leader-lost-and-found",
-    about: "during a fault a node campaigned, became a follower again, and campaigned again",
-    source: "Cloudflare's outage of November 2020: a switch that failed intermittently",
-    needs: TraceCoverage::Leadership,
-    steps: &[
-        "a node campaigned during a fault",
-        "it became a follower again during the fault",
-        "it campaigned again",
-    ],
-    watch: || Box::<LostAndFound>::default(),
-};
-
-#[derive(Default)]
-struct LostAndFound {
-    /// Nodes that have campaigned during a fault, with the event of the last campaign.
-    campaigned: BTreeMap<NodeId, EventRef>,
-    /// Nodes that have become followers again after a campaign during a fault.
-    following: BTreeSet<NodeId>,
-}
-
-impl Watch for LostAndFound {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        for id in cluster.ended_by(now) {
-            self.campaigned.remove(&id);
-            self.following.remove(&id);
-        }
-        let Some((id, &TraceEvent::Role { role, term })) = now.traced() else { return };
-        if cluster.faults().next().is_none() {
-            self.campaigned.clear();
-            self.following.clear();
-            return;
-        }
-        match role {
-            Role::Candidate | Role::PreCandidate => {
-                if self.following.remove(&id)
-                    && let Some(first) = self.campaigned.get(&id)
-                {
-                    let events = vec![first.clone(), now.locate()];
-                    seen.reached(now.time, || (format!("{id} campaigned again, in term {term}"), events));
-                }
-                if self.campaigned.insert(id, now.locate()).is_none() {
-                    seen.step(0);
-                }
-            }
-            Role::Follower => {
-                if self.campaigned.contains_key(&id) && self.following.insert(id) {
-                    seen.step(1);
-                }
-            }
-            // The node won the election, so its next campaign is not a repetition.
-            Role::Leader => {
-                self.campaigned.remove(&id);
-            }
-        }
-    }
-}
-
 /// A removed node receives neither the new configuration nor heartbeats, so its election timeout expires.
 pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
     name: "removed-server-campaigns",
@@ -170,13 +110,13 @@ pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
     source: "Raft thesis, section 4.2.3: disruptive servers",
     needs: TraceCoverage::Leadership,
     steps: &["a node was removed", "it campaigned after that"],
-    watch: || Box::new(RemovedServer),
+    detector: || Box::new(RemovedServer),
 };
 
 struct RemovedServer;
 
-impl Watch for RemovedServer {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for RemovedServer {
+    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some((id, term)) = campaigner(now) else { return };
         if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
             let events = vec![removed.at.clone(), now.locate()];
@@ -184,8 +124,8 @@ impl Watch for RemovedServer {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, _cluster: &Cluster<'_>, seen: &mut Seen) {
-        if Cluster::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
+    fn after(&mut self, now: &Moment<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+        if ClusterState::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
             seen.step(0);
         }
     }

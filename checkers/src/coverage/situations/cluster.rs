@@ -16,23 +16,21 @@ use crate::history::{
 use crate::raft::log_view::LogView;
 
 /// The state of all nodes.
-pub(super) struct Cluster<'a> {
-    nodes: BTreeMap<NodeId, Node<'a>>,
-    faults: Vec<ActiveFault>,
+pub(super) struct ClusterState<'a> {
+    nodes: BTreeMap<NodeId, NodeState<'a>>,
+    faults: Vec<FaultInForce>,
     /// The injection that each heal ends.
     healed: BTreeMap<EventIndex, EventIndex>,
     /// Nodes whose traces record when their processes end. For all other nodes, only faults, deaths and boots show when
     /// a process ended.
     exits: BTreeSet<NodeId>,
-    /// The highest index that any node has recorded as committed.
-    committed: LogIndex,
     /// The newest term that had a leader, and the leader of this term.
     newest: Option<(Term, NodeId)>,
 }
 
 /// The state of one node.
 #[derive(Default)]
-pub(super) struct Node<'a> {
+pub(super) struct NodeState<'a> {
     /// Whether the OS process of the node exists. This is also true for a paused process.
     pub(super) alive: bool,
     /// Whether the node has recorded a boot.
@@ -52,7 +50,7 @@ pub(super) struct Node<'a> {
 
 /// A fault that was injected and not healed.
 #[derive(Debug)]
-pub(super) struct ActiveFault {
+pub(super) struct FaultInForce {
     pub(super) fault: String,
     pub(super) effect: FaultEffect,
     pub(super) at: EventRef,
@@ -62,7 +60,7 @@ pub(super) struct ActiveFault {
 /// A function that selects the nodes with one kind of effect, for example the nodes with a skewed clock.
 pub(super) type Affected = fn(&FaultEffect) -> &BTreeSet<NodeId>;
 
-impl Node<'_> {
+impl NodeState<'_> {
     pub(super) fn leads(&self) -> bool {
         self.alive && self.role == Some(Role::Leader) && self.role_term == self.term
     }
@@ -80,33 +78,27 @@ impl Node<'_> {
     }
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> ClusterState<'a> {
     pub(super) fn of(evidence: &Evidence) -> Self {
         let traced = evidence.traces.iter().map(Trace::node);
         let nodes = traced.chain(evidence.expectations.nodes.iter().copied());
         let healed = disturbances(evidence).into_iter().filter_map(|known| Some((known.heal?, known.event)));
         let exits = evidence.traces.iter().filter(|trace| trace.records_exits()).map(Trace::node);
-        Cluster {
-            nodes: nodes.map(|node| (node, Node::default())).collect(),
+        ClusterState {
+            nodes: nodes.map(|node| (node, NodeState::default())).collect(),
             faults: Vec::new(),
             healed: healed.collect(),
             exits: exits.collect(),
-            committed: 0,
             newest: None,
         }
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (NodeId, &Node<'a>)> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (NodeId, &NodeState<'a>)> {
         self.nodes.iter().map(|(&id, node)| (id, node))
     }
 
-    pub(super) fn node(&self, node: NodeId) -> Option<&Node<'a>> {
+    pub(super) fn node(&self, node: NodeId) -> Option<&NodeState<'a>> {
         self.nodes.get(&node)
-    }
-
-    /// Returns the highest index that any node has recorded as committed.
-    pub(super) fn committed(&self) -> LogIndex {
-        self.committed
     }
 
     /// Returns the newest term that had a leader, and the leader of this term, dead or alive.
@@ -115,7 +107,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns the leader of the newest term, if this leader is alive and still leads.
-    pub(super) fn leader(&self) -> Option<(NodeId, &Node<'a>)> {
+    pub(super) fn leader(&self) -> Option<(NodeId, &NodeState<'a>)> {
         let (term, id) = self.newest?;
         let node = self.nodes.get(&id)?;
         (node.leads() && node.term == term).then_some((id, node))
@@ -131,17 +123,17 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns the faults in force.
-    pub(super) fn faults(&self) -> impl Iterator<Item = &ActiveFault> {
+    pub(super) fn faults(&self) -> impl Iterator<Item = &FaultInForce> {
         self.faults.iter()
     }
 
     /// Returns a fault in force that cuts links between nodes.
-    pub(super) fn cut(&self) -> Option<&ActiveFault> {
+    pub(super) fn cut(&self) -> Option<&FaultInForce> {
         self.faults().find(|fault| !fault.effect.cut.is_empty())
     }
 
     /// Returns a fault in force that has the effect `affected` on the node.
-    pub(super) fn fault_on(&self, affected: Affected, node: NodeId) -> Option<&ActiveFault> {
+    pub(super) fn fault_on(&self, affected: Affected, node: NodeId) -> Option<&FaultInForce> {
         self.faults().find(|fault| affected(&fault.effect).contains(&node))
     }
 
@@ -159,7 +151,7 @@ impl<'a> Cluster<'a> {
 
     /// Returns a fault that cuts links of the node, if cut links separate the node from a majority. Nodes that do not
     /// run count like running nodes, because only the links matter.
-    pub(super) fn cut_off(&self, node: NodeId) -> Option<&ActiveFault> {
+    pub(super) fn cut_off(&self, node: NodeId) -> Option<&FaultInForce> {
         if self.is_majority(self.connected(node)) {
             return None;
         }
@@ -225,7 +217,7 @@ impl<'a> Cluster<'a> {
             Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. } => {
                 if receipt.outcome == Outcome::Installed && !effect.is_empty() {
                     let (fault, effect) = (fault.clone(), (**effect).clone());
-                    self.faults.push(ActiveFault { fault, effect, at: now.locate(), injection: index });
+                    self.faults.push(FaultInForce { fault, effect, at: now.locate(), injection: index });
                 }
             }
             Event::Fault { phase: FaultPhase::Heal, .. } => {
@@ -267,10 +259,7 @@ impl<'a> Cluster<'a> {
                     self.newest = Some((term, id));
                 }
             }
-            TraceEvent::Commit { index, .. } => {
-                node.commit = index;
-                self.committed = self.committed.max(index);
-            }
+            TraceEvent::Commit { index, .. } => node.commit = index,
             TraceEvent::Members { index, ref voters, .. } => node.voters = Some((index, voters.clone())),
             TraceEvent::Diagnostic(_)
             | TraceEvent::Snapshot { .. }

@@ -1,8 +1,8 @@
 //! Situations caused by faults alone, independent of how the nodes react.
 
-use super::cluster::Cluster;
+use super::cluster::ClusterState;
 use super::moment::{Moment, What};
-use super::{Seen, Situation, Watch};
+use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{DiagnosticEvent, TraceEvent};
 use crate::history::{Event, FaultEffect, FaultPhase, Outcome};
@@ -14,7 +14,7 @@ pub(super) const QUORUM_LOST: Situation = Situation {
     source: "Raft paper, section 5.1 and 5.5",
     needs: TraceCoverage::Nothing,
     steps: &["a fault stopped or disconnected a node", "no connected majority was left"],
-    watch: || Box::<QuorumLost>::default(),
+    detector: || Box::<QuorumLost>::default(),
 };
 
 #[derive(Default)]
@@ -22,8 +22,8 @@ struct QuorumLost {
     lost: bool,
 }
 
-impl Watch for QuorumLost {
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for QuorumLost {
+    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let changes = match now.what {
             What::Recorded(..) => true,
             What::Traced(_, event) => {
@@ -60,43 +60,6 @@ impl Watch for QuorumLost {
     }
 }
 
-/// If all nodes are down at the same time, no state is left in memory. After the restart, the nodes have only the data
-/// on their disks.
-pub(super) const ALL_NODES_DOWN: Situation = Situation {
-    name: "all-nodes-down",
-    about: "all nodes were down at the same time, and one restarted",
-    source: "Raft paper, section 5.5",
-    needs: TraceCoverage::Leaders,
-    steps: &["a node went down", "all nodes were down", "a node restarted"],
-    watch: || Box::<AllNodesDown>::default(),
-};
-
-#[derive(Default)]
-struct AllNodesDown {
-    down: bool,
-}
-
-impl Watch for AllNodesDown {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        cluster.ended_by(now).iter().for_each(|_| seen.step(0));
-    }
-
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let booted = cluster.nodes().all(|(_, node)| node.booted);
-        let down = booted && cluster.nodes().all(|(_, node)| !node.alive);
-        match (self.down, down) {
-            (false, true) => seen.step(1),
-            (true, false) => {
-                seen.reached(now.time, || {
-                    ("a node restarted after all nodes were down".to_owned(), vec![now.locate()])
-                });
-            }
-            (false, false) | (true, true) => {}
-        }
-        self.down = down;
-    }
-}
-
 /// In practice, different failures often happen at the same time.
 pub(super) const OVERLAPPING_FAULTS: Situation = Situation {
     name: "overlapping-faults",
@@ -104,13 +67,13 @@ pub(super) const OVERLAPPING_FAULTS: Situation = Situation {
     source: "OmniPaxos, EuroSys 2023, section 2: partial connectivity and crashes together",
     needs: TraceCoverage::Nothing,
     steps: &["a fault was injected", "a fault of another kind was in force"],
-    watch: || Box::new(OverlappingFaults),
+    detector: || Box::new(OverlappingFaults),
 };
 
 struct OverlappingFaults;
 
-impl Watch for OverlappingFaults {
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for OverlappingFaults {
+    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some(Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. }) = now.recorded() else {
             return;
         };
@@ -126,39 +89,18 @@ impl Watch for OverlappingFaults {
     }
 }
 
-/// A fault is most likely to reveal a bug if the states of the nodes differ when the fault is injected.
-pub(super) const COMMIT_INDEXES_DIFFER: Situation = Situation {
-    name: "commit-indexes-differ",
-    about: "a fault was injected while two running nodes had different commit indexes",
-    source: "CoFI, ASE 2020: faults while states are inconsistent",
+/// A failpoint is a place in the code at which a run makes a node crash.
+pub(super) const DIED_AT_FAILPOINT: Situation = Situation {
+    name: "died-at-failpoint",
+    about: "a node died at an armed failpoint",
+    source: "Gunawi and others, NSDI 2011: failures at chosen points",
     needs: TraceCoverage::Everything,
-    steps: &["a fault was injected while two nodes were running", "their commit indexes differed"],
-    watch: || Box::new(CommitIndexesDiffer),
+    steps: &["a node died at a failpoint"],
+    detector: || Box::new(Stateless(died_at_failpoint)),
 };
 
-struct CommitIndexesDiffer;
-
-impl Watch for CommitIndexesDiffer {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let Some(Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. }) = now.recorded() else {
-            return;
-        };
-        let alive = || cluster.nodes().filter(|(_, node)| node.alive);
-        let (low, high) =
-            (alive().min_by_key(|(_, node)| node.commit), alive().max_by_key(|(_, node)| node.commit));
-        let (Some(low), Some(high)) = (low, high) else { return };
-        if receipt.outcome != Outcome::Installed || alive().count() < 2 {
-            return;
-        }
-        seen.step(0);
-        if low.1.commit < high.1.commit {
-            seen.reached(now.time, || {
-                let (low, at_low, high, at_high) = (low.0, low.1.commit, high.0, high.1.commit);
-                (
-                    format!("{fault} with commit index {at_low} on {low} and {at_high} on {high}"),
-                    vec![now.locate()],
-                )
-            });
-        }
+fn died_at_failpoint(now: &Moment<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    if let Some((id, TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name }))) = now.traced() {
+        seen.reached(now.time, || (format!("{id} died at {name}"), vec![now.locate()]));
     }
 }

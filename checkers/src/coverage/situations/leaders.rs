@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterState;
 use super::moment::Moment;
-use super::{Frequent, Seen, Situation, Watch};
+use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{LogIndex, Role, Term, TraceEvent};
 use crate::history::{Event, EventRef, FaultPhase, NodeId, Outcome};
@@ -23,25 +23,21 @@ pub(super) const TWO_LEADERS: Situation = Situation {
         "another node became leader of a newer term",
         "the older leader was still running and leading",
     ],
-    watch: || Box::new(TwoLeaders),
+    detector: || Box::new(Stateless(two_leaders)),
 };
 
-struct TwoLeaders;
-
-impl Watch for TwoLeaders {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let Some((new, &TraceEvent::Role { role: Role::Leader, term })) = now.traced() else { return };
-        seen.step(0);
-        if cluster.newest_leader().is_some_and(|(newest, _)| newest < term) {
-            seen.step(1);
-        }
-        let mut others = cluster.nodes().filter(|&(id, node)| id != new && node.leads() && node.term < term);
-        if let Some((old, node)) = others.next() {
-            seen.reached(now.time, || {
-                let text = format!("{new} leads term {term} while {old} still leads term {}", node.term);
-                (text, node.role_event().into_iter().chain([now.locate()]).collect())
-            });
-        }
+fn two_leaders(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    let Some((new, &TraceEvent::Role { role: Role::Leader, term })) = now.traced() else { return };
+    seen.step(0);
+    if cluster.newest_leader().is_some_and(|(newest, _)| newest < term) {
+        seen.step(1);
+    }
+    let mut others = cluster.nodes().filter(|&(id, node)| id != new && node.leads() && node.term < term);
+    if let Some((old, node)) = others.next() {
+        seen.reached(now.time, || {
+            let text = format!("{new} leads term {term} while {old} still leads term {}", node.term);
+            (text, node.role_event().into_iter().chain([now.locate()]).collect())
+        });
     }
 }
 
@@ -56,7 +52,13 @@ pub(super) const ISOLATED_LEADER_WITH_UNCOMMITTED_TAIL: Situation = Situation {
         "it held an uncommitted entry during the isolation",
         "another leader was elected, or the old one died",
     ],
-    watch: || Box::new(Isolation { cut: BTreeMap::new(), tails: BTreeMap::new(), until: Until::Overtaken }),
+    detector: || {
+        Box::new(IsolatedLeaders {
+            cut: BTreeMap::new(),
+            tails: BTreeMap::new(),
+            until: IsolationEnd::Overtaken,
+        })
+    },
 };
 
 /// When an isolated leader rejoins the cluster, the entries of the new leader replace its uncommitted entries.
@@ -71,25 +73,31 @@ pub(super) const ISOLATED_LEADER_RETURNS: Situation = Situation {
         "another leader was elected",
         "the old leader rejoined, and the entry was removed",
     ],
-    watch: || Box::new(Isolation { cut: BTreeMap::new(), tails: BTreeMap::new(), until: Until::Returned }),
+    detector: || {
+        Box::new(IsolatedLeaders {
+            cut: BTreeMap::new(),
+            tails: BTreeMap::new(),
+            until: IsolationEnd::Returned,
+        })
+    },
 };
 
 /// The event that completes the situation of an isolated leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Until {
+enum IsolationEnd {
     /// Another leader was elected, or the isolated leader died.
     Overtaken,
     /// The isolated leader rejoined and removed its uncommitted entries.
     Returned,
 }
 
-struct Isolation {
+struct IsolatedLeaders {
     /// Leaders that are isolated now.
     cut: BTreeMap<NodeId, CutLeader>,
     /// The isolated leaders that were replaced, each with the index of its first uncommitted entry and the events of
     /// the situation so far.
     tails: BTreeMap<NodeId, (LogIndex, Vec<EventRef>)>,
-    until: Until,
+    until: IsolationEnd,
 }
 
 struct CutLeader {
@@ -98,12 +106,8 @@ struct CutLeader {
     held_tail: bool,
 }
 
-impl Watch for Isolation {
-    fn frequent(&self) -> &'static [Frequent] {
-        &[Frequent::Append]
-    }
-
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for IsolatedLeaders {
+    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let mut overtaken = cluster.ended_by(now);
         if let Some((node, &TraceEvent::Role { role, term })) = now.traced() {
             let older = self.cut.iter().filter(|(_, leader)| role == Role::Leader && leader.term < term);
@@ -118,12 +122,12 @@ impl Watch for Isolation {
             }
             let events = vec![leader.cut_at, now.locate()];
             match self.until {
-                Until::Overtaken => seen.reached(now.time, || {
+                IsolationEnd::Overtaken => seen.reached(now.time, || {
                     let (first, last) = (tail.start(), tail.end());
                     let text = format!("{id}, leader of term {}, held {first} to {last}", leader.term);
                     (format!("{text} uncommitted"), events)
                 }),
-                Until::Returned => {
+                IsolationEnd::Returned => {
                     seen.step(2);
                     self.tails.insert(id, (*tail.start(), events));
                 }
@@ -141,30 +145,32 @@ impl Watch for Isolation {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        match (now.recorded(), now.traced()) {
-            (Some(Event::Fault { .. } | Event::Phase { .. }), _) => {
-                self.cut.retain(|&id, _| cluster.cut_off(id).is_some());
-                for (id, node) in cluster.nodes().filter(|(_, node)| node.leads()) {
-                    let overtaken = cluster.newest_leader().is_some_and(|(newest, _)| newest > node.term);
-                    if let Some(cut) = cluster.cut_off(id).filter(|_| !overtaken)
-                        && !self.cut.contains_key(&id)
-                    {
-                        seen.step(0);
-                        let leader = CutLeader { term: node.term, cut_at: cut.at.clone(), held_tail: false };
-                        self.cut.insert(id, leader);
-                        self.look_at_tail(id, cluster, seen);
-                    }
+    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+        if let Some(Event::Fault { .. } | Event::Phase { .. }) = now.recorded() {
+            self.cut.retain(|&id, _| cluster.cut_off(id).is_some());
+            for (id, node) in cluster.nodes().filter(|(_, node)| node.leads()) {
+                let overtaken = cluster.newest_leader().is_some_and(|(newest, _)| newest > node.term);
+                if let Some(cut) = cluster.cut_off(id).filter(|_| !overtaken)
+                    && !self.cut.contains_key(&id)
+                {
+                    seen.step(0);
+                    let leader = CutLeader { term: node.term, cut_at: cut.at.clone(), held_tail: false };
+                    self.cut.insert(id, leader);
+                    self.look_at_tail(id, cluster, seen);
                 }
             }
-            (_, Some((id, TraceEvent::Append { .. }))) => self.look_at_tail(id, cluster, seen),
-            _ => {}
+        }
+    }
+
+    fn replicated(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+        if let Some((id, TraceEvent::Append { .. })) = now.traced() {
+            self.look_at_tail(id, cluster, seen);
         }
     }
 }
 
-impl Isolation {
-    fn look_at_tail(&mut self, id: NodeId, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl IsolatedLeaders {
+    fn look_at_tail(&mut self, id: NodeId, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let holds_tail = cluster.node(id).is_some_and(|node| !node.tail().is_empty());
         if let Some(leader) = self.cut.get_mut(&id).filter(|leader| holds_tail && !leader.held_tail) {
             leader.held_tail = true;
@@ -185,7 +191,7 @@ pub(super) const PAUSED_LEADER_RETURNS: Situation = Situation {
         "another leader was elected during the pause",
         "the first one was resumed",
     ],
-    watch: || Box::<PausedLeader>::default(),
+    detector: || Box::<PausedLeader>::default(),
 };
 
 #[derive(Default)]
@@ -195,8 +201,8 @@ struct PausedLeader {
     paused: BTreeMap<NodeId, (Term, Vec<EventRef>)>,
 }
 
-impl Watch for PausedLeader {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for PausedLeader {
+    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some((_, &TraceEvent::Role { role: Role::Leader, term })) = now.traced() {
             for (old, events) in self.paused.values_mut() {
                 if *old < term && events.len() == 1 {
@@ -221,7 +227,7 @@ impl Watch for PausedLeader {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some(Event::Fault { phase: FaultPhase::Inject, nodes, receipt, .. }) = now.recorded() else {
             return;
         };
@@ -247,25 +253,21 @@ pub(super) const LEADER_KILLED_WITH_UNACKNOWLEDGED_WRITES: Situation = Situation
     source: "Raft paper, section 5.3 and 5.4.2",
     needs: TraceCoverage::Everything,
     steps: &["a leader died", "it held an uncommitted entry"],
-    watch: || Box::new(LeaderKilled),
+    detector: || Box::new(Stateless(leader_killed)),
 };
 
-struct LeaderKilled;
-
-impl Watch for LeaderKilled {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        for id in cluster.ended_by(now) {
-            let Some(node) = cluster.node(id).filter(|node| node.leads()) else { continue };
-            seen.step(0);
-            let tail = node.tail();
-            if !tail.is_empty() {
-                seen.reached(now.time, || {
-                    let entries = count(tail.count(), "entry");
-                    let text = format!("{id} died as leader of term {} with {entries}", node.term);
-                    let events = node.role_event().into_iter().chain([now.locate()]).collect();
-                    (format!("{text} uncommitted"), events)
-                });
-            }
+fn leader_killed(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    for id in cluster.ended_by(now) {
+        let Some(node) = cluster.node(id).filter(|node| node.leads()) else { continue };
+        seen.step(0);
+        let tail = node.tail();
+        if !tail.is_empty() {
+            seen.reached(now.time, || {
+                let entries = count(tail.count(), "entry");
+                let text = format!("{id} died as leader of term {} with {entries}", node.term);
+                let events = node.role_event().into_iter().chain([now.locate()]).collect();
+                (format!("{text} uncommitted"), events)
+            });
         }
     }
 }
@@ -278,22 +280,18 @@ pub(super) const LEADER_STEPPED_DOWN: Situation = Situation {
     source: "Raft thesis, section 6.2: a leader that hears from no quorum steps down",
     needs: TraceCoverage::Leaders,
     steps: &["a leader stepped down", "its term had not changed"],
-    watch: || Box::new(SteppedDown),
+    detector: || Box::new(Stateless(stepped_down)),
 };
 
-struct SteppedDown;
-
-impl Watch for SteppedDown {
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let Some((id, &TraceEvent::Role { role, term })) = now.traced() else { return };
-        let led = |node: &&super::cluster::Node<'_>| node.alive && node.role == Some(Role::Leader);
-        let Some(node) = cluster.node(id).filter(led).filter(|_| role != Role::Leader) else { return };
-        seen.step(0);
-        if node.role_term == term {
-            seen.reached(now.time, || {
-                let events = node.role_event().into_iter().chain([now.locate()]).collect();
-                (format!("{id} stepped down in term {term}"), events)
-            });
-        }
+fn stepped_down(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    let Some((id, &TraceEvent::Role { role, term })) = now.traced() else { return };
+    let led = |node: &&super::cluster::NodeState<'_>| node.alive && node.role == Some(Role::Leader);
+    let Some(node) = cluster.node(id).filter(led).filter(|_| role != Role::Leader) else { return };
+    seen.step(0);
+    if node.role_term == term {
+        seen.reached(now.time, || {
+            let events = node.role_event().into_iter().chain([now.locate()]).collect();
+            (format!("{id} stepped down in term {term}"), events)
+        });
     }
 }

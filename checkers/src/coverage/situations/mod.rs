@@ -13,7 +13,7 @@
 //! All situations are detected in one pass over the events of the run, in time linear in the size of the evidence.
 //! Timestamps of different nodes are comparable because all nodes run on one machine and read the same clock.
 //!
-//! To add a situation, define it in a file of the directory `situations`, and add it to [`SITUATIONS`].
+//! To add a situation, define it in a file of this directory, add it to [`SITUATIONS`], and require it in a scenario.
 
 mod campaigns;
 mod cluster;
@@ -21,18 +21,14 @@ mod elections;
 mod environment;
 mod leaders;
 mod logs;
-mod membership;
 mod moment;
-mod operations;
 mod reads;
-mod restarts;
-mod sessions;
 
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::history::{EventRef, Phase, Recorded, Time};
 
-use cluster::Cluster;
-use moment::{Frequent, Moment, What, moments};
+use cluster::ClusterState;
+use moment::{Moment, What, moments};
 
 /// Every situation, in the order shown by `harness list`.
 pub const SITUATIONS: &[&Situation] = &[
@@ -42,44 +38,19 @@ pub const SITUATIONS: &[&Situation] = &[
     &leaders::PAUSED_LEADER_RETURNS,
     &leaders::LEADER_KILLED_WITH_UNACKNOWLEDGED_WRITES,
     &leaders::LEADER_STEPPED_DOWN,
-    &elections::SPLIT_VOTE,
-    &elections::LEADERLESS_TERM,
-    &elections::TERM_JUMP,
     &elections::PRE_VOTE_REFUSED,
     &elections::CONSTRAINED_ELECTION,
-    &elections::CANDIDATE_KILLED,
-    &elections::RESTART_AFTER_VOTE,
-    &elections::CAMPAIGN_UNDER_BENT_CLOCK,
+    &elections::CAMPAIGN_UNDER_SKEWED_CLOCK,
     &campaigns::CAMPAIGN_AGAINST_WORKING_LEADER,
-    &campaigns::LEADER_LOST_AND_FOUND,
     &campaigns::REMOVED_SERVER_CAMPAIGNS,
-    &logs::DIVERGENT_LOGS,
     &logs::TAIL_TRUNCATED,
-    &logs::TAIL_SURVIVES,
-    &logs::FIGURE_8_WINDOW,
-    &logs::FIGURE_8_OVERWRITABLE,
-    &restarts::CRASH_BETWEEN_APPEND_AND_ACK,
-    &restarts::RESTART_WITH_TORN_TAIL,
-    &restarts::RESTART_LOST_ENTRIES,
-    &restarts::DIED_AT_FAILPOINT,
-    &restarts::SNAPSHOT_INSTALLED,
-    &restarts::SNAPSHOT_DURING_PARTITION,
-    &operations::READ_DURING_LEADER_CHANGE,
-    &operations::ANSWERED_BY_OLD_LEADER,
+    &environment::DIED_AT_FAILPOINT,
+    &logs::SNAPSHOT_INSTALLED,
+    &logs::SNAPSHOT_DURING_PARTITION,
     &reads::READ_AT_DEPOSED_LEADER,
-    &operations::LEASE_UNDER_BENT_CLOCK,
-    &operations::INFO_OPERATION_TOOK_EFFECT,
-    &sessions::SESSION_EXPIRED,
-    &sessions::CLIENT_DEPOSED,
-    &sessions::TWO_BELIEVERS,
-    &membership::LEADER_REMOVED_ITSELF,
-    &membership::CHANGE_DURING_PARTITION,
-    &membership::CONFIGURATION_ROLLED_BACK,
-    &membership::TRANSFER_COMPLETED,
+    &elections::TRANSFER_COMPLETED,
     &environment::QUORUM_LOST,
-    &environment::ALL_NODES_DOWN,
     &environment::OVERLAPPING_FAULTS,
-    &environment::COMMIT_INDEXES_DIFFER,
 ];
 
 /// A named state that a run may pass through.
@@ -95,42 +66,35 @@ pub struct Situation {
     /// The steps that lead to the situation, in order. The last step completes the situation. If a run does not reach
     /// the situation, the report shows which steps were observed and which step is missing.
     pub steps: &'static [&'static str],
-    watch: fn() -> Box<dyn Watch>,
+    detector: fn() -> Box<dyn Detector>,
 }
 
 /// A detector for one situation in one run.
-trait Watch {
-    /// Returns the frequent trace events that the detector needs. Every detector receives all other trace events.
-    fn frequent(&self) -> &'static [Frequent] {
-        &[]
-    }
-
-    /// Returns `self` if the detector also needs the operations of clients.
-    fn of_clients(&mut self) -> Option<&mut dyn WatchClients> {
-        None
-    }
-
-    /// Handles an event. `cluster` is the state of the cluster before the event.
-    fn before(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let _ = (now, cluster, seen);
-    }
-
-    /// Handles an event. `cluster` is the state of the cluster after the event.
-    fn after(&mut self, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let _ = (now, cluster, seen);
-    }
-
-    /// Handles the end of the run. This function reports the situations that are defined by the absence of an event.
-    fn end(&mut self, cluster: &Cluster<'_>, seen: &mut Seen) {
-        let _ = (cluster, seen);
+trait Detector {
+    /// Handles an event, except those of the last two methods. `cluster` is the state of the cluster before the event.
+    fn before(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    /// Handles the same events. `cluster` is the state of the cluster after the event.
+    fn after(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    /// Handles an event of normal replication. These are separate, because they are frequent and few detectors need them.
+    fn replicated(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    /// Handles the invocation or the completion of an operation.
+    fn client(
+        &mut self,
+        _event: Recorded<'_>,
+        _now: &Moment<'_>,
+        _cluster: &ClusterState<'_>,
+        _seen: &mut Sightings,
+    ) {
     }
 }
 
-/// The part of a detector that handles the operations of clients. Most events of a run are operations, so only the
-/// detectors that need operations receive them.
-trait WatchClients {
-    /// Handles the invocation or the completion of an operation.
-    fn client(&mut self, event: Recorded<'_>, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen);
+/// A detector that needs only an event and the state of the cluster before it.
+struct Stateless(fn(&Moment<'_>, &ClusterState<'_>, &mut Sightings));
+
+impl Detector for Stateless {
+    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+        self.0(now, cluster, seen);
+    }
 }
 
 /// The maximum number of occurrences that are kept per situation. A run can have thousands of occurrences.
@@ -180,16 +144,16 @@ impl Observed {
     }
 }
 
-/// What a [`Watch`] has detected so far.
+/// What a [`Detector`] has detected so far.
 #[derive(Default)]
-struct Seen {
+struct Sightings {
     times: u64,
     sightings: Vec<Occurrence>,
     steps: Vec<u64>,
 }
 
-impl Seen {
-    /// Counts an intermediate step, given by its position. [`Seen::reached`] counts the last step.
+impl Sightings {
+    /// Counts an intermediate step, given by its position. [`Sightings::reached`] counts the last step.
     fn step(&mut self, step: usize) {
         self.steps[step] += 1;
     }
@@ -207,63 +171,38 @@ impl Seen {
 
 /// Returns the situation called `name`.
 pub fn find(name: &str) -> Option<&'static Situation> {
-    // Plans of older versions contain situation names with `bent-clock` instead of `skewed-clock`.
-    let name = name.replace("-bent-clock", "-skewed-clock");
     SITUATIONS.iter().copied().find(|situation| situation.name == name)
 }
 
 /// Detects the situations in a run, in the order of [`SITUATIONS`]. Leaves out the situations that the traces of the
 /// system cannot show.
 pub fn observe(evidence: &Evidence) -> Vec<Observed> {
-    let mut cluster = Cluster::of(evidence);
+    let mut cluster = ClusterState::of(evidence);
     let coverage = evidence.expectations.trace_coverage;
     let situations: Vec<_> = SITUATIONS.iter().filter(|situation| coverage.covers(situation.needs)).collect();
-    let mut watches: Vec<(Box<dyn Watch>, Seen)> = situations
-        .iter()
-        .map(|situation| {
-            let steps = vec![0; situation.steps.len()];
-            assert!(!steps.is_empty(), "{} has steps", situation.name);
-            ((situation.watch)(), Seen { steps, ..Seen::default() })
-        })
-        .collect();
-    let needs_clients = |(watch, _): &mut (Box<dyn Watch>, Seen)| watch.of_clients().is_some();
-    let client_watches: Vec<usize> =
-        (0..watches.len()).filter(|&index| needs_clients(&mut watches[index])).collect();
-    let all_watches: Vec<usize> = (0..watches.len()).collect();
-    let mut frequent_watches: [Vec<usize>; Frequent::COUNT] = Default::default();
-    for (index, (watch, _)) in watches.iter().enumerate() {
-        for &kind in watch.frequent() {
-            frequent_watches[kind as usize].push(index);
-        }
-    }
+    let start = |situation: &&&Situation| {
+        ((situation.detector)(), Sightings { steps: vec![0; situation.steps.len()], ..Sightings::default() })
+    };
+    let mut detectors: Vec<_> = situations.iter().map(start).collect();
     // After the last event of a recorded run, the harness stops the nodes. Their ends and the resulting elections are not
     // situations of the run.
     let history = &evidence.history;
     let end = history.phase_start(Phase::Drive).map_or(Time::MAX, |_| history.last_time());
     for moment in moments(evidence).take_while(|moment| moment.time <= end) {
         if let What::Recorded(_, event @ (Recorded::Invoke(_) | Recorded::Complete(..))) = moment.what {
-            for &index in &client_watches {
-                let (watch, seen) = &mut watches[index];
-                let watch = watch.of_clients().expect("only watches of clients are listed");
-                watch.client(event, &moment, &cluster, seen);
-            }
-            continue;
-        }
-        let receivers = moment.frequent().map_or(&all_watches, |kind| &frequent_watches[kind as usize]);
-        for &index in receivers {
-            let (watch, seen) = &mut watches[index];
-            watch.before(&moment, &cluster, seen);
-        }
-        cluster.follow(&moment);
-        for &index in receivers {
-            let (watch, seen) = &mut watches[index];
-            watch.after(&moment, &cluster, seen);
+            detectors.iter_mut().for_each(|(detector, seen)| detector.client(event, &moment, &cluster, seen));
+        } else if moment.is_replication() {
+            cluster.follow(&moment);
+            detectors.iter_mut().for_each(|(detector, seen)| detector.replicated(&moment, &cluster, seen));
+        } else {
+            detectors.iter_mut().for_each(|(detector, seen)| detector.before(&moment, &cluster, seen));
+            cluster.follow(&moment);
+            detectors.iter_mut().for_each(|(detector, seen)| detector.after(&moment, &cluster, seen));
         }
     }
-    let finish = |(situation, (mut watch, mut seen)): (&&Situation, (Box<dyn Watch>, Seen))| {
-        watch.end(&cluster, &mut seen);
+    let finish = |(situation, (_, seen)): (&&Situation, (_, Sightings))| {
         let steps = situation.steps.iter().copied().zip(seen.steps).collect();
         Observed { name: situation.name, times: seen.times, sightings: seen.sightings, steps }
     };
-    situations.into_iter().zip(watches).map(finish).collect()
+    situations.into_iter().zip(detectors).map(finish).collect()
 }

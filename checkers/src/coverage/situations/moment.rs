@@ -23,35 +23,21 @@ pub(super) enum What<'a> {
     Traced(Place<'a>, &'a TraceEvent),
 }
 
-/// The kinds of event that make up most of a trace. Only the detectors that need them receive them.
-#[derive(Clone, Copy)]
-pub(super) enum Frequent {
-    Append,
-    Durable,
-    Commit,
-    Apply,
-    Snapshot,
-    PreVoteAnswer,
-    Read,
-}
-
-impl Frequent {
-    pub(super) const COUNT: usize = Self::Read as usize + 1;
-}
-
 impl<'a> Moment<'a> {
-    /// Returns the kind of the event, if it is a frequent trace event.
-    pub(super) fn frequent(&self) -> Option<Frequent> {
-        match self.traced()?.1 {
-            TraceEvent::Append { .. } => Some(Frequent::Append),
-            TraceEvent::Durable { .. } => Some(Frequent::Durable),
-            TraceEvent::Commit { .. } => Some(Frequent::Commit),
-            TraceEvent::Apply { .. } => Some(Frequent::Apply),
-            TraceEvent::Snapshot { .. } => Some(Frequent::Snapshot),
-            TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { .. }) => Some(Frequent::PreVoteAnswer),
-            TraceEvent::Diagnostic(DiagnosticEvent::Read { .. }) => Some(Frequent::Read),
-            _ => None,
-        }
+    /// Whether this is one of the events of normal replication, which make up most of a trace.
+    pub(super) fn is_replication(&self) -> bool {
+        use TraceEvent::{Append, Apply, Commit, Diagnostic, Durable};
+        let event = self.traced().map(|(_, event)| event);
+        matches!(
+            event,
+            Some(
+                Append { .. }
+                    | Durable { .. }
+                    | Commit { .. }
+                    | Apply { .. }
+                    | Diagnostic(DiagnosticEvent::Read { .. })
+            )
+        )
     }
 
     /// Returns the event, if it is a fault, a death or a phase of the history.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::cluster::Cluster;
+use super::cluster::ClusterState;
 use super::moment::Moment;
-use super::{Seen, Situation, Watch, WatchClients};
+use super::{Detector, Sightings, Situation};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::Term;
 use crate::history::{Completion, EventRef, Op, Recorded, Reply};
@@ -19,7 +19,7 @@ pub(super) const READ_AT_DEPOSED_LEADER: Situation = Situation {
         "a write was acknowledged while a node led an older term",
         "that node received a read of the key",
     ],
-    watch: || Box::<DeposedRead>::default(),
+    detector: || Box::<DeposedRead>::default(),
 };
 
 #[derive(Default)]
@@ -28,14 +28,14 @@ struct DeposedRead {
     written: BTreeMap<String, (Term, EventRef)>,
 }
 
-impl Watch for DeposedRead {
-    fn of_clients(&mut self) -> Option<&mut dyn WatchClients> {
-        Some(self)
-    }
-}
-
-impl WatchClients for DeposedRead {
-    fn client(&mut self, event: Recorded<'_>, now: &Moment<'_>, cluster: &Cluster<'_>, seen: &mut Seen) {
+impl Detector for DeposedRead {
+    fn client(
+        &mut self,
+        event: Recorded<'_>,
+        now: &Moment<'_>,
+        cluster: &ClusterState<'_>,
+        seen: &mut Sightings,
+    ) {
         match event {
             Recorded::Complete(write, Completion::Ok(Reply::Write | Reply::Swapped)) => {
                 if let Some(asked) = write.node.and_then(|id| cluster.node(id))

@@ -43,23 +43,16 @@ scenarios! {
     "returning-leader",
     "killed-leader-returns",
     "paused-leader-returns",
-    "leader-loses-power",
-    "restart-of-all",
     "all-lose-power",
     "first-node-killed",
     "first-node-cut-off",
     "lagging-node-survives",
     "isolated-follower-returns",
-    "deaf-follower-returns",
-    "longer-log-returns",
-    "flapping-link",
     "highest-node-flaps",
     "impatient-follower",
     "slow-leader-is-cut-off",
     "removed-server-campaigns",
     "chain-of-three",
-    "five-node-hub",
-    "quorum-loss-star",
     "connected-quorum-behind-old-leader",
     "slow-clock-keeps-old-leader",
     "constrained-election",
@@ -387,7 +380,8 @@ mod tests {
 
     #[test]
     fn too_few_nodes_and_too_short_time_limits_are_refused() {
-        let hub = find("five-node-hub").expect("a built-in scenario");
+        let mut hub = find("chain-of-three").expect("a built-in scenario");
+        "partition-hub".clone_into(&mut hub.steps[0].fault);
         let error = hub.schedule(3, Duration::from_secs(60)).expect_err("five are needed");
         assert!(error.message.contains("needs at least 5 nodes"), "{error}");
         let error = hub.schedule(5, Duration::from_secs(2)).expect_err("it takes longer");
@@ -399,14 +393,14 @@ mod tests {
 
     #[test]
     fn situations_and_bounds_depend_on_the_settings() {
-        let star = find("quorum-loss-star").expect("a built-in scenario");
+        let chain = find("chain-of-three").expect("a built-in scenario");
         let with = Settings::default();
-        let without = Settings { check_quorum: Some(false), ..Settings::default() };
-        assert_eq!(star.situations(&with), ["leader-stepped-down"]);
-        assert_eq!(star.situations(&without), Vec::<String>::new());
-        let measures = |settings| star.bounds(settings).into_iter().map(|bound| bound.measure);
-        assert_eq!(measures(&with).collect::<Vec<_>>(), ["leader_changes"]);
-        assert_eq!(measures(&without).collect::<Vec<_>>(), ["write_gap_ms"]);
+        let without = Settings { pre_vote: Some(false), ..Settings::default() };
+        assert_eq!(chain.situations(&with), ["campaign-against-working-leader", "pre-vote-refused"]);
+        assert_eq!(chain.situations(&without), ["campaign-against-working-leader"]);
+        let measures = |settings| chain.bounds(settings).into_iter().map(|bound| bound.measure);
+        assert_eq!(measures(&with).collect::<Vec<_>>(), ["term_rise", "leader_changes"]);
+        assert_eq!(measures(&without).collect::<Vec<_>>(), ["term_rise"]);
     }
 
     #[test]
