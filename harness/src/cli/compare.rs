@@ -6,7 +6,7 @@ use checkers::measures::MEASURES;
 
 use crate::error::Result;
 use crate::series::DECISIVE;
-use crate::series::suite::{Entry, Suite};
+use crate::series::suite::{Suite, SuiteEntry};
 use crate::spec::{self, RunSpec};
 
 /// Without `--runs`, a comparison is undecided after this number of pairs.
@@ -31,13 +31,13 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) fn suite(&self) -> Suite {
-        let entry = Entry {
+        let entry = SuiteEntry {
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
             runs: Some(PAIRS_MAX),
             measures: MEASURES.iter().map(|measure| measure.name.to_owned()).collect(),
             compare: DECISIVE.map(|(name, _)| name.to_owned()).into(),
-            ..Entry::default()
+            ..SuiteEntry::default()
         };
         Suite::single("compare", entry)
     }

@@ -65,7 +65,7 @@ fn check_spec(mut spec: RunSpec) -> Result<()> {
     let (system, version) = spec.cluster.system()?;
     let packages = system.facts().packages;
     if packages.is_empty() && !is_described && system.facts().described.is_none() {
-        let simulated = spec.simulated.then(|| crate::simulation::Planner::new(&spec)).transpose()?;
+        let simulated = spec.simulated.then(|| crate::simulation::SimPlanner::new(&spec)).transpose()?;
         return simulated.map_or_else(
             || crate::plan::plan(&*Admitted::spec(spec, true)?.resolve(None)?, 1).map(drop),
             |_| Ok(()),

@@ -24,7 +24,7 @@ use crate::workload::WORKLOADS;
 pub(super) struct Args {
     /// List only this kind
     #[arg(value_name = "KIND")]
-    kind: Option<Kind>,
+    kind: Option<ListKind>,
     /// For `faults` and `parameters`: the system whose faults or parameters are shown
     #[arg(long, default_value = "raft-kv", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     system: String,
@@ -34,7 +34,7 @@ pub(super) struct Args {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kind {
+enum ListKind {
     Faults,
     Groups,
     Targets,
@@ -54,21 +54,21 @@ enum Kind {
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
-    let is_general = !matches!(args.kind, None | Some(Kind::Faults | Kind::Parameters));
+    let is_general = !matches!(args.kind, None | Some(ListKind::Faults | ListKind::Parameters));
     super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
-    if args.kind == Some(Kind::Faults) {
+    if args.kind == Some(ListKind::Faults) {
         super::print(&faults(machine(&args.tun)?, system))?;
         return Ok(ExitCode::SUCCESS);
     }
-    if args.kind == Some(Kind::Scenarios) {
+    if args.kind == Some(ListKind::Scenarios) {
         super::print(&scenarios())?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut text = String::new();
-    for kind in Kind::value_variants()
+    for kind in ListKind::value_variants()
         .iter()
         .copied()
-        .filter(|&kind| args.kind.map_or(kind != Kind::Versions, |only| only == kind))
+        .filter(|&kind| args.kind.map_or(kind != ListKind::Versions, |only| only == kind))
     {
         let items = items(kind, system);
         let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
@@ -145,21 +145,21 @@ fn scenarios() -> String {
     text
 }
 
-fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
+fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
     let item = |name: &str, about: &str| (name.to_owned(), about.to_owned());
     match kind {
-        Kind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
-        Kind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
-        Kind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
-        Kind::Checkers => {
+        ListKind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
+        ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
+        ListKind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
+        ListKind::Checkers => {
             checkers::CHECKERS.iter().map(|checker| item(checker.name(), checker.about())).collect()
         }
-        Kind::Situations => checkers::SITUATIONS
+        ListKind::Situations => checkers::SITUATIONS
             .iter()
             .map(|situation| item(situation.name, &format!("{} ({})", situation.about, situation.source)))
             .collect(),
-        Kind::Systems => systems::all().map(|system| item(system.name(), &about(system))).collect(),
-        Kind::Versions => {
+        ListKind::Systems => systems::all().map(|system| item(system.name(), &about(system))).collect(),
+        ListKind::Versions => {
             let packages = systems::all()
                 .flat_map(|system| system.facts().packages.iter().map(move |package| (system, package)));
             let version = |(system, package): (&dyn System, &systems::fetch::Package)| {
@@ -172,18 +172,18 @@ fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
             };
             packages.map(version).collect()
         }
-        Kind::Suites => Suite::names()
+        ListKind::Suites => Suite::names()
             .filter_map(|name| Some(item(name, &Suite::find(name, false).ok()?.about)))
             .collect(),
-        Kind::Measures => {
+        ListKind::Measures => {
             let measures =
                 checkers::measures::MEASURES.iter().map(|measure| item(measure.name, measure.about));
             measures.chain([item(PACKETS, "packets per second between nodes")]).collect()
         }
-        Kind::Parameters if system.facts().parameters.is_empty() => {
+        ListKind::Parameters if system.facts().parameters.is_empty() => {
             vec![item(system.name(), "has no parameters; choose a system with --system")]
         }
-        Kind::Parameters => system
+        ListKind::Parameters => system
             .facts()
             .parameters
             .iter()
@@ -191,19 +191,19 @@ fn items(kind: Kind, system: &dyn System) -> Vec<(String, String)> {
                 item(name, &format!("{about} ({values}; default: {})", default.0))
             })
             .collect(),
-        Kind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
-        Kind::Scenarios => SCENARIOS
+        ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
+        ListKind::Scenarios => SCENARIOS
             .iter()
             .map(|built_in| {
                 let scenario = scenario::find(built_in.name).expect("a test parses all scenarios");
                 item(built_in.name, &scenario.about)
             })
             .collect(),
-        Kind::Bugs => raft_kv::bugs::BUGS
+        ListKind::Bugs => raft_kv::bugs::BUGS
             .iter()
             .map(|bug| item(bug.name, &format!("{} (breaks {})", bug.about, bug.breaks.join(", "))))
             .collect(),
-        Kind::Models => MODELS.iter().map(|(_, name, _, about)| item(name, about)).collect(),
-        Kind::Levels => Level::all().map(|level| item(&level.name(), &level.about())).collect(),
+        ListKind::Models => MODELS.iter().map(|(_, name, _, about)| item(name, about)).collect(),
+        ListKind::Levels => Level::all().map(|level| item(&level.name(), &level.about())).collect(),
     }
 }

@@ -29,7 +29,7 @@ mod explain;
 mod generate;
 mod limits;
 mod list;
-mod place;
+mod locations;
 mod replay;
 mod report;
 mod series;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::place::Place;
+use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Environment, Plan};
@@ -40,7 +40,7 @@ pub(super) struct Args {
     #[arg(long)]
     allow_programs: bool,
     #[command(flatten)]
-    place: Place,
+    locations: Locations,
     /// Print the result as one JSON object on standard output
     #[arg(long)]
     json: bool,
@@ -49,8 +49,8 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let recorded = RunDir::open(&args.run)?;
     let runner = Runner {
-        results: args.place.results.join("replay"),
-        tun: args.place.tun.clone(),
+        results: args.locations.results.join("replay"),
+        tun: args.locations.tun.clone(),
         keep_going: args.keep_going,
     };
     let repetition = Repetition {
@@ -74,7 +74,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let mut replayed = replay(&recorded, &plan, &runner, repetition)?;
     let printed =
         super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);
-    super::conclude(replayed.verdict(), replayed.trouble.take().map_or(printed, Err))
+    super::conclude(replayed.verdict(), replayed.error.take().map_or(printed, Err))
 }
 
 /// Simulates a recorded run again and checks that it has the same events.

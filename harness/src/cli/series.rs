@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use super::place::Place;
+use super::locations::Locations;
 use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
-use crate::series::{self, Finished, Judging, Options, Shard};
+use crate::series::{self, Finished, Judging, SeriesOptions, Shard};
 use crate::spec::Span;
 
 /// Heading of options in `--help`.
@@ -47,13 +47,13 @@ pub(super) struct Args {
     #[arg(long)]
     pub json: bool,
     #[command(flatten)]
-    pub place: Place,
+    pub locations: Locations,
 }
 
 impl Args {
     /// The options of a series whose programs come from the command line.
-    pub(super) fn options(&self) -> Options {
-        Options {
+    pub(super) fn options(&self) -> SeriesOptions {
+        SeriesOptions {
             night: date(SystemTime::now()),
             shard: self.shard.unwrap_or(Shard::WHOLE),
             budget: self.budget.map(Into::into),
@@ -61,13 +61,13 @@ impl Args {
             is_exhaustive: self.runs.is_some(),
             keeps_runs: self.keep_runs,
             allows_programs: true,
-            results: self.place.results.clone(),
-            tun: self.place.tun.clone(),
+            results: self.locations.results.clone(),
+            tun: self.locations.tun.clone(),
             judging: Judging::default(),
         }
     }
 
-    pub(super) fn run(&self, mut suite: Suite, options: &Options) -> Result<ExitCode> {
+    pub(super) fn run(&self, mut suite: Suite, options: &SeriesOptions) -> Result<ExitCode> {
         for entry in &mut suite.entries {
             (entry.seed, entry.runs) = (self.seed.or(entry.seed), self.runs.or(entry.runs));
         }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use super::place::Place;
+use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
@@ -34,7 +34,7 @@ pub(super) struct Args {
     #[arg(long)]
     allow_programs: bool,
     #[command(flatten)]
-    place: Place,
+    locations: Locations,
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
@@ -47,8 +47,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     plan.commands().iter().for_each(|command| print_progress(command));
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
-    let directory = args.place.results.join("shrink").join(name);
-    let runner = Runner { results: directory.join("runs"), tun: args.place.tun.clone(), keep_going: false };
+    let directory = args.locations.results.join("shrink").join(name);
+    let runner =
+        Runner { results: directory.join("runs"), tun: args.locations.tun.clone(), keep_going: false };
     let effort = Effort {
         tries: args.runs.unwrap_or(6),
         jobs: args.jobs.unwrap_or(crate::os::pool::cores() as u32),
@@ -82,7 +83,7 @@ fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
     } else {
         "reached the time limit; shrink the result to continue"
     };
-    let run = simulation::save_in(&args.place.results.join("shrink"), &smallest)?;
+    let run = simulation::save_in(&args.locations.results.join("shrink"), &smallest)?;
     let (program, run) = (super::program(), super::path_argument(run.path()));
     let (smallest, left_out) = (smallest.summary(), plan.left_out.to_text());
     super::print(&format!(

@@ -15,8 +15,8 @@ use crate::report::files::judge_run;
 use crate::report::{self, JudgedRun, Progress};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
-use crate::run::{self, Options};
-use crate::series::suite::{Entry, Search, Suite};
+use crate::run::{self, RunOptions};
+use crate::series::suite::{SearchKind, Suite, SuiteEntry};
 use crate::simulation;
 use crate::spec::RunSpec;
 
@@ -29,7 +29,7 @@ pub(super) struct Args {
     series: super::series::Args,
     /// How the plans of a series are drawn [default: random]
     #[arg(long, value_name = "KIND", help_heading = super::series::HEADING)]
-    search: Option<Search>,
+    search: Option<SearchKind>,
     /// Run this plan, from a run directory or edited by hand, instead of one that options describe
     #[arg(long, value_name = "PLAN.json", conflicts_with = "print_spec")]
     plan: Option<PathBuf>,
@@ -49,7 +49,10 @@ pub(super) struct Args {
 
 impl Args {
     pub(super) fn suite(&self) -> Suite {
-        Suite::single("test", Entry { run: self.spec.clone(), search: self.search, ..Entry::default() })
+        Suite::single(
+            "test",
+            SuiteEntry { run: self.spec.clone(), search: self.search, ..SuiteEntry::default() },
+        )
     }
 
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
@@ -68,7 +71,7 @@ impl Args {
             &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
         )?;
         crate::run::self_check::test_checkers()?;
-        let (results, progress) = (&self.series.place.results, Progress::new("drive", 0));
+        let (results, progress) = (&self.series.locations.results, Progress::new("drive", 0));
         progress.phase("plan", &describe(plan));
         let run = simulation::save_in(&results.join("simulated"), plan)?;
         run.make_latest(results).unwrap_or_else(|error| progress.warn(&error.message));
@@ -77,7 +80,7 @@ impl Args {
 }
 
 pub(super) fn run(args: &Args) -> Result<ExitCode> {
-    let (series, place) = (&args.series, &args.series.place);
+    let (series, locations) = (&args.series, &args.series.locations);
     if series.runs.is_some() || series.budget.is_some() {
         let of_one = [
             ("--keep-going", args.keep_going),
@@ -115,11 +118,11 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             plan.admit(Plan::clone(&plan).in_environment(None))?
         }
         None if args.spec.simulated && !series.print_spec => {
-            return args.simulate(&simulation::Planner::new(&args.spec)?.plan(seed)?);
+            return args.simulate(&simulation::SimPlanner::new(&args.spec)?.plan(seed)?);
         }
         None => {
             let config = Admitted::spec(args.spec.clone(), true)?
-                .resolve((!args.spec.simulated).then_some(&place.tun))?;
+                .resolve((!args.spec.simulated).then_some(&locations.tun))?;
             if let Some(spec) = config.spec.as_ref().filter(|_| series.print_spec) {
                 return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
             }
@@ -136,9 +139,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         }
     }
     let plan = admitted.admit(plan)?;
-    let (sandbox, directory) = place.enter(&plan, Purpose::Test, Vec::new())?;
+    let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
     let progress = Progress::new("drive", 0);
-    directory.make_latest(&place.results).unwrap_or_else(|error| progress.warn(&error.message));
+    directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
     if let Some(other) = &plan.other_program {
         progress.phase("versions", &format!("change-version restarts nodes as {}", other.version));
@@ -158,7 +161,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     let runtime = crate::os::runtime()?;
     let (stop, options) =
-        (Stop::on_signals(&runtime)?, Options { keep_pcap: args.pcap, keep_going: args.keep_going });
+        (Stop::on_signals(&runtime)?, RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going });
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     args.conclude(&judgement?, &directory, &plan)

@@ -11,7 +11,7 @@ use std::time::Duration;
 use checkers::plain;
 use tokio::net::TcpListener;
 
-use super::place::Place;
+use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
 use crate::os::stop::Stop;
@@ -31,7 +31,7 @@ pub(super) struct Args {
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
-    place: Place,
+    locations: Locations,
     /// Address and port for clients of node n1; each following node has the next port
     #[arg(long, default_value = "127.0.0.1:12379", value_name = "ADDRESS")]
     listen: SocketAddr,
@@ -71,7 +71,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     })?;
     let plan = Admitted::plan(plan, true)?;
     let endpoints = args.endpoints()?;
-    let (mut sandbox, directory) = args.place.enter(&plan, Purpose::Up, endpoints.clone())?;
+    let (mut sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints.clone())?;
     let listeners = std::mem::take(&mut sandbox.host_listeners);
     let runtime = crate::os::runtime()?;
     let stop = Stop::on_signals(&runtime)?;

@@ -10,9 +10,9 @@ use systems::program::Program;
 
 use super::Plan;
 use crate::error::{Error, Result};
-use crate::spec::left_out::Kind;
+use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
-use crate::spec::{ClusterSpec, RunSpec, SYSTEM, Span, Switch, faults, parse_consistency, refuse_unused};
+use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span, faults, parse_consistency, refuse_unused};
 use crate::workload::{self, Load};
 
 const WORKLOAD: &str = "register";
@@ -147,7 +147,7 @@ impl RunSpec {
                 required_situations.push(name);
             } else {
                 let reason = format!("{} does not record the necessary events", system.name());
-                left_out.add(Kind::Situation, &name, reason);
+                left_out.add(Omitted::Situation, &name, reason);
             }
         }
         scenario.iter().for_each(|scenario| scenario.leave_out_unstated(&settings, &mut left_out));
@@ -226,8 +226,8 @@ fn explicit(cluster: ClusterSpec, settings: &Settings) -> ClusterSpec {
         nodes: Some(cluster.nodes()),
         system: cluster.system.or(Some(SYSTEM.to_owned())),
         param: Some(settings.parameters.clone()).filter(|values| !values.is_empty()),
-        pre_vote: settings.pre_vote.map(Switch::from),
-        check_quorum: settings.check_quorum.map(Switch::from),
+        pre_vote: settings.pre_vote.map(OnOff::from),
+        check_quorum: settings.check_quorum.map(OnOff::from),
         heartbeat: Some(Span(settings.heartbeat_ms)),
         election_timeout: Some(Span(settings.election_ms)),
         snapshot_entries: Some(settings.snapshot_entries),

@@ -20,7 +20,7 @@ use systems::{System, names};
 
 use super::{FORMAT, Plan, RunConfig, Streams, Variety, maintenance, swarm};
 use crate::error::{Error, Result};
-use crate::spec::left_out::{Kind, LeftOut};
+use crate::spec::left_out::{LeftOut, Omitted};
 use crate::workload::Workload;
 
 impl Streams {
@@ -91,7 +91,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let mut left_out = left_out(config, &schedule, is_leader_visible);
     for kind in workload.operation_kinds.iter().filter(|kind| !operation_kinds.contains(kind)) {
         let reason = format!("the clients of {} do not support it", system.name());
-        left_out.add(Kind::Operation, kind.name(), reason);
+        left_out.add(Omitted::Operation, kind.name(), reason);
     }
     let situations = required_situations(config, system)?;
     let bounds =
@@ -141,9 +141,9 @@ fn left_out(config: &RunConfig, schedule: &Schedule, is_leader_visible: bool) ->
     let impossible = impossible(&schedule_spec(config, is_leader_visible));
     for name in config.faults.iter().map(|choice| choice.fault.as_str()) {
         match impossible.iter().find(|(fault, _)| *fault == name) {
-            Some((_, reason)) => left_out.add(Kind::Fault, name, reason),
+            Some((_, reason)) => left_out.add(Omitted::Fault, name, reason),
             None if schedule.steps.iter().any(|step| step.fault == name) => (),
-            None => left_out.add(Kind::Fault, name, "not drawn; other seeds draw other faults"),
+            None => left_out.add(Omitted::Fault, name, "not drawn; other seeds draw other faults"),
         }
     }
     left_out

@@ -10,7 +10,7 @@ use std::{fs, thread};
 use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning, situations};
 use systems::file;
 
-use super::page::Report;
+use super::page::RunPage;
 use crate::error::{Error, Result};
 use crate::results::evidence::read_evidence;
 use crate::results::judgement::{Judgement, judge};
@@ -70,7 +70,7 @@ pub(crate) fn report(
     let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
         let Judgement { findings, situations, diagnosis, picture, .. } = &judgement;
         let (diagnosis, picture) = (diagnosis.as_ref(), picture.as_deref());
-        Report { run, plan: &plan, evidence: &evidence, findings, situations, diagnosis, picture }.to_html()
+        RunPage { run, plan: &plan, evidence: &evidence, findings, situations, diagnosis, picture }.to_html()
     });
     let written = [
         replace(&run.findings(), Some(&findings)),

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use crate::error::{Error, Result};
 use crate::report::page::frame::{page, table_head};
-use crate::results::findings::{Found, found};
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::{RunDir, date_of};
 
 /// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
@@ -27,7 +27,7 @@ const HEADER_BYTES_MAX: u64 = 64 << 10;
 
 /// A run of a results directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct IndexedRun {
     /// The directory of the run.
     pub(crate) path: PathBuf,
     /// The date and time of the run in UTC. Empty for a saved failure.
@@ -48,7 +48,7 @@ pub(crate) struct Entry {
 
 /// The first line of a history.
 #[derive(Deserialize)]
-struct Header {
+struct HistoryStart {
     system: String,
     workload: String,
     seed: u64,
@@ -59,7 +59,7 @@ struct Header {
 /// # Errors
 ///
 /// Fails if the directory cannot be read.
-pub(crate) fn entries(results: &Path) -> Result<Vec<Entry>> {
+pub(crate) fn entries(results: &Path) -> Result<Vec<IndexedRun>> {
     let mut entries =
         directories(results, DEPTH_MAX)?.iter().filter_map(|run| entry(run)).collect::<Vec<_>>();
     entries.sort_by(|a, b| (&b.date, &b.path).cmp(&(&a.date, &a.path)));
@@ -82,16 +82,16 @@ fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-fn entry(run: &Path) -> Option<Entry> {
+fn entry(run: &Path) -> Option<IndexedRun> {
     let mut header = String::new();
     let history = File::open(run.join("history.jsonl")).ok()?;
     BufReader::new(history.take(HEADER_BYTES_MAX)).read_line(&mut header).ok()?;
-    let Header { system, workload, seed } = serde_json::from_str(&header).ok()?;
-    let judged = found(run).ok();
-    let first = judged.as_ref().and_then(Found::deciding);
+    let HistoryStart { system, workload, seed } = serde_json::from_str(&header).ok()?;
+    let judged = read_findings(run).ok();
+    let first = judged.as_ref().and_then(SavedFindings::deciding);
     let cause =
         first.map(|finding| finding.anomalies.first().map_or(&finding.checker, |anomaly| &anomaly.title));
-    Some(Entry {
+    Some(IndexedRun {
         path: run.to_owned(),
         date: date_of(run),
         system,
@@ -145,7 +145,7 @@ pub(crate) fn to_html(results: &Path) -> Result<String> {
     Ok(page("harness: runs", include_str!("page/index.css"), include_str!("page/index.js"), &body))
 }
 
-fn verdict(entry: &Entry) -> &'static str {
+fn verdict(entry: &IndexedRun) -> &'static str {
     match entry.verdict {
         Some(Verdict::Valid) => "valid",
         Some(Verdict::Unknown) => "unknown",
@@ -164,7 +164,7 @@ fn filter(name: &str, all: &str, mut values: BTreeSet<&str>) -> Markup {
     }
 }
 
-fn row(results: &Path, entry: &Entry) -> Markup {
+fn row(results: &Path, entry: &IndexedRun) -> Markup {
     let run = entry.path.strip_prefix(results).unwrap_or(&entry.path);
     // A valid run has a report only on request. Its directory shows the recorded files.
     let report = if entry.path.join("report.html").is_file() { "report.html" } else { "" };
@@ -210,7 +210,7 @@ fn link(directory: &Path, file: &str) -> String {
 /// # Errors
 ///
 /// Fails if the directory cannot be read, or a run cannot be deleted.
-pub(crate) fn clean(results: &Path, keep: usize, dry_run: bool) -> Result<Vec<Entry>> {
+pub(crate) fn clean(results: &Path, keep: usize, dry_run: bool) -> Result<Vec<IndexedRun>> {
     let mut entries = entries(results)?;
     entries.retain(|entry| !entry.date.is_empty() && entry.verdict.is_some());
     let old = entries.split_off(keep.min(entries.len()));

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Found {
+pub struct SavedFindings {
     /// The verdict of the saved run.
     pub verdict: Verdict,
     /// One finding per checker.
@@ -23,13 +23,13 @@ pub struct Found {
 /// # Errors
 ///
 /// Fails if `findings.json` does not exist or has an invalid format.
-pub fn found(place: &Path) -> Result<Found> {
+pub fn read_findings(place: &Path) -> Result<SavedFindings> {
     let path = place.join("findings.json");
     serde_json::from_str(&file::read(&path)?)
         .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
 }
 
-impl Found {
+impl SavedFindings {
     /// Whether the run has a violation of one of these kinds; see [`is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
         self.findings.iter().any(|finding| is_of_kind(finding, kinds))

@@ -27,7 +27,7 @@ use crate::os::pool;
 use crate::os::stop::Stop;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::results::findings::{Found, found};
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 
 /// The runs that this process has in progress.
@@ -37,7 +37,7 @@ static ALL: ChildProcesses = ChildProcesses::new();
 #[derive(Debug)]
 pub struct RunResult {
     /// The verdict and the findings.
-    pub found: Found,
+    pub found: SavedFindings,
     /// The run directory.
     pub run: RunDir,
     /// The processor time of the run and its nodes, in seconds.
@@ -139,7 +139,7 @@ impl Runner {
             // A scheduler signals the nodes too, so this verdict says nothing about the system.
             return run.remove().and(Err(Error::harness("interrupted")));
         }
-        Ok(RunResult { found: found(run.path())?, run, cpu_s })
+        Ok(RunResult { found: read_findings(run.path())?, run, cpu_s })
     }
 }
 

@@ -34,7 +34,7 @@ use crate::run::self_check::{Ledger, defect};
 
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
+pub struct RunOptions {
     /// Whether the packet capture is kept even if the run is valid.
     pub keep_pcap: bool,
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
@@ -47,7 +47,7 @@ pub async fn run(
     plan: &Admitted<Plan>,
     run: &RunDir,
     sandbox: &Sandbox,
-    options: Options,
+    options: RunOptions,
     progress: &Progress,
     stop: &Stop,
 ) -> Result<Judgement> {

@@ -31,7 +31,7 @@ pub(crate) struct Recorder {
     /// The start of the run, in nanoseconds of `CLOCK_MONOTONIC`.
     origin_ns: u64,
     path: PathBuf,
-    writer: Mutex<Writer>,
+    writer: Mutex<HistoryWriter>,
     next_process: AtomicU32,
     ok_operations: AtomicU64,
     overloaded: AtomicU64,
@@ -44,7 +44,7 @@ pub(crate) struct Recorder {
 
 /// The history file, and the checker that reads the events during the run. One lock protects the file and the checker,
 /// so that both receive all events in the same order.
-struct Writer {
+struct HistoryWriter {
     /// The file, or the first write error. A write error ends the run, because the checkers cannot judge events that are
     /// not recorded.
     file: io::Result<File>,
@@ -64,7 +64,7 @@ impl Recorder {
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(Writer { file: Ok(file), stream_checker: None, violation: None }),
+            writer: Mutex::new(HistoryWriter { file: Ok(file), stream_checker: None, violation: None }),
             next_process: AtomicU32::new(0),
             ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),

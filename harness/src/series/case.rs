@@ -5,19 +5,19 @@ use std::path::PathBuf;
 
 use systems::program::sha256;
 
-use super::suite::{Case, Entry, cases, within};
-use super::tally::Coverage;
-use super::{Options, digest, guided};
+use super::suite::{SuiteCase, SuiteEntry, cases, within};
+use super::tally::Covered;
+use super::{SeriesOptions, digest, guided};
 use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RunConfig, plan, plan_with};
 use crate::simulation;
-use crate::spec::left_out::Kind;
+use crate::spec::left_out::Omitted;
 
 pub(super) struct Prepared {
-    pub case: Case,
+    pub case: SuiteCase,
     /// The error says why this machine cannot run the case.
-    pub planner: Result<Planner>,
+    pub planner: Result<CasePlanner>,
     files: Vec<ProgramFile>,
 }
 
@@ -26,20 +26,24 @@ type ProgramFile = (PathBuf, Option<String>, ChangedAt);
 /// Seconds and nanoseconds; `None` for a missing file.
 type ChangedAt = Option<(i64, i64)>;
 
-pub(super) enum Planner {
+pub(super) enum CasePlanner {
     Random(Box<Admitted<RunConfig>>),
-    Guided(Box<guided::Planner>),
-    Simulated(Box<simulation::Planner>),
+    Guided(Box<guided::GuidedPlanner>),
+    Simulated(Box<simulation::SimPlanner>),
 }
 
 impl Prepared {
     /// Prepares all cases, so that a mistake in the suite ends the series before its first run.
-    pub(super) fn all(entries: &[Entry], is_built_in: bool, options: &Options) -> Result<Vec<Self>> {
-        let named = |case: &Case, error| {
+    pub(super) fn all(
+        entries: &[SuiteEntry],
+        is_built_in: bool,
+        options: &SeriesOptions,
+    ) -> Result<Vec<Self>> {
+        let named = |case: &SuiteCase, error| {
             if is_built_in { error } else { within(&format!("entry {}", case.name), error) }
         };
         let cases = cases(entries)?;
-        let admit = |case: &Case| {
+        let admit = |case: &SuiteCase| {
             Admitted::spec(case.spec.clone(), options.allows_programs).map_err(|error| named(case, error))
         };
         let specs = cases.iter().map(admit).collect::<Result<Vec<_>>>()?;
@@ -51,15 +55,15 @@ impl Prepared {
         for (case, spec) in cases.into_iter().zip(specs) {
             let seed = entries[case.entry].seed.unwrap_or_default();
             let planner = match case {
-                Case { is_guided: true, .. } => {
-                    guided::Planner::new(&spec, &options.tun).map(|new| Planner::Guided(new.into()))
+                SuiteCase { is_guided: true, .. } => {
+                    guided::GuidedPlanner::new(&spec, &options.tun).map(|new| CasePlanner::Guided(new.into()))
                 }
                 _ if spec.simulated => {
-                    simulation::Planner::new(&spec).map(|new| Planner::Simulated(new.into()))
+                    simulation::SimPlanner::new(&spec).map(|new| CasePlanner::Simulated(new.into()))
                 }
                 _ => spec
                     .resolve(Some(&options.tun))
-                    .and_then(|config| plan(&config, seed).map(|_| Planner::Random(config.into()))),
+                    .and_then(|config| plan(&config, seed).map(|_| CasePlanner::Random(config.into()))),
             };
             let planner = match planner {
                 Err(error) if error.origin == error::ErrorOrigin::Usage && !is_built_in => {
@@ -81,9 +85,9 @@ impl Prepared {
     /// The configuration of a case that runs on real processes.
     pub(super) fn config(&self) -> Option<&Admitted<RunConfig>> {
         match self.planner.as_ref().ok()? {
-            Planner::Random(config) => Some(config),
-            Planner::Guided(planner) => Some(&planner.admitted),
-            Planner::Simulated(_) => None,
+            CasePlanner::Random(config) => Some(config),
+            CasePlanner::Guided(planner) => Some(&planner.admitted),
+            CasePlanner::Simulated(_) => None,
         }
     }
 
@@ -106,18 +110,18 @@ impl Prepared {
     /// Draws the plan of a seed, with the name of its tactic in a guided search. `first` is the first case of the entry.
     pub(super) fn plan(
         &self,
-        entry: &Entry,
+        entry: &SuiteEntry,
         first: &Self,
         seed: u64,
-        covered: &Coverage,
+        covered: &Covered,
     ) -> Result<(Option<&'static str>, Plan)> {
         let (tactic, mut plan) =
             match self.planner.as_ref().map_err(|error| Error::harness(&error.message))? {
-                Planner::Guided(planner) => {
+                CasePlanner::Guided(planner) => {
                     planner.plan(seed, covered).map(|(tactic, plan)| (Some(tactic), plan))?
                 }
-                Planner::Simulated(planner) => (None, planner.plan(seed)?),
-                Planner::Random(config) => {
+                CasePlanner::Simulated(planner) => (None, planner.plan(seed)?),
+                CasePlanner::Random(config) => {
                     let shared = first.config().filter(|first| shares_schedule(first, config));
                     let schedule =
                         shared.map(|first| plan(first, seed)).transpose()?.map(|plan| plan.schedule);
@@ -127,9 +131,12 @@ impl Prepared {
         if entry.faults_only {
             let (expected, reason) =
                 (&mut plan.expectations, "the entry uses only the faults of its scenario");
-            expected.situations.drain(..).for_each(|name| plan.left_out.add(Kind::Situation, &name, reason));
+            expected
+                .situations
+                .drain(..)
+                .for_each(|name| plan.left_out.add(Omitted::Situation, &name, reason));
             for bound in expected.bounds.drain(..) {
-                plan.left_out.add(Kind::Bound, &bound.measure, reason);
+                plan.left_out.add(Omitted::Bound, &bound.measure, reason);
             }
         }
         Ok((tactic, plan))

@@ -6,7 +6,7 @@
 use checkers::text::count;
 use serde::Serialize;
 
-use super::suite::Entry;
+use super::suite::SuiteEntry;
 use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
@@ -21,7 +21,7 @@ pub(crate) const DECISIVE: [(&str, &str); 5] = [
 
 /// The statistics of one measure, over all pairs in which both runs have a value for it.
 #[derive(Debug, Serialize)]
-pub(super) struct Row {
+pub(super) struct MeasureRow {
     pub measure: String,
     pub a: Estimate,
     pub b: Estimate,
@@ -48,7 +48,7 @@ fn differences(pairs: &[(f64, f64)]) -> Vec<f64> {
 }
 
 /// Whether the pairs with a seed below `end` differ in a tested measure.
-pub(super) fn differs(entry: &Entry, tallies: &[Tally], end: u64) -> bool {
+pub(super) fn differs(entry: &SuiteEntry, tallies: &[Tally], end: u64) -> bool {
     entry
         .compare
         .iter()
@@ -56,14 +56,14 @@ pub(super) fn differs(entry: &Entry, tallies: &[Tally], end: u64) -> bool {
 }
 
 /// One row per measure. Empty if the entry is no comparison.
-pub(super) fn rows(entry: &Entry, tallies: &[Tally]) -> Vec<Row> {
+pub(super) fn rows(entry: &SuiteEntry, tallies: &[Tally]) -> Vec<MeasureRow> {
     let untested =
         entry.measures.iter().filter(|measure| !entry.compare.is_empty() && !entry.compare.contains(measure));
     let row = |measure: &String| {
         let pairs = pairs(tallies, measure, u64::MAX);
         let ((a, b), differences): ((Vec<_>, Vec<_>), _) =
             (pairs.iter().copied().unzip(), differences(&pairs));
-        Some(Row {
+        Some(MeasureRow {
             measure: measure.clone(),
             a: median(&a)?,
             b: median(&b)?,
@@ -80,7 +80,7 @@ pub(super) fn rows(entry: &Entry, tallies: &[Tally]) -> Vec<Row> {
     entry.compare.iter().chain(untested).filter_map(row).collect()
 }
 
-impl Row {
+impl MeasureRow {
     /// Whether this side, 0 for A or 1 for B, is significantly higher.
     pub(super) fn is_higher(&self, side: usize) -> bool {
         self.differs == Some(true) && self.higher[side] > self.higher[1 - side]
@@ -88,8 +88,8 @@ impl Row {
 }
 
 /// Says in one sentence which side is better. Less is better.
-pub(super) fn answer(labels: [&str; 2], rows: &[Row]) -> String {
-    let amount = |row: &&Row| {
+pub(super) fn answer(labels: [&str; 2], rows: &[MeasureRow]) -> String {
+    let amount = |row: &&MeasureRow| {
         let (by, known) =
             (row.difference.value.abs(), DECISIVE.iter().find(|(name, _)| *name == row.measure));
         match known {
@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_answer_claims_only_significant_differences() {
-        let entry = Entry { compare: DECISIVE.map(|(name, _)| name.to_owned()).into(), ..Entry::default() };
+        let entry =
+            SuiteEntry { compare: DECISIVE.map(|(name, _)| name.to_owned()).into(), ..SuiteEntry::default() };
         let answer = |values: [f64; 2], pairs: u64| {
             let sample = |value| Sample {
                 verdict: checkers::Verdict::Valid,

@@ -9,7 +9,7 @@ use crate::report::page::frame::{self, table_head};
 const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
     .table { overflow-x: auto; } td { font-variant-numeric: tabular-nums; overflow-wrap: normal; } img { max-width: 100%; }";
 
-pub(super) enum Block {
+pub(super) enum ReportBlock {
     /// The verdict, with the result in one sentence.
     Title(Verdict, String),
     Heading(String),
@@ -22,7 +22,7 @@ pub(super) enum Block {
     Picture(&'static str),
 }
 
-impl Block {
+impl ReportBlock {
     /// A table with these column headings.
     pub(super) fn table(head: &[&str], mut rows: Vec<(Option<Verdict>, Vec<String>)>) -> Self {
         rows.insert(0, (None, head.iter().map(ToString::to_string).collect()));
@@ -31,12 +31,12 @@ impl Block {
 }
 
 /// Formats the blocks for the terminal. Paths begin with `directory`.
-pub(super) fn text(blocks: &[Block], directory: &str) -> String {
-    let lines = |block: &Block| match block {
-        Block::Title(verdict, text) => vec![format!("{:<9}{text}", verdict.to_string().to_uppercase())],
-        Block::Heading(text) => vec![String::new(), text.clone()],
-        Block::Text(text) => vec![text.clone()],
-        Block::Table(rows) => {
+pub(super) fn text(blocks: &[ReportBlock], directory: &str) -> String {
+    let lines = |block: &ReportBlock| match block {
+        ReportBlock::Title(verdict, text) => vec![format!("{:<9}{text}", verdict.to_string().to_uppercase())],
+        ReportBlock::Heading(text) => vec![String::new(), text.clone()],
+        ReportBlock::Text(text) => vec![text.clone()],
+        ReportBlock::Table(rows) => {
             let width =
                 |column: usize| rows.iter().map(|(_, row)| row[column].chars().count()).max().unwrap_or(0);
             let widths = (0..rows[0].1.len()).map(width).collect::<Vec<_>>();
@@ -45,14 +45,14 @@ pub(super) fn text(blocks: &[Block], directory: &str) -> String {
             };
             rows.iter().map(line).collect()
         }
-        Block::Item(name, lines, example) => {
+        ReportBlock::Item(name, lines, example) => {
             let example = example.iter().map(|path| format!("example: {directory}/{path}"));
             [format!("  {name}")]
                 .into_iter()
                 .chain(lines.iter().cloned().chain(example).map(|line| format!("    {line}")))
                 .collect()
         }
-        Block::Picture(file) => vec![format!("  picture: {directory}/{file}")],
+        ReportBlock::Picture(file) => vec![format!("  picture: {directory}/{file}")],
     };
     blocks
         .iter()
@@ -61,13 +61,15 @@ pub(super) fn text(blocks: &[Block], directory: &str) -> String {
         .collect()
 }
 
-pub(super) fn markdown(blocks: &[Block]) -> String {
+pub(super) fn markdown(blocks: &[ReportBlock]) -> String {
     let plain = |text: &str| one_line(text).replace('|', "\\|").replace('<', "&lt;").replace('[', "\\[");
-    let block = |block: &Block| match block {
-        Block::Title(verdict, text) => format!("# {}: {}\n", verdict.to_string().to_uppercase(), plain(text)),
-        Block::Heading(text) => format!("## {}\n", plain(text)),
-        Block::Text(text) => format!("{}\n", plain(text)),
-        Block::Table(rows) => {
+    let block = |block: &ReportBlock| match block {
+        ReportBlock::Title(verdict, text) => {
+            format!("# {}: {}\n", verdict.to_string().to_uppercase(), plain(text))
+        }
+        ReportBlock::Heading(text) => format!("## {}\n", plain(text)),
+        ReportBlock::Text(text) => format!("{}\n", plain(text)),
+        ReportBlock::Table(rows) => {
             let line = |(_, row): &(_, Vec<String>)| {
                 format!("| {} |\n", row.iter().map(|cell| plain(cell)).collect::<Vec<_>>().join(" | "))
             };
@@ -75,37 +77,37 @@ pub(super) fn markdown(blocks: &[Block]) -> String {
                 ("---|".repeat(rows[0].1.len()), rows[1..].iter().map(line).collect::<String>());
             format!("{}|{rule}\n{body}", line(&rows[0]))
         }
-        Block::Item(name, lines, example) => {
+        ReportBlock::Item(name, lines, example) => {
             let lines = lines
                 .iter()
                 .map(|line| plain(line))
                 .chain(example.iter().map(|path| format!("example: `{path}`")));
             format!("**{}**\n\n{}", plain(name), lines.map(|line| format!("- {line}\n")).collect::<String>())
         }
-        Block::Picture(file) => format!("![Leaders over time]({file})\n"),
+        ReportBlock::Picture(file) => format!("![Leaders over time]({file})\n"),
     };
     blocks.iter().map(block).collect::<Vec<_>>().join("\n")
 }
 
-pub(super) fn page(title: &str, blocks: &[Block]) -> String {
+pub(super) fn page(title: &str, blocks: &[ReportBlock]) -> String {
     let body = html! { p.note { (title) } @for block in blocks { @match block {
-        Block::Title(verdict, text) => h1 class=(verdict) { span.verdict { (verdict) } " " (one_line(text)) },
-        Block::Heading(text) => h2 { (one_line(text)) },
-        Block::Text(text) => p { (one_line(text)) },
-        Block::Table(rows) => div.table { table {
+        ReportBlock::Title(verdict, text) => h1 class=(verdict) { span.verdict { (verdict) } " " (one_line(text)) },
+        ReportBlock::Heading(text) => h2 { (one_line(text)) },
+        ReportBlock::Text(text) => p { (one_line(text)) },
+        ReportBlock::Table(rows) => div.table { table {
             (table_head(&rows[0].1))
             tbody { @for (verdict, row) in &rows[1..] { tr class=[verdict] {
                 @for (column, cell) in row.iter().enumerate() { td.verdict[column == 1 && verdict.is_some()] { (one_line(cell)) } }
             } } }
         } },
-        Block::Item(name, lines, example) => {
+        ReportBlock::Item(name, lines, example) => {
             h3 { (one_line(name)) }
             ul {
                 @for line in lines { li { (one_line(line)) } }
                 @if let Some(path) = example { li { a href={ (path) "/report.html" } { "report of an example" } } }
             }
         },
-        Block::Picture(file) => p { img src=(file) alt="Leaders over time"; },
+        ReportBlock::Picture(file) => p { img src=(file) alt="Leaders over time"; },
     } } };
     frame::page(title, PAGE_STYLE, "", &body)
 }

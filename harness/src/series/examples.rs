@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use checkers::{Budget, CHECKERS, Timeline};
 
 use super::history::Night;
-use super::journal::Line;
-use super::runner::Runner;
-use super::tally::Group;
+use super::journal::JournalLine;
+use super::runner::SeriesRunner;
+use super::tally::FailureGroup;
 use crate::error::{Error, Result};
 use crate::os::{logs, pool};
 use crate::report::files::judge_run;
@@ -20,7 +20,7 @@ use crate::reproduce::replay::{Repetition, replay};
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Effort, shrink, simulated};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{Found, found};
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Signature;
@@ -74,10 +74,10 @@ pub(super) fn copy(run: &RunDir, place: &Path) -> Result<()> {
 }
 
 /// Repeats and shrinks the examples of violations that earlier nights did not have, within their share of the budget.
-pub(super) fn investigate(runner: &Runner<'_>, earlier: &[Night]) -> Result<()> {
+pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Result<()> {
     let Some(budget_s) = runner.budget.map(|budget| budget.as_secs_f64()) else { return Ok(()) };
     let tallies = runner.state().tallies.clone();
-    let is_new = |group: &&Group| {
+    let is_new = |group: &&FailureGroup| {
         let mut known = earlier.iter().flat_map(|night| &night.failures);
         group.is_violation() && known.all(|known| known.signature != group.signature)
     };
@@ -93,7 +93,7 @@ pub(super) fn investigate(runner: &Runner<'_>, earlier: &[Night]) -> Result<()> 
         match repeat(runner, *case, signature, &results, time) {
             Ok(remarks) => remarks
                 .into_iter()
-                .try_for_each(|text| runner.journal.append(&Line::Example(signature.clone(), text)))?,
+                .try_for_each(|text| runner.journal.append(&JournalLine::Example(signature.clone(), text)))?,
             // The example itself is worth more than its repetitions.
             Err(error) => print_progress(&format!("warning  {signature}: {}", error.message)),
         }
@@ -103,7 +103,7 @@ pub(super) fn investigate(runner: &Runner<'_>, earlier: &[Night]) -> Result<()> 
 }
 
 fn repeat(
-    series: &Runner<'_>,
+    series: &SeriesRunner<'_>,
     case: usize,
     signature: &Signature,
     results: &Path,
@@ -149,8 +149,8 @@ pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
     for place in places {
         let findings =
             checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
-        let current = Found { verdict: checkers::verdict(&findings), findings };
-        let [then, now] = [found(&place)?, current].map(|found| found.failed_checkers().join(", "));
+        let current = SavedFindings { verdict: checkers::verdict(&findings), findings };
+        let [then, now] = [read_findings(&place)?, current].map(|found| found.failed_checkers().join(", "));
         if then != now {
             changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));
         }

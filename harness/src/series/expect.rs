@@ -10,14 +10,14 @@ use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
 
-use super::suite::{Entry, Suite};
+use super::suite::{Suite, SuiteEntry};
 use crate::error::Result;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::is_of_kind;
 use crate::spec::refuse_unused;
 
 /// The entries of the suite `finds`.
-pub(super) static FINDS: LazyLock<Vec<Entry>> =
+pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
     LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
 
 /// What the runs of a case must show. By default, all must be valid. [`is_of_kind`] describes the kinds of violations.
@@ -140,7 +140,7 @@ pub(super) fn known_find(
     run: &RunDir,
 ) -> Option<&'static str> {
     let variation = format!("system={system_label}");
-    let is_possible = |find: &&Entry| {
+    let is_possible = |find: &&SuiteEntry| {
         find.vary.iter().any(|affected| affected.split('@').next() == variation.split('@').next())
             && !find.controls.contains(&variation)
     };
@@ -167,7 +167,7 @@ mod tests {
                     .expect(name);
             let (evidence, _) = crate::results::evidence::read_evidence(&run).expect(name);
             let system = run.read_plan().expect(name).system_label();
-            let findings = crate::results::findings::found(run.path()).expect(name).findings;
+            let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
             findings.iter().find_map(|finding| known_find(&system, finding, &evidence, &run))
         };
         assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use systems::file;
 
-use super::tally::Group;
+use super::tally::FailureGroup;
 use crate::error::{Error, Result};
 use crate::results::signature::Signature;
 
@@ -18,7 +18,7 @@ pub(super) struct Night {
     pub night: String,
     /// The number of runs of each case.
     pub runs: BTreeMap<String, u64>,
-    pub failures: Vec<Group>,
+    pub failures: Vec<FailureGroup>,
 }
 
 impl Night {
@@ -55,7 +55,7 @@ pub(super) fn read(history: &Path, before: &str) -> Result<Vec<Night>> {
 /// The state of a signature after the last night.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum State {
+pub(super) enum Recurrence {
     /// Seen last night for the first time in one of its cases, or again after it was gone.
     New,
     /// Seen before. It may be absent last night, but in too few runs to conclude that it is gone.
@@ -66,8 +66,8 @@ pub(super) enum State {
 
 /// A signature with its history.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Row {
-    pub state: State,
+pub(super) struct TrackedFailure {
+    pub state: Recurrence,
     /// Whether the signature was seen in the last night, or has become `gone` in it.
     pub is_news: bool,
     pub first: String,
@@ -78,7 +78,7 @@ pub(super) struct Row {
     /// Number of runs of the same cases since the last failure.
     pub clean: u64,
     /// The failures of the last night in which the signature was seen.
-    pub group: Group,
+    pub group: FailureGroup,
 }
 
 /// The number of runs without a failure after which a signature is gone.
@@ -90,8 +90,8 @@ pub(super) fn needed_to_be_gone(failures: u64, runs: u64) -> u64 {
 }
 
 /// The state of each signature after the last of these nights, which must be sorted by date. New ones come first.
-pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
-    let mut rows = BTreeMap::<Signature, Row>::new();
+pub(super) fn rows(nights: &[Night]) -> Vec<TrackedFailure> {
+    let mut rows = BTreeMap::<Signature, TrackedFailure>::new();
     for (nth, night) in nights.iter().enumerate() {
         for row in rows.values_mut() {
             let is_seen = night.failures.iter().any(|group| group.signature == row.group.signature);
@@ -100,7 +100,7 @@ pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
             if !is_seen && runs > 0 {
                 row.clean += runs;
                 if row.clean >= needed_to_be_gone(row.failures, row.runs) {
-                    (row.is_news, row.state) = (row.state != State::Gone, State::Gone);
+                    (row.is_news, row.state) = (row.state != Recurrence::Gone, Recurrence::Gone);
                 }
             }
         }
@@ -108,8 +108,8 @@ pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
             let failures = group.cases.values().sum::<u64>();
             // The rate is measured from the first night on, not from the first failure.
             let runs_before = || nights[..nth].iter().map(|night| runs_of(night, group)).sum::<u64>();
-            let row = rows.entry(group.signature.clone()).or_insert_with(|| Row {
-                state: State::Gone,
+            let row = rows.entry(group.signature.clone()).or_insert_with(|| TrackedFailure {
+                state: Recurrence::Gone,
                 is_news: true,
                 first: night.night.clone(),
                 last: night.night.clone(),
@@ -122,8 +122,8 @@ pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
             let had = |case| {
                 earlier().any(|known| known.signature == group.signature && known.cases.contains_key(case))
             };
-            let is_known = row.state != State::Gone && group.cases.keys().all(had);
-            row.state = if is_known { State::Known } else { State::New };
+            let is_known = row.state != Recurrence::Gone && group.cases.keys().all(had);
+            row.state = if is_known { Recurrence::Known } else { Recurrence::New };
             row.failures += failures;
             row.runs += row.clean + runs_of(night, group);
             row.clean = 0;
@@ -137,7 +137,7 @@ pub(super) fn rows(nights: &[Night]) -> Vec<Row> {
 }
 
 /// Number of runs of the cases in which these failures occurred.
-fn runs_of(night: &Night, group: &Group) -> u64 {
+fn runs_of(night: &Night, group: &FailureGroup) -> u64 {
     group.cases.keys().filter_map(|case| night.runs.get(case)).sum()
 }
 
@@ -163,7 +163,7 @@ mod tests {
             shape: "write → read".to_owned(),
         };
         if failures > 0 {
-            night.failures.push(Group {
+            night.failures.push(FailureGroup {
                 signature,
                 verdict: Verdict::Invalid,
                 cases: BTreeMap::from([("crashes".to_owned(), failures)]),
@@ -180,7 +180,7 @@ mod tests {
         let nights = nights.map(|(failures, day)| night(day, failures)).collect::<Vec<_>>();
         let state = |until: usize| rows(&nights[..until]).first().map(|row| row.state);
         let states = (1..=nights.len()).map(state).collect::<Vec<_>>();
-        use State::{Gone, Known, New};
+        use Recurrence::{Gone, Known, New};
         assert_eq!(states, [None, None, Some(New), Some(Known), Some(Gone), Some(Gone), Some(New)]);
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
-use super::suite::{Entry, cases, within};
+use super::suite::{SuiteEntry, cases, within};
 use super::tally::Tally;
 use crate::error::{Error, Result};
 use crate::report::print_progress;
@@ -28,17 +28,17 @@ pub(crate) struct Shard {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Line {
-    Header(Header),
+pub(super) enum JournalLine {
+    Header(SeriesHeader),
     Work(Box<Record>),
     /// What the repetitions of an example have shown.
     Example(Signature, String),
-    End(End),
+    End(SeriesEnd),
 }
 
 /// What the results depend on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Header {
+pub(super) struct SeriesHeader {
     pub suite: String,
     /// The date of a night, such as `2026-12-22`, or a digest of the entries.
     pub label: String,
@@ -47,7 +47,7 @@ pub(super) struct Header {
     pub harness: String,
     /// A digest of the programs under test of each case; `None` if this machine cannot run the case.
     pub programs: Vec<Option<String>>,
-    pub entries: Vec<Entry>,
+    pub entries: Vec<SuiteEntry>,
 }
 
 /// A finished unit: a run on real processes, or a batch of simulated runs.
@@ -66,28 +66,28 @@ pub(super) struct Record {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct End {
+pub(super) struct SeriesEnd {
     pub is_interrupted: bool,
     /// The budget, if it has ended the series.
     pub budget: Option<Duration>,
     /// The cases that have not got all their runs, by position, each with the reason.
     pub unfinished: BTreeMap<usize, String>,
-    pub trouble: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 /// A journal to which only this process writes.
-pub(super) struct Journal {
+pub(super) struct SeriesJournal {
     pub directory: PathBuf,
-    pub header: Header,
+    pub header: SeriesHeader,
     file: File,
 }
 
-impl Journal {
+impl SeriesJournal {
     /// Returns the journal with its finished units. A series continues if it was interrupted, or has more budget than when it
     /// ended. Otherwise, and if the header differs, the earlier results are moved away.
     pub(super) fn open(
         directory: &Path,
-        header: Header,
+        header: SeriesHeader,
         budget: Option<Duration>,
     ) -> Result<(Self, Vec<Record>)> {
         let path = directory.join(FILE);
@@ -106,7 +106,9 @@ impl Journal {
         }
         let journal = Self { directory: directory.to_owned(), header, file };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
-            return journal.append(&Line::Header(journal.header.clone())).map(|()| (journal, Vec::new()));
+            return journal
+                .append(&JournalLine::Header(journal.header.clone()))
+                .map(|()| (journal, Vec::new()));
         }
         let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
         let reason = match read(directory) {
@@ -114,15 +116,16 @@ impl Journal {
             Ok((earlier, ..)) if earlier != journal.header => {
                 format!("{} changed", earlier.difference(&journal.header))
             }
-            Ok((_, lines, _)) if matches!(lines.last(), Some(Line::End(end)) if !end.is_interrupted && !end.budget.is_some_and(has_more)) => {
+            Ok((_, lines, _)) if matches!(lines.last(), Some(JournalLine::End(end)) if !end.is_interrupted && !end.budget.is_some_and(has_more)) => {
                 "this series has ended before".to_owned()
             }
             Ok((_, lines, length)) => {
                 journal.file.set_len(length).map_err(failed)?;
                 // If this attempt is killed, no earlier end may stand for it.
-                journal.append(&Line::End(End { is_interrupted: true, ..End::default() }))?;
+                journal
+                    .append(&JournalLine::End(SeriesEnd { is_interrupted: true, ..SeriesEnd::default() }))?;
                 super::report::FILES.iter().for_each(|name| drop(fs::remove_file(directory.join(name))));
-                let work = |line| if let Line::Work(record) = line { Some(*record) } else { None };
+                let work = |line| if let JournalLine::Work(record) = line { Some(*record) } else { None };
                 let done = lines.into_iter().filter_map(work).collect::<Vec<_>>();
                 let runs = done.iter().map(|record| record.tally.runs).sum::<u64>();
                 print_progress(&format!("continuing after {runs} runs"));
@@ -139,7 +142,7 @@ impl Journal {
         Self::open(directory, journal.header, budget)
     }
 
-    pub(super) fn append(&self, line: &Line) -> Result<()> {
+    pub(super) fn append(&self, line: &JournalLine) -> Result<()> {
         let written = (&self.file)
             .write_all((super::json(line) + "\n").as_bytes())
             .and_then(|()| self.file.sync_data());
@@ -148,7 +151,7 @@ impl Journal {
 }
 
 /// Reads a journal that may come from anyone. Returns its header, its other complete lines, and their end in bytes.
-pub(super) fn read(directory: &Path) -> Result<(Header, Vec<Line>, u64)> {
+pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, u64)> {
     let path = directory.join(FILE);
     let refuse = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
     let bytes = fs::read(&path).map_err(|error| refuse(error.to_string()))?;
@@ -156,19 +159,20 @@ pub(super) fn read(directory: &Path) -> Result<(Header, Vec<Line>, u64)> {
     let parse = |(nth, line)| {
         serde_json::from_slice(line).map_err(|error| refuse(format!("line {} is damaged: {error}", nth + 1)))
     };
-    let mut lines = complete.clone().enumerate().map(parse).collect::<Result<Vec<Line>>>()?.into_iter();
-    let Some(Line::Header(header)) = lines.next() else {
+    let mut lines =
+        complete.clone().enumerate().map(parse).collect::<Result<Vec<JournalLine>>>()?.into_iter();
+    let Some(JournalLine::Header(header)) = lines.next() else {
         return Err(refuse("the header is missing".to_owned()));
     };
     let count = cases(&header.entries).map_err(|error| within(&path.display().to_string(), error))?.len();
     let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
-    let is_wrong = |line: &Line| match line {
-        Line::Work(record) => {
+    let is_wrong = |line: &JournalLine| match line {
+        JournalLine::Work(record) => {
             record.case >= count
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
-        Line::Header(_) => true,
-        Line::Example(..) | Line::End(_) => false,
+        JournalLine::Header(_) => true,
+        JournalLine::Example(..) | JournalLine::End(_) => false,
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // The names become names of files.
@@ -182,7 +186,7 @@ pub(super) fn read(directory: &Path) -> Result<(Header, Vec<Line>, u64)> {
     Ok((header, lines.collect(), complete.map(|line| line.len() as u64).sum()))
 }
 
-impl Header {
+impl SeriesHeader {
     /// The date, if the series is a night.
     pub(super) fn night(&self) -> Option<&str> {
         first_seed(&self.label).is_ok().then_some(&self.label)

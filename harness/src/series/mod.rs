@@ -29,9 +29,9 @@ use std::time::{Duration, Instant};
 use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
-use journal::{Header, Journal, Line};
+use journal::{JournalLine, SeriesHeader, SeriesJournal};
 pub(crate) use report::Finished;
-use runner::Runner;
+use runner::SeriesRunner;
 use suite::Suite;
 pub(crate) use summary::Judging;
 use systems::program::{sha256, sha256_of};
@@ -46,7 +46,7 @@ const BUDGET: Duration = Duration::from_secs(3600);
 const RESTARTS_MAX: u32 = 3;
 
 /// How a series runs, and where it writes.
-pub(crate) struct Options {
+pub(crate) struct SeriesOptions {
     /// The date from which the seeds come, for entries that have no seed.
     pub night: String,
     pub shard: Shard,
@@ -67,7 +67,7 @@ pub(crate) struct Options {
 /// # Errors
 ///
 /// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
-pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
+pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     let is_open = suite.entries.iter().any(|entry| entry.runs.is_none());
     let (budget, began) = (options.budget.or(is_open.then_some(BUDGET)), Instant::now());
     let (night, shard) = (suite.is_night().then(|| options.night.clone()), options.shard);
@@ -81,7 +81,7 @@ pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
         // This probes the machine, so it must come before the first thread.
         let cases = Prepared::all(&entries, suite.is_built_in, options)?;
         let earlier = options.judging.earlier(&options.results, &suite.name, night.as_deref())?;
-        let header = Header {
+        let header = SeriesHeader {
             suite: suite.name.clone(),
             label: label.clone(),
             shard,
@@ -91,20 +91,20 @@ pub(crate) fn run(suite: &Suite, options: &Options) -> Result<Finished> {
         };
         crate::run::self_check::test_checkers()?;
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
-        let (journal, done) = Journal::open(&directory, header, budget)?;
+        let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
         if restarts == 0 {
             cancel_on_signals()?;
         }
-        let runner = Runner::new(&cases, &journal, done, earlier.last(), budget, options);
+        let runner = SeriesRunner::new(&cases, &journal, done, earlier.last(), budget, options);
         let Some(mut end) = runner.run()? else {
             print_progress("a program under test has changed");
             continue;
         };
         if let Some(saved) = &suite.saved {
-            end.trouble.extend(examples::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
+            end.problems.extend(examples::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }
         examples::investigate(&runner, &earlier)?;
-        journal.append(&Line::End(end))?;
+        journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
         return report::write(shards, Some(&directory), &options.results, &options.judging);
     }

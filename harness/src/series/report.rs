@@ -1,4 +1,4 @@
-//! The reports of a series. All forms are made from its [`Summary`].
+//! The reports of a series. All forms are made from its [`SeriesSummary`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,11 +12,11 @@ use checkers::text::count;
 use maud::html;
 
 use super::compare::{self, answer, number};
-use super::document::{self, Block};
-use super::history::{Row, State};
+use super::document::{self, ReportBlock};
+use super::history::{Recurrence, TrackedFailure};
 use super::journal::Shard;
-use super::summary::{CaseResult, Judging, Outcome, Summary};
-use super::tally::{Group, Kind, Sample, Tally};
+use super::summary::{CaseOutcome, CaseResult, Judging, SeriesSummary};
+use super::tally::{Dimension, FailureGroup, Sample, Tally};
 use super::{examples, work};
 use crate::error::{Error, Result};
 use crate::report::statistics::{Estimate, median, rate};
@@ -48,18 +48,18 @@ pub(super) fn write(
     results: &Path,
     judging: &Judging,
 ) -> Result<Finished> {
-    let mut summary = Summary::of(shards, own.is_none(), results, judging)?;
+    let mut summary = SeriesSummary::of(shards, own.is_none(), results, judging)?;
     let header = &summary.header;
     let directory = &own.map_or_else(|| results.join(&header.suite).join(&header.label), Path::to_owned);
     for case in &summary.cases {
-        for Group { signature, .. } in case.tally.failures.iter().chain(&case.tally.tolerated) {
+        for FailureGroup { signature, .. } in case.tally.failures.iter().chain(&case.tally.tolerated) {
             if let Err(error) = examples::gather(shards, signature, directory) {
                 summary.remarks.push((signature.clone(), format!("no example: {}", error.message)));
             }
         }
     }
     let (drawn, mut blocks) = (draw(&summary), blocks(&summary, directory));
-    blocks.extend(drawn.as_ref().map(|_| Block::Picture(PICTURE)));
+    blocks.extend(drawn.as_ref().map(|_| ReportBlock::Picture(PICTURE)));
     let is_brief = summary.cases.len() > DETAILED_CASES_MAX;
     let shown = directory.display().to_string();
     let mut text =
@@ -92,7 +92,7 @@ pub(super) fn write(
     Ok(Finished { text, json, status: summary.status })
 }
 
-impl Summary {
+impl SeriesSummary {
     fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
         self.cases.iter().filter(|result| result.case.entry == entry).collect()
     }
@@ -110,14 +110,15 @@ impl Summary {
 
     fn headline(&self) -> String {
         let of = |state| self.failures.iter().filter(|row| row.state == state && row.is_news).count() as u64;
-        let (new, known, gone) = (of(State::New), of(State::Known), of(State::Gone));
+        let (new, known, gone) = (of(Recurrence::New), of(Recurrence::Known), of(Recurrence::Gone));
         let runs = count(self.cases.iter().map(|case| case.tally.runs).sum::<u64>() as usize, "run");
         let with = |outcome| self.cases.iter().filter(move |case| case.outcome == outcome);
-        let found = with(Outcome::AsExpected).filter(|result| result.case.expect.is_flaw()).count() as u64;
-        let missed = with(Outcome::Missed).count() as u64;
+        let found =
+            with(CaseOutcome::AsExpected).filter(|result| result.case.expect.is_flaw()).count() as u64;
+        let missed = with(CaseOutcome::Missed).count() as u64;
         let untested = self.cases.iter().filter(|case| case.is_incomplete).count() as u64 - missed;
         let parts = [
-            (!self.trouble.is_empty()).then(|| "INCOMPLETE".to_owned()),
+            (!self.problems.is_empty()).then(|| "INCOMPLETE".to_owned()),
             self.answer(0).filter(|_| self.header.entries.len() == 1),
             Some(match (new + known + gone, self.header.night()) {
                 (0, _) => format!("no failure in {runs}"),
@@ -140,19 +141,21 @@ impl CaseResult {
     fn result(&self) -> (Option<Verdict>, String) {
         let Tally { hits, runs, .. } = self.tally;
         match self.outcome {
-            Outcome::AsExpected if hits > 0 => (Some(Verdict::Valid), format!("found in {hits} of {runs}")),
-            Outcome::AsExpected => (Some(Verdict::Valid), "as expected".to_owned()),
-            Outcome::Violated => (Some(Verdict::Invalid), "INVALID".to_owned()),
-            Outcome::Unknown => (Some(Verdict::Unknown), "UNKNOWN".to_owned()),
-            Outcome::Missed => (Some(Verdict::Unknown), "MISSED".to_owned()),
-            Outcome::Untested => {
+            CaseOutcome::AsExpected if hits > 0 => {
+                (Some(Verdict::Valid), format!("found in {hits} of {runs}"))
+            }
+            CaseOutcome::AsExpected => (Some(Verdict::Valid), "as expected".to_owned()),
+            CaseOutcome::Violated => (Some(Verdict::Invalid), "INVALID".to_owned()),
+            CaseOutcome::Unknown => (Some(Verdict::Unknown), "UNKNOWN".to_owned()),
+            CaseOutcome::Missed => (Some(Verdict::Unknown), "MISSED".to_owned()),
+            CaseOutcome::Untested => {
                 (Some(Verdict::Unknown), if runs == 0 { "NOT RUN" } else { "TOO FEW RESULTS" }.to_owned())
             }
-            Outcome::Open => (None, if runs == 0 { "in other shards" } else { "not found" }.to_owned()),
+            CaseOutcome::Open => (None, if runs == 0 { "in other shards" } else { "not found" }.to_owned()),
         }
     }
 
-    fn expectation(&self, summary: &Summary) -> Vec<String> {
+    fn expectation(&self, summary: &SeriesSummary) -> Vec<String> {
         let about = &summary.header.entries[self.case.entry].about;
         let expected =
             format!("expected: {}{}{about}", self.case.expect, if about.is_empty() { "" } else { "; " });
@@ -165,15 +168,15 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
     if low == high { number(value) } else { format!("{} [{}, {}]", number(value), number(low), number(high)) }
 }
 
-fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
-    let mut blocks = vec![Block::Title(summary.verdict, summary.headline())];
-    blocks.extend(summary.trouble.iter().map(|trouble| Block::Text(format!("error: {trouble}"))));
-    let mut section = |title: &str, items: Vec<Block>| {
-        blocks.extend((!items.is_empty()).then(|| Block::Heading(title.to_owned())));
+fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
+    let mut blocks = vec![ReportBlock::Title(summary.verdict, summary.headline())];
+    blocks.extend(summary.problems.iter().map(|problem| ReportBlock::Text(format!("error: {problem}"))));
+    let mut section = |title: &str, items: Vec<ReportBlock>| {
+        blocks.extend((!items.is_empty()).then(|| ReportBlock::Heading(title.to_owned())));
         blocks.extend(items);
     };
-    let item = |group: &Group, mut lines: Vec<String>| {
-        let Group { signature, seeds, .. } = group;
+    let item = |group: &FailureGroup, mut lines: Vec<String>| {
+        let FailureGroup { signature, seeds, .. } = group;
         lines.insert(0, group.summary.clone());
         for (name, seed) in seeds.iter().take(1) {
             let options = summary.cases.iter().find(|result| result.name == *name && !result.case.is_guided);
@@ -184,11 +187,14 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
         lines.extend(remarks.map(|(_, remark)| remark.clone()));
         let example =
             examples::exists(directory, signature).then(|| examples::path(signature).display().to_string());
-        Block::Item(format!("{}: {signature}", group.verdict), lines, example)
+        ReportBlock::Item(format!("{}: {signature}", group.verdict), lines, example)
     };
     let new = if summary.header.night().is_some() { "New failures" } else { "Failures" };
-    for (title, state) in [(new, State::New), ("Known failures", State::Known), ("Gone", State::Gone)] {
-        let is_shown = |row: &&Row| row.state == state && (row.is_news || state == State::Known);
+    for (title, state) in
+        [(new, Recurrence::New), ("Known failures", Recurrence::Known), ("Gone", Recurrence::Gone)]
+    {
+        let is_shown =
+            |row: &&TrackedFailure| row.state == state && (row.is_news || state == Recurrence::Known);
         let items = summary.failures.iter().filter(is_shown).map(|row| {
             let mut line = format!("in {} of {}", row.failures, count(row.runs as usize, "run"));
             if let Some(share) = rate(row.failures.min(row.runs) as usize, row.runs as usize) {
@@ -204,15 +210,16 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
     let unclear = summary.cases.iter().filter(|case| case.is_incomplete);
     section(
         "Not shown",
-        unclear.map(|case| Block::Item(case.name.clone(), case.expectation(summary), None)).collect(),
+        unclear.map(|case| ReportBlock::Item(case.name.clone(), case.expectation(summary), None)).collect(),
     );
     let tolerated = summary
         .cases
         .iter()
         .flat_map(|case| &case.tally.tolerated)
         .filter(|_| summary.cases.len() <= TOLERATED_CASES_MAX);
-    let runs =
-        |group: &Group| vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))];
+    let runs = |group: &FailureGroup| {
+        vec![format!("in {}", count(group.cases.values().sum::<u64>() as usize, "run"))]
+    };
     section("Expected or tolerated", tolerated.map(|group| item(group, runs(group))).collect());
     section("Cases", vec![case_table(summary)]);
     for (position, entry) in summary.header.entries.iter().enumerate() {
@@ -221,15 +228,15 @@ fn blocks(summary: &Summary, directory: &Path) -> Vec<Block> {
             section(&format!("{}: {answer}", entry.name), vec![table]);
         }
     }
-    if summary.header.entries.iter().any(super::suite::Entry::is_measured) {
+    if summary.header.entries.iter().any(super::suite::SuiteEntry::is_measured) {
         let note = "Measures are medians, with their 95 % confidence interval, or their range in fewer than 6 runs; see `harness list measures`.";
-        blocks.push(Block::Text(note.to_owned()));
+        blocks.push(ReportBlock::Text(note.to_owned()));
     }
     blocks
 }
 
-fn comparison_table([a, b]: [&str; 2], rows: &[compare::Row]) -> Block {
-    let row = |row: &compare::Row| {
+fn comparison_table([a, b]: [&str; 2], rows: &[compare::MeasureRow]) -> ReportBlock {
+    let row = |row: &compare::MeasureRow| {
         let test =
             row.differs.map_or("not tested", |differs| if differs { "significant" } else { "undecided" });
         let mut cells = vec![row.measure.clone(), interval(row.a), interval(row.b), interval(row.difference)];
@@ -239,11 +246,11 @@ fn comparison_table([a, b]: [&str; 2], rows: &[compare::Row]) -> Block {
     };
     let head =
         ["measure", a, b, "second − first, within pairs", "first higher", "second higher", "difference"];
-    Block::table(&head, rows.iter().map(row).collect())
+    ReportBlock::table(&head, rows.iter().map(row).collect())
 }
 
 /// One row per case, with the medians of the measures that no comparison shows.
-fn case_table(summary: &Summary) -> Block {
+fn case_table(summary: &SeriesSummary) -> ReportBlock {
     let mut measures = Vec::<&str>::new();
     let uncompared = summary.header.entries.iter().filter(|entry| entry.compare.is_empty());
     for measure in uncompared.flat_map(|entry| &entry.measures).map(String::as_str) {
@@ -266,27 +273,27 @@ fn case_table(summary: &Summary) -> Block {
     };
     let head =
         [&["case", "result", "runs", "valid", "invalid", "unknown"], &*measures, &["violations"]].concat();
-    Block::table(&head, summary.cases.iter().map(row).collect())
+    ReportBlock::table(&head, summary.cases.iter().map(row).collect())
 }
 
 /// What each case has tested and what not, or the sum of all cases.
-fn tested(summary: &Summary, is_brief: bool) -> Vec<Block> {
+fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
     let cases =
         summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.first_errors.is_empty());
-    let mut blocks = vec![Block::Heading("What was tested".to_owned())];
+    let mut blocks = vec![ReportBlock::Heading("What was tested".to_owned())];
     if is_brief {
         let (mut sum, mut left_out) = (Tally::default(), LeftOut::default());
         cases.clone().flat_map(|case| &case.tally.left_out).for_each(|own| left_out.extend(own));
         cases.for_each(|case| sum.add(case.tally.clone()));
         let is_simulated = summary.cases.iter().any(|result| result.case.spec.simulated);
         let lines = details(&Tally { left_out: Some(left_out), ..sum }, is_simulated);
-        blocks.push(Block::Item("all cases together; the report has each one".to_owned(), lines, None));
+        blocks.push(ReportBlock::Item("all cases together; the report has each one".to_owned(), lines, None));
     } else {
         let lines = |case: &CaseResult| {
             [vec![format!("Options: {}", case.options)], details(&case.tally, case.case.spec.simulated)]
                 .concat()
         };
-        blocks.extend(cases.map(|case| Block::Item(case.name.clone(), lines(case), None)));
+        blocks.extend(cases.map(|case| ReportBlock::Item(case.name.clone(), lines(case), None)));
     }
     blocks
 }
@@ -301,41 +308,43 @@ fn details(tally: &Tally, is_simulated: bool) -> Vec<String> {
     let mut add = |label: &str, text: &str| {
         lines.extend((!text.is_empty()).then(|| format!("{label}: {}", one_line(text))));
     };
-    let installed = counts(Kind::Faults);
+    let installed = counts(Dimension::Faults);
     add("Installed faults", if installed.is_empty() { "none" } else { &installed });
-    let never = items(Kind::Faults).filter(|(_, times)| **times == 0).map(|(name, _)| &**name);
+    let never = items(Dimension::Faults).filter(|(_, times)| **times == 0).map(|(name, _)| &**name);
     add("Planned, but never installed", &never.collect::<Vec<_>>().join(", "));
     add("Leader changes", &tally.leader_changes.to_string());
-    add("Runs by tactic", &counts(Kind::Tactics));
-    add("Runs by workload", &counts(Kind::Workloads));
+    add("Runs by tactic", &counts(Dimension::Tactics));
+    add("Runs by workload", &counts(Dimension::Workloads));
     let sample = (is_simulated && tally.runs > work::OBSERVED_RUNS)
         .then(|| format!(" (simulated: of the first {})", work::OBSERVED_RUNS));
-    add(&format!("Runs by situation{}", sample.unwrap_or_default()), &counts(Kind::Situations));
-    add("Runs that have not checked", &counts(Kind::NotChecked));
+    add(&format!("Runs by situation{}", sample.unwrap_or_default()), &counts(Dimension::Situations));
+    add("Runs that have not checked", &counts(Dimension::NotChecked));
     tally.left_out.iter().flat_map(LeftOut::lines).for_each(|line| add("Left out", &line));
     tally.first_errors.iter().for_each(|error| add("Attempted twice", error));
     lines
 }
 
-fn trend(Summary { nights, .. }: &Summary) -> Vec<Block> {
+fn trend(SeriesSummary { nights, .. }: &SeriesSummary) -> Vec<ReportBlock> {
     let rows = nights.iter().rev().take(NIGHTS_MAX).map(|night| {
         let violations = night.failures.iter().filter(|group| group.is_violation()).count();
         let counts =
             [night.runs.values().sum::<u64>() as usize, violations, night.failures.len() - violations];
         (None, [night.night.clone()].into_iter().chain(counts.map(|count| count.to_string())).collect())
     });
-    let table =
-        Block::table(&["night", "runs", "different violations", "different unknown results"], rows.collect());
-    if nights.len() > 1 { vec![Block::Heading("Nights".to_owned()), table] } else { Vec::new() }
+    let table = ReportBlock::table(
+        &["night", "runs", "different violations", "different unknown results"],
+        rows.collect(),
+    );
+    if nights.len() > 1 { vec![ReportBlock::Heading("Nights".to_owned()), table] } else { Vec::new() }
 }
 
 /// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
-fn junit(summary: &Summary) -> String {
+fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
-    let cases = summary.cases.iter().filter(|case| case.outcome != Outcome::Open).collect::<Vec<_>>();
+    let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
     let with = |verdict| cases.iter().filter(|case| case.result().0 == Some(verdict)).count();
     let (tests, errors) =
-        (cases.len() + summary.trouble.len(), with(Verdict::Unknown) + summary.trouble.len());
+        (cases.len() + summary.problems.len(), with(Verdict::Unknown) + summary.problems.len());
     // XML does not allow control characters.
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
     let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(Verdict::Invalid)) errors=(errors) {
@@ -348,7 +357,7 @@ fn junit(summary: &Summary) -> String {
             }
             system-out { (text(&details(&case.tally, case.case.spec.simulated))) }
         } }
-        @for (nth, message) in summary.trouble.iter().enumerate() {
+        @for (nth, message) in summary.problems.iter().enumerate() {
             testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }
         }
     } } };
@@ -357,7 +366,7 @@ fn junit(summary: &Summary) -> String {
 
 /// Draws the leaders over time in a typical run of each case that measures the time without a leader. The cases of a
 /// comparison show the same seed.
-fn draw(summary: &Summary) -> Option<String> {
+fn draw(summary: &SeriesSummary) -> Option<String> {
     const MEASURE: &str = "leaderless_ms";
     let value = |sample: &Sample, measure: &str| sample.values.get(measure).copied();
     let typical = |case: &CaseResult| {

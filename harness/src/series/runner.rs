@@ -14,10 +14,10 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
 use super::history::Night;
-use super::journal::{End, Journal, Line, Record};
-use super::suite::Entry;
-use super::tally::{Group, Tally};
-use super::{Options, compare, examples};
+use super::journal::{JournalLine, Record, SeriesEnd, SeriesJournal};
+use super::suite::SuiteEntry;
+use super::tally::{FailureGroup, Tally};
+use super::{SeriesOptions, compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
 use crate::report::Progress;
@@ -47,19 +47,19 @@ pub(super) struct Unit {
     cpu_s: f64,
 }
 
-pub(super) struct Runner<'a> {
+pub(super) struct SeriesRunner<'a> {
     pub cases: &'a [Prepared],
-    pub journal: &'a Journal,
-    pub options: &'a Options,
+    pub journal: &'a SeriesJournal,
+    pub options: &'a SeriesOptions,
     pub budget: Option<Duration>,
     began: Instant,
     /// The time that earlier attempts have used, in seconds.
     used_s: f64,
-    state: Mutex<State>,
+    state: Mutex<RunnerState>,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct RunnerState {
     pub tallies: Vec<Tally>,
     /// The signatures that have an example.
     pub examples: BTreeSet<Signature>,
@@ -93,14 +93,14 @@ fn runs_of(unit: u64, is_simulated: bool) -> Range<u64> {
     if is_simulated { start(unit)..start(unit + 1) } else { unit..unit + 1 }
 }
 
-impl<'a> Runner<'a> {
+impl<'a> SeriesRunner<'a> {
     pub(super) fn new(
         cases: &'a [Prepared],
-        journal: &'a Journal,
+        journal: &'a SeriesJournal,
         done: Vec<Record>,
         last_night: Option<&Night>,
         budget: Option<Duration>,
-        options: &'a Options,
+        options: &'a SeriesOptions,
     ) -> Self {
         let failed = last_night.into_iter().flat_map(|night| &night.failures).flat_map(|group| &group.seeds);
         let failed = failed.filter_map(|(name, seed)| {
@@ -111,11 +111,11 @@ impl<'a> Runner<'a> {
                 && cases[case].planner.is_ok()
                 && !done.iter().any(|record| (record.case, record.seed) == (case, seed))
         };
-        let state = State {
+        let state = RunnerState {
             tallies: vec![Tally::default(); cases.len()],
             cases: vec![CaseProgress::default(); cases.len()],
             retries: failed.filter(is_open).collect::<BTreeSet<_>>().into_iter().collect(),
-            ..State::default()
+            ..RunnerState::default()
         };
         let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
         let runner =
@@ -129,7 +129,7 @@ impl<'a> Runner<'a> {
         runner
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, RunnerState> {
         self.state.lock()
     }
 
@@ -137,7 +137,7 @@ impl<'a> Runner<'a> {
         self.used_s + self.began.elapsed().as_secs_f64()
     }
 
-    pub(super) fn entry(&self, case: usize) -> &'a Entry {
+    pub(super) fn entry(&self, case: usize) -> &'a SuiteEntry {
         &self.journal.header.entries[self.cases[case].case.entry]
     }
 
@@ -148,7 +148,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Performs units until none is left or fits. Returns `None` if a program under test has changed.
-    pub(super) fn run(&self) -> Result<Option<End>> {
+    pub(super) fn run(&self) -> Result<Option<SeriesEnd>> {
         let is_simulated = self.cases.iter().all(|known| known.case.spec.simulated);
         let is_paced = self.options.jobs.is_none() && !is_simulated;
         let jobs = self.options.jobs.unwrap_or(cores() * if is_simulated { 1 } else { JOBS_PER_CORE });
@@ -178,10 +178,10 @@ impl<'a> Runner<'a> {
                 let (seed, result) = (record.seed, result(&record.tally));
                 progress.line(&format!("after {now_s:.0} s · {name} · seed {seed} · {result}"));
             }
-            let line = Line::Work(record.into());
+            let line = JournalLine::Work(record.into());
             state.error = state.error.take().or(self.journal.append(&line).err());
             state.running.retain(|other| *other != unit);
-            if let Line::Work(record) = line {
+            if let JournalLine::Work(record) = line {
                 self.add(&mut state, *record);
             }
             self.decide(&mut state, self.cases[unit.case].case.entry);
@@ -192,7 +192,7 @@ impl<'a> Runner<'a> {
         progress.clear();
         let mut state = self.state();
         state.error.take().map_or(Ok(()), Err)?;
-        let mut end = End { is_interrupted: is_interrupted(), ..End::default() };
+        let mut end = SeriesEnd { is_interrupted: is_interrupted(), ..SeriesEnd::default() };
         for (case, prepared) in self.cases.iter().enumerate() {
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
@@ -224,14 +224,16 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn select(&self, state: &mut State) -> Option<Unit> {
-        let has_failures = state.tallies.iter().any(|tally| tally.failures.iter().any(Group::is_violation));
+    fn select(&self, state: &mut RunnerState) -> Option<Unit> {
+        let has_failures =
+            state.tallies.iter().any(|tally| tally.failures.iter().any(FailureGroup::is_violation));
         let share = if has_failures { 1.0 - examples::SHARE } else { 1.0 };
         let left_s =
             self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share) - self.elapsed_s();
-        let fits =
-            |state: &State, case: usize| state.cases[case].longest_s.max(self.shortest_s(case)) <= left_s;
-        let unit = |state: &State, case, number, seeds: Range<u64>| Unit {
+        let fits = |state: &RunnerState, case: usize| {
+            state.cases[case].longest_s.max(self.shortest_s(case)) <= left_s
+        };
+        let unit = |state: &RunnerState, case, number, seeds: Range<u64>| Unit {
             case,
             number,
             cpu_s: self.cpu_s(state, case) * (seeds.end - seeds.start) as f64,
@@ -264,7 +266,7 @@ impl<'a> Runner<'a> {
     }
 
     /// The seeds of the next unit of a case, if it needs one.
-    fn open_seeds(&self, state: &State, case: usize) -> Option<Range<u64>> {
+    fn open_seeds(&self, state: &RunnerState, case: usize) -> Option<Range<u64>> {
         let (entry, known, progress) = (self.entry(case), &self.cases[case].case, &state.cases[case]);
         let runs = runs_of(progress.next, known.spec.simulated);
         let (first, end) = (entry.seed?, runs.end.min(entry.runs.unwrap_or(u64::MAX)));
@@ -279,11 +281,11 @@ impl<'a> Runner<'a> {
             .then(|| first + runs.start..first + end)
     }
 
-    fn has_shown_flaw(&self, state: &State, case: usize) -> bool {
+    fn has_shown_flaw(&self, state: &RunnerState, case: usize) -> bool {
         state.tallies[case].hits > 0 && self.entry(case).measures.is_empty()
     }
 
-    fn advance(&self, state: &mut State, case: usize) {
+    fn advance(&self, state: &mut RunnerState, case: usize) {
         let progress = &mut state.cases[case];
         while progress.started.contains(&progress.next)
             || !self.options.shard.has(self.cases[case].case.entry, progress.next)
@@ -292,7 +294,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn add(&self, state: &mut State, Record { case, tally, .. }: Record) {
+    fn add(&self, state: &mut RunnerState, Record { case, tally, .. }: Record) {
         let progress = &mut state.cases[case];
         progress.longest_s = progress.longest_s.max(tally.seconds);
         progress.successive_errors = if tally.errors.is_empty() { 0 } else { progress.successive_errors + 1 };
@@ -300,7 +302,7 @@ impl<'a> Runner<'a> {
     }
 
     /// An entry is decided when its cases have shown their flaws, or differ significantly.
-    fn decide(&self, state: &mut State, entry: usize) {
+    fn decide(&self, state: &mut RunnerState, entry: usize) {
         let cases = self.cases_of(entry);
         let mut flawed = cases.clone().filter(|&case| self.cases[case].case.expect.is_flaw()).peekable();
         let is_found = flawed.peek().is_some() && flawed.all(|case| self.has_shown_flaw(state, case));
@@ -317,7 +319,7 @@ impl<'a> Runner<'a> {
     }
 
     /// The expected processor time of a run: the mean of its case, or what the other cases of its system suggest.
-    fn cpu_s(&self, state: &State, case: usize) -> f64 {
+    fn cpu_s(&self, state: &RunnerState, case: usize) -> f64 {
         let tally = &state.tallies[case];
         if tally.runs > 0 {
             return tally.cpu_s / tally.runs as f64;

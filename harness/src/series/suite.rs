@@ -30,7 +30,7 @@ pub(crate) struct Suite {
     pub about: String,
     /// The directory of saved failures that are checked again.
     pub saved: Option<PathBuf>,
-    pub entries: Vec<Entry>,
+    pub entries: Vec<SuiteEntry>,
     /// Whether the harness contains it. An entry that this machine cannot run is then no mistake of the user.
     pub is_built_in: bool,
     /// Whether entries were selected or changed on the command line.
@@ -39,7 +39,7 @@ pub(crate) struct Suite {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct Entry {
+pub(crate) struct SuiteEntry {
     pub name: String,
     /// Why this result is expected.
     pub about: String,
@@ -56,7 +56,7 @@ pub(crate) struct Entry {
     pub seed: Option<u64>,
     /// The share of the processor time, relative to other entries.
     pub weight: Option<u32>,
-    pub search: Option<Search>,
+    pub search: Option<SearchKind>,
     /// The measures that the report shows.
     pub measures: Vec<String>,
     /// The measures in which the two cases are tested for a difference.
@@ -68,7 +68,7 @@ pub(crate) struct Entry {
 /// How the plans of an entry are drawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Search {
+pub(crate) enum SearchKind {
     /// Each seed has the plan of a single run
     Random,
     /// Tactics that have exposed bugs before choose faults, workloads and clients
@@ -77,7 +77,7 @@ pub(crate) enum Search {
 
 /// An entry with one of its variations.
 #[derive(Clone, Debug)]
-pub(crate) struct Case {
+pub(crate) struct SuiteCase {
     /// The position of the entry.
     pub entry: usize,
     /// The entry and the variation.
@@ -90,7 +90,7 @@ pub(crate) struct Case {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct File {
+struct SuiteFile {
     about: String,
     saved: Option<PathBuf>,
     /// The fields of every entry that does not set them.
@@ -100,10 +100,15 @@ struct File {
 
 impl Suite {
     /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
-    pub(crate) fn single(name: &str, entry: Entry) -> Self {
-        let (name, search) = (name.to_owned(), entry.search.or(Some(Search::Random)));
-        let entry =
-            Entry { name: name.clone(), expect: Some(Expect::default()), seed: Some(1), search, ..entry };
+    pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
+        let (name, search) = (name.to_owned(), entry.search.or(Some(SearchKind::Random)));
+        let entry = SuiteEntry {
+            name: name.clone(),
+            expect: Some(Expect::default()),
+            seed: Some(1),
+            search,
+            ..entry
+        };
         Self { name, entries: vec![entry], ..Self::default() }
     }
 
@@ -115,7 +120,7 @@ impl Suite {
                 "each planted bug of raft-kv must be found, and the correct system must cause no alarm"
                     .to_owned();
             let entries = BUGS.iter().flat_map(|bug| bug_entries(bug, is_simulated)).collect();
-            return Self::of(text, File { about, entries, ..File::default() }).map(built_in);
+            return Self::of(text, SuiteFile { about, entries, ..SuiteFile::default() }).map(built_in);
         } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
             return Self::parse(text, toml).map(built_in);
         } else if !text.contains(['.', '/']) {
@@ -136,7 +141,7 @@ impl Suite {
         Self::of(name, toml::from_str(text).map_err(|error| Error::usage(error).help(help))?)
     }
 
-    fn of(name: &str, File { about, saved, defaults, entries }: File) -> Result<Self> {
+    fn of(name: &str, SuiteFile { about, saved, defaults, entries }: SuiteFile) -> Result<Self> {
         let entry = |own: Map<String, Json>| {
             let place = format!("entry {}", own.get("name").and_then(Json::as_str).unwrap_or_default());
             let mut fields = Map::new();
@@ -153,10 +158,10 @@ impl Suite {
             }
             // Serde does not name a field with a wrong type.
             for (field, value) in &fields {
-                Entry::deserialize(json!({ field: value }))
+                SuiteEntry::deserialize(json!({ field: value }))
                     .map_err(|error| Error::usage(format!("{place}: {field}: {error}")))?;
             }
-            Entry::deserialize(Json::Object(fields)).map_err(Error::usage)
+            SuiteEntry::deserialize(Json::Object(fields)).map_err(Error::usage)
         };
         let entries = entries.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
         cases(&entries)?;
@@ -165,7 +170,7 @@ impl Suite {
 
     /// Keeps the entries that have one of these names, or have it as a part between slashes. A name may end with `*`.
     pub(crate) fn select(&mut self, wanted: &[String]) -> Result<()> {
-        let matches = |entry: &Entry, name: &str| match name.strip_suffix('*') {
+        let matches = |entry: &SuiteEntry, name: &str| match name.strip_suffix('*') {
             Some(start) => entry.name.starts_with(start),
             None => entry.name == name || entry.name.split('/').any(|part| part == name),
         };
@@ -211,8 +216,8 @@ fn merge(base: &mut Map<String, Json>, fields: Map<String, Json>) {
 }
 
 /// Checks the entries and returns their cases. The controls of an entry come first.
-pub(crate) fn cases(entries: &[Entry]) -> Result<Vec<Case>> {
-    let mut all = Vec::<Case>::new();
+pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
+    let mut all = Vec::<SuiteCase>::new();
     for (position, entry) in entries.iter().enumerate() {
         let cases = entry.cases(position).map_err(|error| within(&format!("entry {}", entry.name), error))?;
         for case in cases {
@@ -228,8 +233,8 @@ pub(crate) fn cases(entries: &[Entry]) -> Result<Vec<Case>> {
     if all.is_empty() { Err(Error::usage("the file has no [[entries]]")) } else { Ok(all) }
 }
 
-impl Entry {
-    fn cases(&self, position: usize) -> Result<Vec<Case>> {
+impl SuiteEntry {
+    fn cases(&self, position: usize) -> Result<Vec<SuiteCase>> {
         let known = || checkers::measures::MEASURES.iter().map(|measure| measure.name).chain([PACKETS]);
         let bounded = self.expect.iter().flat_map(|expect| expect.at_least.keys());
         let mut measures = self.measures.iter().chain(&self.compare).chain(bounded);
@@ -257,7 +262,7 @@ impl Entry {
                 .map_err(|error| within(&format!("`{variation}`"), error))?
                 .over(&self.run);
             let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm || spec.simulated;
-            if is_chosen && self.search == Some(Search::Guided) {
+            if is_chosen && self.search == Some(SearchKind::Guided) {
                 return Err(Error::usage("a guided search chooses its faults, on real processes")
                     .help("remove faults, scenario, swarm and simulated"));
             }
@@ -266,13 +271,13 @@ impl Entry {
                 &[("faults-only", self.faults_only && spec.scenario.is_none())],
             )?;
             let is_guided =
-                self.search.map_or(!is_chosen && !self.is_measured(), |search| search == Search::Guided);
+                self.search.map_or(!is_chosen && !self.is_measured(), |search| search == SearchKind::Guided);
             let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
             let expect =
                 self.expect.clone().or(bug.map(Expect::of_bug)).filter(|_| !is_control).unwrap_or_default();
             let name =
                 if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-            Ok(Case { entry: position, name, variation: variation.clone(), spec, expect, is_guided })
+            Ok(SuiteCase { entry: position, name, variation: variation.clone(), spec, expect, is_guided })
         };
         variations.map(case).collect()
     }
@@ -302,7 +307,7 @@ fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
             "expect": Expect { optional, higher, ..Expect::of_bug(bug) },
             "compare": if higher { vec!["leader_changes", "term_rise", PACKETS] } else { Vec::new() },
             "runs": if is_simulated { 1000 } else { real_runs },
-            "search": Search::Random,
+            "search": SearchKind::Random,
             // Each bug has its own seeds, so that no control run repeats another.
             "seed": Hasher::default().field(bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1,
         }) else {
@@ -380,7 +385,7 @@ mod tests {
 
     #[test]
     fn every_find_has_a_page_with_links_to_it() {
-        for Entry { name, .. } in Suite::find("finds", false).expect("it is built in").entries {
+        for SuiteEntry { name, .. } in Suite::find("finds", false).expect("it is built in").entries {
             let read = |path: &str| {
                 std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
             };

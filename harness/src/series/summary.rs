@@ -7,10 +7,10 @@ use checkers::Verdict;
 use serde::Serialize;
 
 use super::compare;
-use super::history::{self, Night, Row, State};
-use super::journal::{self, Header, Line, Shard};
-use super::suite::{Case, cases};
-use super::tally::{Group, Tally, add_group};
+use super::history::{self, Night, Recurrence, TrackedFailure};
+use super::journal::{self, JournalLine, SeriesHeader, Shard};
+use super::suite::{SuiteCase, cases};
+use super::tally::{FailureGroup, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::results::signature::Signature;
 
@@ -55,7 +55,7 @@ impl Judging {
 /// What the runs of a case say about its expectation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Outcome {
+pub(super) enum CaseOutcome {
     AsExpected,
     /// A run has a violation that the case does not allow.
     Violated,
@@ -72,10 +72,10 @@ pub(super) enum Outcome {
 #[derive(Debug, Serialize)]
 pub(super) struct CaseResult {
     #[serde(skip)]
-    pub case: Case,
+    pub case: SuiteCase,
     pub name: String,
     pub options: String,
-    pub outcome: Outcome,
+    pub outcome: CaseOutcome,
     /// Whether the runs fall short of what the case asks for, also if they have a violation.
     pub is_incomplete: bool,
     /// Why the case has not got all its runs.
@@ -85,20 +85,20 @@ pub(super) struct CaseResult {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Summary {
+pub(super) struct SeriesSummary {
     pub format: u32,
     /// The worst result, also of known failures.
     pub verdict: Verdict,
-    /// 1 after a violation, otherwise 255 after trouble, otherwise 2 if something is unknown. Known failures may not count.
+    /// 1 after a violation, otherwise 255 after an error of the harness, otherwise 2 if something is unknown. Known failures may not count.
     pub status: u8,
     #[serde(flatten)]
-    pub header: Header,
+    pub header: SeriesHeader,
     /// What the harness could not do, and the shards that are missing.
-    pub trouble: Vec<String>,
+    pub problems: Vec<String>,
     pub cases: Vec<CaseResult>,
-    pub failures: Vec<Row>,
+    pub failures: Vec<TrackedFailure>,
     /// The rows of each entry that is a comparison.
-    pub comparisons: BTreeMap<String, Vec<compare::Row>>,
+    pub comparisons: BTreeMap<String, Vec<compare::MeasureRow>>,
     /// What the repetitions of examples have shown.
     pub remarks: Vec<(Signature, String)>,
     /// The history, which ends with this series.
@@ -106,7 +106,7 @@ pub(super) struct Summary {
     pub nights: Vec<Night>,
 }
 
-impl Summary {
+impl SeriesSummary {
     /// Reads the journals. If they are `merged`, they must be all shards of their series.
     pub(super) fn of(
         directories: &[PathBuf],
@@ -114,37 +114,37 @@ impl Summary {
         results: &Path,
         judging: &Judging,
     ) -> Result<Self> {
-        let (mut trouble, mut remarks, mut unfinished) = (Vec::new(), Vec::new(), BTreeMap::new());
-        let (mut headers, mut tallies) = (Vec::<Header>::new(), BTreeMap::<usize, Tally>::new());
+        let (mut problems, mut remarks, mut unfinished) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let (mut headers, mut tallies) = (Vec::<SeriesHeader>::new(), BTreeMap::<usize, Tally>::new());
         for directory in directories {
             if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
-                trouble.push(format!("{} contains no journal", directory.display()));
+                problems.push(format!("{} contains no journal", directory.display()));
                 continue;
             }
             let (header, lines, _) = journal::read(directory)?;
             headers.iter().try_for_each(|other| check_same_series(directory, &header, other))?;
             match lines.last() {
-                Some(Line::End(end)) if !end.is_interrupted => {
-                    trouble.extend(end.trouble.clone());
+                Some(JournalLine::End(end)) if !end.is_interrupted => {
+                    problems.extend(end.problems.clone());
                     unfinished.extend(end.unfinished.clone());
                 }
                 _ if header.shard == Shard::WHOLE => {
-                    trouble.push("the series was interrupted; the same command continues it".to_owned());
+                    problems.push("the series was interrupted; the same command continues it".to_owned());
                 }
-                _ => trouble.push(format!(
+                _ => problems.push(format!(
                     "shard {} has not ended: it was interrupted or killed, or still runs",
                     header.shard
                 )),
             }
             for line in lines {
                 match line {
-                    Line::Work(mut record) => {
+                    JournalLine::Work(mut record) => {
                         let runs = record.tally.samples.values_mut().flat_map(|sample| &mut sample.run);
                         runs.for_each(|run| *run = directory.join(&run));
                         tallies.entry(record.case).or_default().add(record.tally);
                     }
-                    Line::Example(signature, remark) => remarks.push((signature, remark)),
-                    Line::Header(_) | Line::End(_) => (),
+                    JournalLine::Example(signature, remark) => remarks.push((signature, remark)),
+                    JournalLine::Header(_) | JournalLine::End(_) => (),
                 }
             }
             headers.push(header);
@@ -152,11 +152,11 @@ impl Summary {
         let mut header = headers
             .first()
             .cloned()
-            .ok_or_else(|| Error::usage(trouble.join("\n")).help("name the directories of the shards"))?;
+            .ok_or_else(|| Error::usage(problems.join("\n")).help("name the directories of the shards"))?;
         if is_merged {
             let all = (1..=header.shard.of).map(|number| Shard { number, ..header.shard });
             let missing = all.filter(|shard| headers.iter().all(|known| known.shard != *shard));
-            trouble.extend(missing.map(|shard| format!("shard {shard} is missing")));
+            problems.extend(missing.map(|shard| format!("shard {shard} is missing")));
             header.shard = Shard::WHOLE;
         }
         let cases = cases(&header.entries)?;
@@ -175,12 +175,15 @@ impl Summary {
             let unfinished = unfinished.remove(&position);
             let outcome =
                 outcome(&case, &tally, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
-            let is_incomplete = matches!(outcome, Outcome::Missed | Outcome::Untested);
-            let outcome =
-                if tally.failures.iter().any(Group::is_violation) { Outcome::Violated } else { outcome };
+            let is_incomplete = matches!(outcome, CaseOutcome::Missed | CaseOutcome::Untested);
+            let outcome = if tally.failures.iter().any(FailureGroup::is_violation) {
+                CaseOutcome::Violated
+            } else {
+                outcome
+            };
             // With some planted bugs, a cluster does not even boot.
             if case.spec.cluster.bug.is_none() || tally.runs == 0 {
-                trouble.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
+                problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             night.runs.insert(case.name.clone(), tally.runs);
             tally.failures.iter().for_each(|group| add_group(&mut night.failures, group.clone()));
@@ -191,17 +194,18 @@ impl Summary {
         let mut nights = judging.earlier(results, &header.suite, header.night())?;
         nights.push(night);
         let failures = history::rows(&nights);
-        let is_unclear = !trouble.is_empty() || all.iter().any(|case| case.is_incomplete);
-        let worst = |counts: &dyn Fn(&Row) -> bool| {
+        let is_unclear = !problems.is_empty() || all.iter().any(|case| case.is_incomplete);
+        let worst = |counts: &dyn Fn(&TrackedFailure) -> bool| {
             let seen = failures
                 .iter()
                 .filter(|row| row.last == header.label && counts(row))
                 .map(|row| row.group.verdict);
             seen.fold(if is_unclear { Verdict::Unknown } else { Verdict::Valid }, Verdict::max)
         };
-        let status = match worst(&|row| judging.fail_on == Some(FailOn::Any) || row.state == State::New) {
+        let status = match worst(&|row| judging.fail_on == Some(FailOn::Any) || row.state == Recurrence::New)
+        {
             Verdict::Invalid => 1,
-            _ if !trouble.is_empty() => 255,
+            _ if !problems.is_empty() => 255,
             Verdict::Unknown => 2,
             Verdict::Valid => 0,
         };
@@ -210,7 +214,7 @@ impl Summary {
             verdict: worst(&|_| true),
             status,
             header,
-            trouble,
+            problems,
             cases: all,
             failures,
             comparisons,
@@ -220,7 +224,7 @@ impl Summary {
     }
 }
 
-fn check_same_series(directory: &Path, header: &Header, other: &Header) -> Result<()> {
+fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHeader) -> Result<()> {
     let has_other_programs = header
         .programs
         .iter()
@@ -228,7 +232,7 @@ fn check_same_series(directory: &Path, header: &Header, other: &Header) -> Resul
         .any(|(one, other)| one.is_some() && other.is_some() && one != other);
     let shard = Shard { number: other.shard.number, ..header.shard };
     let reason = if has_other_programs
-        || (Header { shard, programs: other.programs.clone(), ..header.clone() }) != *other
+        || (SeriesHeader { shard, programs: other.programs.clone(), ..header.clone() }) != *other
     {
         format!("this shard differs from the others in {}", header.difference(other))
     } else if header.shard == other.shard {
@@ -240,19 +244,25 @@ fn check_same_series(directory: &Path, header: &Header, other: &Header) -> Resul
 }
 
 /// The outcome, apart from unexpected violations.
-fn outcome(case: &Case, tally: &Tally, is_higher: bool, is_unfinished: bool, is_whole: bool) -> Outcome {
+fn outcome(
+    case: &SuiteCase,
+    tally: &Tally,
+    is_higher: bool,
+    is_unfinished: bool,
+    is_whole: bool,
+) -> CaseOutcome {
     let (worst, expect) = (tally.failures.iter().map(|group| group.verdict).max(), &case.expect);
     // Some runs of a guided search always miss their aim.
     let unknown_max = if case.is_guided { tally.runs.div_ceil(2) } else { tally.runs };
     match worst {
-        _ if tally.hits > 0 || expect.higher && is_higher => Outcome::AsExpected,
-        _ if !is_whole && !is_unfinished && (expect.is_flaw() || tally.runs == 0) => Outcome::Open,
-        _ if tally.runs == 0 => Outcome::Untested,
-        _ if expect.optional && !is_unfinished => Outcome::Open,
-        _ if expect.optional => Outcome::Untested,
-        _ if expect.is_flaw() => Outcome::Missed,
-        _ if is_unfinished || tally.unknown >= unknown_max => Outcome::Untested,
-        Some(_) => Outcome::Unknown,
-        None => Outcome::AsExpected,
+        _ if tally.hits > 0 || expect.higher && is_higher => CaseOutcome::AsExpected,
+        _ if !is_whole && !is_unfinished && (expect.is_flaw() || tally.runs == 0) => CaseOutcome::Open,
+        _ if tally.runs == 0 => CaseOutcome::Untested,
+        _ if expect.optional && !is_unfinished => CaseOutcome::Open,
+        _ if expect.optional => CaseOutcome::Untested,
+        _ if expect.is_flaw() => CaseOutcome::Missed,
+        _ if is_unfinished || tally.unknown >= unknown_max => CaseOutcome::Untested,
+        Some(_) => CaseOutcome::Unknown,
+        None => CaseOutcome::AsExpected,
     }
 }

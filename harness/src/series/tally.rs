@@ -26,12 +26,12 @@ pub(super) struct Tally {
     pub seconds: f64,
     pub cpu_s: f64,
     pub leader_changes: u64,
-    pub covered: Coverage,
+    pub covered: Covered,
     /// What all of the runs have left out. `None` if there is no run.
     pub left_out: Option<LeftOut>,
     /// The findings that count against the case, and the others that are not valid, sorted by signature.
-    pub failures: Vec<Group>,
-    pub tolerated: Vec<Group>,
+    pub failures: Vec<FailureGroup>,
+    pub tolerated: Vec<FailureGroup>,
     /// The measures of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
     /// The errors after which a run was attempted again, and those of runs that remained without a verdict.
@@ -49,7 +49,7 @@ pub(super) struct Sample {
 
 /// Findings with the same signature.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Group {
+pub(super) struct FailureGroup {
     pub signature: Signature,
     pub verdict: Verdict,
     /// The number of runs in each case.
@@ -60,7 +60,7 @@ pub(super) struct Group {
     pub summary: String,
 }
 
-impl Group {
+impl FailureGroup {
     pub(super) fn is_violation(&self) -> bool {
         self.verdict == Verdict::Invalid
     }
@@ -69,7 +69,7 @@ impl Group {
 /// A dimension of the coverage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Kind {
+pub(super) enum Dimension {
     /// Installed injections. A fault that was planned but never installed has the number 0.
     Faults,
     /// Different faults that were in force at the same time, named by [`pair`].
@@ -84,19 +84,19 @@ pub(super) enum Kind {
 
 /// How often each item was covered: faults in injections, all others in runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Coverage(pub BTreeMap<Kind, BTreeMap<String, u64>>);
+pub(super) struct Covered(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
 
 /// The name of a pair of faults, in either order.
 pub(super) fn pair(one: &str, other: &str) -> String {
     format!("{}+{}", one.min(other), one.max(other))
 }
 
-impl Coverage {
+impl Covered {
     /// The faults of one run. They are taken from the evidence, not from the plan.
     pub(super) fn of(plan: &Plan, evidence: &Evidence, summary: &Summary) -> Self {
         let mut coverage = Self::default();
-        plan.schedule.steps.iter().for_each(|step| coverage.add(Kind::Faults, &step.fault, 0));
-        summary.faults.iter().for_each(|fault| coverage.add(Kind::Faults, &fault.name, fault.installed));
+        plan.schedule.steps.iter().for_each(|step| coverage.add(Dimension::Faults, &step.fault, 0));
+        summary.faults.iter().for_each(|fault| coverage.add(Dimension::Faults, &fault.name, fault.installed));
         let mut spans = BTreeMap::new();
         for (_, event) in evidence.history.incidents() {
             let Event::Fault { injection, fault, phase, began, receipt, .. } = event else { continue };
@@ -112,15 +112,15 @@ impl Coverage {
                 .filter(move |(other, began, _)| *other != fault && (from..until).contains(began));
             others.map(move |(other, ..)| (pair(fault, other), 1))
         });
-        coverage.0.insert(Kind::Pairs, pairs.collect());
+        coverage.0.insert(Dimension::Pairs, pairs.collect());
         coverage
     }
 
-    pub(super) fn add(&mut self, kind: Kind, name: &str, times: u64) {
+    pub(super) fn add(&mut self, kind: Dimension, name: &str, times: u64) {
         *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
     }
 
-    pub(super) fn times(&self, kind: Kind, name: &str) -> u64 {
+    pub(super) fn times(&self, kind: Dimension, name: &str) -> u64 {
         self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
     }
 }
@@ -147,7 +147,7 @@ impl Tally {
 }
 
 /// Adds findings to the group with their signature.
-pub(super) fn add_group(groups: &mut Vec<Group>, group: Group) {
+pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
     let known = match groups.binary_search_by(|known| known.signature.cmp(&group.signature)) {
         Ok(position) => &mut groups[position],
         Err(position) => return groups.insert(position, group),

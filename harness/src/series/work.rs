@@ -12,9 +12,9 @@ use nix::time::{ClockId, clock_gettime};
 use super::examples;
 use super::expect::known_find;
 use super::journal::Record;
-use super::runner::{Runner, Unit};
+use super::runner::{SeriesRunner, Unit};
 use super::suite::PACKETS;
-use super::tally::{Coverage, Group, Kind, Sample, Tally, add_group};
+use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::report::print_progress;
@@ -28,7 +28,7 @@ use crate::simulation::{self, simulate};
 pub(super) const OBSERVED_RUNS: u64 = 1000;
 
 /// A judged run.
-struct Judged<'a> {
+struct FinishedRun<'a> {
     plan: &'a Plan,
     evidence: &'a Evidence,
     findings: &'a [Finding],
@@ -38,7 +38,7 @@ struct Judged<'a> {
     packets: Option<u64>,
 }
 
-impl Runner<'_> {
+impl SeriesRunner<'_> {
     /// Performs a unit. A run that ends without a verdict is attempted once more.
     pub(super) fn perform(&self, unit: &Unit) -> Record {
         let own_cpu =
@@ -74,7 +74,7 @@ impl Runner<'_> {
         let covered = prepared.case.is_guided.then(|| self.state().tallies[case].covered.clone());
         let first = &self.cases[self.cases_of(prepared.case.entry).start];
         let (tactic, plan) = prepared.plan(entry, first, seed, &covered.unwrap_or_default())?;
-        let is_first = |group: &&Group| {
+        let is_first = |group: &&FailureGroup| {
             self.state().examples.insert(group.signature.clone())
                 && !examples::exists(directory, &group.signature)
         };
@@ -85,7 +85,7 @@ impl Runner<'_> {
             let (evidence, packets) = (&recording.evidence, Some(recording.messages));
             let tally = self.tally(
                 case,
-                &Judged { plan: &plan, evidence, findings: &recording.judge(), run: None, packets },
+                &FinishedRun { plan: &plan, evidence, findings: &recording.judge(), run: None, packets },
             );
             for group in tally.failures.iter().filter(is_first) {
                 simulation::save(&directory.join(examples::path(&group.signature)), &plan)
@@ -103,14 +103,14 @@ impl Runner<'_> {
         let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
         let mut tally = self.tally(
             case,
-            &Judged { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
+            &FinishedRun { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
         );
         tally.cpu_s = cpu_s;
         if let Some(tactic) = tactic {
-            tally.covered.add(Kind::Tactics, tactic, 1);
-            tally.covered.add(Kind::Workloads, &plan.workload, 1);
+            tally.covered.add(Dimension::Tactics, tactic, 1);
+            tally.covered.add(Dimension::Workloads, &plan.workload, 1);
             if let Some(name) = plan.scenario.as_ref().filter(|name| *name != tactic) {
-                tally.covered.add(Kind::Scenarios, name, 1);
+                tally.covered.add(Dimension::Scenarios, name, 1);
             }
         }
         let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
@@ -128,8 +128,8 @@ impl Runner<'_> {
         Ok((tally, kept))
     }
 
-    fn tally(&self, case: usize, judged: &Judged<'_>) -> Tally {
-        let &Judged { plan, evidence, findings, run, .. } = judged;
+    fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
+        let &FinishedRun { plan, evidence, findings, run, .. } = judged;
         let (entry, known) = (self.entry(case), &self.cases[case].case);
         let (expect, summary) = (&known.expect, Summary::of(evidence));
         let values = if entry.is_measured() || !expect.at_least.is_empty() {
@@ -150,7 +150,7 @@ impl Runner<'_> {
             unknown: (verdict == Verdict::Unknown).into(),
             hits: hit.is_some().into(),
             leader_changes: summary.leader_changes,
-            covered: Coverage::of(plan, evidence, &summary),
+            covered: Covered::of(plan, evidence, &summary),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
@@ -159,10 +159,10 @@ impl Runner<'_> {
         }
         if run.is_some() || plan.seed.wrapping_sub(entry.seed.unwrap_or(0)) < OBSERVED_RUNS {
             let observed = situations::observe(evidence).into_iter().filter(situations::Observed::reached);
-            observed.for_each(|situation| tally.covered.add(Kind::Situations, situation.name, 1));
+            observed.for_each(|situation| tally.covered.add(Dimension::Situations, situation.name, 1));
         }
         for item in checkers::finding::not_checked(findings) {
-            tally.covered.add(Kind::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
+            tally.covered.add(Dimension::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
         }
         let label = plan.system_label();
         let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
@@ -174,7 +174,7 @@ impl Runner<'_> {
                 signature.shape = format!("like {find}");
             }
             let (cases, seeds) = ([(known.name.clone(), 1)].into(), [(known.name.clone(), plan.seed)].into());
-            Group { signature, verdict, cases, seeds, summary: finding.summary.clone() }
+            FailureGroup { signature, verdict, cases, seeds, summary: finding.summary.clone() }
         };
         // Unknown runs are normal in a search for a flaw, in a guided search, and in the control of a planted bug.
         let is_control = entry.run.cluster.bug.is_some() && known.spec.cluster.bug.is_none();
@@ -195,7 +195,7 @@ impl Runner<'_> {
     }
 }
 
-fn measures(&Judged { evidence, packets, .. }: &Judged<'_>) -> BTreeMap<String, f64> {
+fn measures(&FinishedRun { evidence, packets, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
     let packets = packets.map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));

@@ -15,8 +15,8 @@ use systems::{Posted, RequestError, simulated_client};
 use tokio::sync::{mpsc, oneshot};
 
 use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
-use super::machine::Machine;
-use super::world::Shared;
+use super::machine::SimMachine;
+use super::world::SimContext;
 use crate::plan::Plan;
 use crate::run::drive::{PROBE_PERIOD, RETRY_DELAY};
 use crate::workload::{ClientSlot, has_written};
@@ -35,7 +35,7 @@ pub(super) enum Job {
 
 /// Whether clients can use a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum ClientAccess {
     Open,
     Cut,
     Paused,
@@ -57,14 +57,14 @@ impl Wake for Replied {
     }
 }
 
-type Outcome = Result<(u16, Value), RequestError>;
-type Operation = Pin<Box<dyn Future<Output = (Box<dyn systems::Client>, Op, Completion)>>>;
+type HttpResult = Result<(u16, Value), RequestError>;
+type RunningOperation = Pin<Box<dyn Future<Output = (Box<dyn systems::Client>, Op, Completion)>>>;
 
-pub(super) struct Client {
+pub(super) struct SimClient {
     number: u32,
     pub(super) node: NodeId,
     pub(super) job: Job,
-    pub(super) access: Access,
+    pub(super) access: ClientAccess,
     /// The number of successful operations.
     pub(super) acknowledged: u64,
     /// The term of the node at the last acknowledged write.
@@ -73,9 +73,9 @@ pub(super) struct Client {
     process: ProcessId,
     /// The client code. During an operation, `operation` owns it.
     idle: Option<Box<dyn systems::Client>>,
-    operation: Option<Operation>,
+    operation: Option<RunningOperation>,
     posted: mpsc::UnboundedReceiver<Posted>,
-    request: Option<Request>,
+    request: Option<OpenRequest>,
     replied: Waker,
     /// The start of the current operation, or of the next one.
     due: Time,
@@ -85,20 +85,20 @@ pub(super) struct Client {
 }
 
 /// A request that waits for its response.
-struct Request {
-    respond: oneshot::Sender<Outcome>,
+struct OpenRequest {
+    respond: oneshot::Sender<HttpResult>,
     /// The call at the node, and the time at which the node gives up. `None` if a partition has dropped the request.
     call: Option<(Call, Time)>,
 }
 
-impl Client {
+impl SimClient {
     pub(super) fn new(
         number: u32,
         node: NodeId,
         job: Job,
         plan: &Plan,
         replied: Waker,
-        shared: &mut Shared,
+        shared: &mut SimContext,
     ) -> Self {
         let (requests, posted) = mpsc::unbounded_channel();
         let mut rng = Pcg64Mcg::new(shared.operations.random());
@@ -110,7 +110,7 @@ impl Client {
             number,
             node,
             job,
-            access: Access::Open,
+            access: ClientAccess::Open,
             acknowledged: 0,
             written_term: 0,
             alarm: due,
@@ -132,7 +132,7 @@ impl Client {
         self.operation.is_some()
     }
 
-    pub(super) fn is_done(&self, shared: &Shared) -> bool {
+    pub(super) fn is_done(&self, shared: &SimContext) -> bool {
         !self.is_waiting()
             && match &self.job {
                 Job::Work(_) | Job::Probe(_) => false,
@@ -142,8 +142,8 @@ impl Client {
     }
 
     /// Does the work that is due, and schedules the next call.
-    pub(super) fn run(&mut self, machine: &mut Machine, shared: &mut Shared) {
-        if self.access == Access::Paused || self.is_done(shared) {
+    pub(super) fn run(&mut self, machine: &mut SimMachine, shared: &mut SimContext) {
+        if self.access == ClientAccess::Paused || self.is_done(shared) {
             return;
         }
         if !self.is_waiting() && self.due <= shared.agenda.now {
@@ -169,7 +169,7 @@ impl Client {
         shared.agenda.wake(&mut self.alarm, next, Due::Client(self.number));
     }
 
-    fn invoke(&mut self, shared: &mut Shared) {
+    fn invoke(&mut self, shared: &mut SimContext) {
         let op = match &self.job {
             Job::Work(slot) | Job::Probe(slot) | Job::Finish(slot) => {
                 shared.generator.next(*slot, &mut self.rng)
@@ -190,11 +190,11 @@ impl Client {
         }));
     }
 
-    fn send(&mut self, machine: &mut Machine, shared: &mut Shared) {
+    fn send(&mut self, machine: &mut SimMachine, shared: &mut SimContext) {
         let Posted { path, body, respond } =
             self.posted.try_recv().expect("a client waits only for responses");
-        if self.access == Access::Cut {
-            self.request = Some(Request { respond, call: None });
+        if self.access == ClientAccess::Cut {
+            self.request = Some(OpenRequest { respond, call: None });
         } else if machine.raft().is_none() {
             let _ = respond
                 .send(Err(RequestError { may_have_effect: false, reason: "connection refused".into() }));
@@ -203,7 +203,7 @@ impl Client {
                 Err(invalid) => drop(respond.send(received(invalid))),
                 Ok((request, call)) => {
                     let gives_up = shared.agenda.now + nanos(machine.settings.request_timeout());
-                    self.request = Some(Request { respond, call: Some((call, gives_up)) });
+                    self.request = Some(OpenRequest { respond, call: Some((call, gives_up)) });
                     machine.request(request, shared);
                 }
             }
@@ -211,9 +211,9 @@ impl Client {
     }
 
     /// Passes a response or a timeout to the client code. Returns false if the client must continue to wait.
-    fn receive(&mut self, machine: &Machine, now: Time) -> bool {
-        let Some(Request { respond, mut call }) = self.request.take() else { return true };
-        let is_open = self.access == Access::Open;
+    fn receive(&mut self, machine: &SimMachine, now: Time) -> bool {
+        let Some(OpenRequest { respond, mut call }) = self.request.take() else { return true };
+        let is_open = self.access == ClientAccess::Open;
         let outcome = if let Some((call, _)) = call.as_mut().filter(|_| is_open)
             && let Poll::Ready(response) = Pin::new(call).poll(&mut Context::from_waker(&self.replied))
         {
@@ -225,14 +225,14 @@ impl Client {
         } else if self.due + self.timeout <= now {
             Err(RequestError { may_have_effect: true, reason: "timeout".into() })
         } else {
-            self.request = Some(Request { respond, call });
+            self.request = Some(OpenRequest { respond, call });
             return false;
         };
         respond.send(outcome).expect("the operation waits for this response");
         true
     }
 
-    fn complete(&mut self, op: &Op, completion: Completion, shared: &mut Shared) {
+    fn complete(&mut self, op: &Op, completion: Completion, shared: &mut SimContext) {
         let (now, is_ok, process) =
             (shared.agenda.now, matches!(completion, Completion::Ok(_)), self.process);
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
@@ -262,6 +262,6 @@ impl Client {
     }
 }
 
-fn received(response: Response) -> Outcome {
+fn received(response: Response) -> HttpResult {
     Ok((response.status.as_u16(), response.body))
 }

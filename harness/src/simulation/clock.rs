@@ -5,7 +5,7 @@ use nemesis::clock::Change;
 
 use super::agenda::{NEVER, nanos};
 
-pub(super) struct Clock {
+pub(super) struct SimClock {
     /// The virtual time of the last change, and the reading of this clock at that time.
     since: (Time, Time),
     rate_percent: u64,
@@ -13,7 +13,7 @@ pub(super) struct Clock {
     strobe: Option<(i64, Time)>,
 }
 
-impl Clock {
+impl SimClock {
     /// Returns a correct clock that read `origin` at the start of the run.
     pub(super) fn new(origin: Time) -> Self {
         Self { since: (0, origin), rate_percent: 100, strobe: None }

@@ -13,8 +13,8 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
-use super::openings::Opening;
 use super::planner::pick;
+use super::templates::Template;
 use crate::plan::Plan;
 
 /// Half of the kinds of a run come from this list, and the others from all faults.
@@ -62,7 +62,7 @@ const EVENTS: &[&str] =
 /// Draws a schedule for the cluster and the time limit of a plan.
 pub(super) fn draw(
     plan: &Plan,
-    opening: Option<&Opening>,
+    template: Option<&Template>,
     skewed_clocks: bool,
     rng: &mut Pcg64Mcg,
 ) -> Schedule {
@@ -79,9 +79,9 @@ pub(super) fn draw(
     // The rest of the time limit is for steps that wait.
     let (end_ms, gap_max_ms) = (plan.time_limit_ms * 9 / 10, election_ms * pick(&[2, 4, 4, 8], rng));
     let mut at_ms = rng.random_range(0..=election_ms);
-    if let Some(opening) = opening {
-        opening.play(&mut draft, rng);
-        // The next fault could repair a node that the opening has stalled, so the cluster is left alone for a while.
+    if let Some(template) = template {
+        template.add_steps(&mut draft, rng);
+        // The next fault could repair a node that the template has stalled, so the cluster is left alone for a while.
         at_ms +=
             draft.steps.iter().map(|step| step.at_ms + step.duration_ms + 4 * election_ms).max().unwrap_or(0);
     }

@@ -21,16 +21,16 @@ const SECTOR_BYTES: usize = 16;
 
 /// The disk of one machine. All clones share the same state.
 #[derive(Clone, Default)]
-pub(super) struct Disk(Arc<Mutex<State>>);
+pub(super) struct SimDisk(Arc<Mutex<SimDiskState>>);
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct SimDiskState {
     pub(super) rules: Rules,
     /// The number of operations after which the disk freezes, because its node is about to be killed.
     pub(super) operations_left: Option<u32>,
-    files: Vec<File>,
-    names: Names,
-    durable_names: Names,
+    files: Vec<SimFile>,
+    names: FileNames,
+    durable_names: FileNames,
     /// The changes of names since the last sync of the directory.
     renames: Vec<Rename>,
     /// The number of `renames` that precede the last sync of a file, and that are therefore durable on ext4.
@@ -38,7 +38,7 @@ pub(super) struct State {
 }
 
 /// The index of the file with each name.
-type Names = BTreeMap<Arc<str>, usize>;
+type FileNames = BTreeMap<Arc<str>, usize>;
 
 /// A change of the name of a file. A creation has no `from`, and a removal has no `to`.
 struct Rename {
@@ -48,7 +48,7 @@ struct Rename {
 }
 
 #[derive(Default)]
-struct File {
+struct SimFile {
     name: Arc<str>,
     volatile: Vec<u8>,
     durable: Vec<u8>,
@@ -59,21 +59,21 @@ struct File {
 
 /// A flipped bit.
 #[derive(Clone, Copy)]
-pub(super) struct Flip {
+pub(super) struct FlippedBit {
     file: usize,
     offset: usize,
     before: u8,
     after: u8,
 }
 
-impl Disk {
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+impl SimDisk {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SimDiskState> {
         self.0.lock().expect("the disk does not panic")
     }
 }
 
 impl Rename {
-    fn apply(&self, names: &mut Names) {
+    fn apply(&self, names: &mut FileNames) {
         if let Some(from) = &self.from {
             names.remove(from);
         }
@@ -81,7 +81,7 @@ impl Rename {
     }
 }
 
-impl File {
+impl SimFile {
     fn save(&mut self, range: Range<usize>) {
         let range = range.start.min(self.volatile.len())..range.end.min(self.volatile.len());
         self.durable.resize(self.durable.len().max(range.end), 0);
@@ -94,7 +94,7 @@ impl File {
     }
 }
 
-impl State {
+impl SimDiskState {
     /// Whether the disk accepts no more operations. The node then waits until it is killed.
     pub(super) fn is_frozen(&self) -> bool {
         self.operations_left == Some(0)
@@ -137,23 +137,23 @@ impl State {
     }
 
     /// Flips a random bit of a matching file. Returns `None` if no such file has any content.
-    pub(super) fn flip(&mut self, pattern: &Pattern, rng: &mut Pcg64Mcg) -> Option<Flip> {
+    pub(super) fn flip(&mut self, pattern: &Pattern, rng: &mut Pcg64Mcg) -> Option<FlippedBit> {
         let matching = self.names.iter().filter(|(name, _)| pattern.matches(name)).map(|(_, &file)| file);
         let file = matching.filter(|&file| !self.files[file].volatile.is_empty()).choose(rng)?;
         let offset = rng.random_range(0..self.files[file].volatile.len());
         let before = self.files[file].volatile[offset];
-        let flip = Flip { file, offset, before, after: before ^ (1 << rng.random_range(0..8)) };
+        let flip = FlippedBit { file, offset, before, after: before ^ (1 << rng.random_range(0..8)) };
         self.replace(flip, flip.before, flip.after);
         Some(flip)
     }
 
     /// Flips a bit back, unless its byte has changed.
-    pub(super) fn flip_back(&mut self, flip: Flip) {
+    pub(super) fn flip_back(&mut self, flip: FlippedBit) {
         self.replace(flip, flip.after, flip.before);
     }
 
-    fn replace(&mut self, at: Flip, old: u8, new: u8) {
-        let File { volatile, durable, .. } = &mut self.files[at.file];
+    fn replace(&mut self, at: FlippedBit, old: u8, new: u8) {
+        let SimFile { volatile, durable, .. } = &mut self.files[at.file];
         let bytes = [volatile, durable].into_iter().filter_map(|content| content.get_mut(at.offset));
         bytes.filter(|byte| **byte == old).for_each(|byte| *byte = new);
     }
@@ -193,7 +193,7 @@ impl State {
     }
 }
 
-impl Directory for Disk {
+impl Directory for SimDisk {
     fn path(&self) -> &Path {
         Path::new("data")
     }
@@ -215,7 +215,7 @@ impl Directory for Disk {
         }
         let mut state = self.lock();
         let file = state.files.len();
-        state.files.push(File { name: name.into(), ..File::default() });
+        state.files.push(SimFile { name: name.into(), ..SimFile::default() });
         state.rename(Operation::Create, file, None, Some(name))?;
         Ok(Box::new(Handle { disk: self.clone(), file }))
     }
@@ -249,7 +249,7 @@ impl Directory for Disk {
 }
 
 struct Handle {
-    disk: Disk,
+    disk: SimDisk,
     file: usize,
 }
 
@@ -295,7 +295,7 @@ mod tests {
 
     /// Returns what a power loss leaves of a file with 4 synced and 64 unsynced bytes, whose directory was not synced.
     fn after_power_loss(mode: Mode, unsynced: Unsynced, seed: u128) -> io::Result<Vec<u8>> {
-        let disk = Disk::default();
+        let disk = SimDisk::default();
         let file = disk.create("log")?;
         file.write(b"kept", 0)?;
         file.sync()?;

@@ -14,8 +14,8 @@ use raft_kv::failpoint::USUAL;
 use rand::seq::IndexedRandom;
 
 use super::agenda::{SECOND, nanos};
-use super::clients::Access;
-use super::disk::Flip;
+use super::clients::ClientAccess;
+use super::disk::FlippedBit;
 use super::world::{World, index};
 
 /// The time within which a disk must reach the operation at which it loses power.
@@ -30,17 +30,17 @@ pub(super) struct Active {
     waited: Duration,
     effect: FaultEffect,
     rules: Vec<(NodeId, RuleId)>,
-    flips: Vec<(NodeId, Flip)>,
+    flips: Vec<(NodeId, FlippedBit)>,
     /// The targets whose removal the cluster has applied.
     removed: BTreeSet<NodeId>,
 }
 
-pub(super) enum Progress {
+pub(super) enum InjectionState {
     Waiting,
     Ended(Outcome, &'static str),
 }
 
-const APPLIED: Progress = Progress::Ended(Outcome::Installed, "applied");
+const APPLIED: InjectionState = InjectionState::Ended(Outcome::Installed, "applied");
 
 impl Active {
     /// The links that the fault affects, each with its rule.
@@ -134,10 +134,11 @@ impl World {
     }
 
     /// Continues an injection. If `may_wait` is false, the injection ends.
-    pub(super) fn continue_injection(&mut self, fault: usize, may_wait: bool) -> Progress {
+    pub(super) fn continue_injection(&mut self, fault: usize, may_wait: bool) -> InjectionState {
         let mut active = self.faults[fault].take().expect("the fault is not healed yet");
         let progress = self.advance(&mut active, may_wait);
-        let has_changed = matches!(progress, Progress::Ended(..)) || matches!(active.model, Model::Ramp(..));
+        let has_changed =
+            matches!(progress, InjectionState::Ended(..)) || matches!(active.model, Model::Ramp(..));
         self.faults[fault] = Some(active);
         if has_changed {
             self.update();
@@ -145,16 +146,20 @@ impl World {
         progress
     }
 
-    fn advance(&mut self, active: &mut Active, may_wait: bool) -> Progress {
+    fn advance(&mut self, active: &mut Active, may_wait: bool) -> InjectionState {
         let waited = self.shared.agenda.now - active.began;
         active.waited = Duration::from_nanos(waited);
         let wait = |limit, outcome, seen| {
-            if may_wait && waited < limit { Progress::Waiting } else { Progress::Ended(outcome, seen) }
+            if may_wait && waited < limit {
+                InjectionState::Waiting
+            } else {
+                InjectionState::Ended(outcome, seen)
+            }
         };
         let Active { targets, effect, rules, .. } = active;
         match &active.model {
             Model::CutInTurn(_, lag, _) | Model::Ramp(_, _, lag) if may_wait && waited < nanos(*lag) => {
-                return Progress::Waiting;
+                return InjectionState::Waiting;
             }
             Model::CutInTurn(_, _, then) => {
                 // The effect lists only the links of the second cut. The first cut has delayed messages, so all nodes are impaired.
@@ -182,7 +187,7 @@ impl World {
                 let progress =
                     wait(OPERATION_WITHIN, Outcome::Skipped, "no target reached the disk operation");
                 if hits < after.as_ref().map(|(_, needed)| *needed)
-                    && (hits == Some(0) || matches!(progress, Progress::Waiting))
+                    && (hits == Some(0) || matches!(progress, InjectionState::Waiting))
                 {
                     return progress;
                 }
@@ -286,7 +291,7 @@ impl World {
         shared.network.set_rules(rules, &mut shared.agenda);
         for machine in machines {
             let node = machine.devices.tracer.node;
-            let (mut cpu_percent, mut sync_delay, mut access) = (100, 0, Access::Open);
+            let (mut cpu_percent, mut sync_delay, mut access) = (100, 0, ClientAccess::Open);
             for fault in faults.iter().flatten().filter(|fault| fault.targets.contains(&node)) {
                 match fault.model {
                     Model::Pause => cpu_percent = 0,
@@ -294,8 +299,8 @@ impl World {
                     Model::Disk(disk::Rule { action: Action::Delay(delay), .. }) => {
                         sync_delay = nanos(delay).max(sync_delay);
                     }
-                    Model::PauseClients => access = Access::Paused,
-                    _ if fault.effect.unreachable.contains(&node) => access = Access::Cut,
+                    Model::PauseClients => access = ClientAccess::Paused,
+                    _ if fault.effect.unreachable.contains(&node) => access = ClientAccess::Cut,
                     _ => {}
                 }
             }

@@ -12,7 +12,7 @@ use nemesis::faults::{Fault, FaultError, InjectionParams};
 use raft_kv::raft::Raft;
 
 use super::agenda::{MILLISECOND, SECOND, nanos};
-use super::faults::Progress;
+use super::faults::InjectionState;
 use super::world::{World, index};
 
 /// The interval at which a waiting injection or heal continues.
@@ -32,7 +32,7 @@ pub(super) struct Injected {
     effect: FaultEffect,
 }
 
-pub(super) enum Work {
+pub(super) enum WaitingWork {
     /// The injection with this index in [`World::faults`].
     Inject(usize),
     /// A heal that tries until the deadline to make these nodes voters.
@@ -70,7 +70,7 @@ impl TimeSource for Simulated<'_> {
 
 impl Injector for Simulated<'_> {
     type Changes = Injected;
-    type Suspended = Work;
+    type Suspended = WaitingWork;
 
     fn nodes(&mut self) -> Vec<NodeId> {
         self.0.borrow().nodes()
@@ -118,7 +118,7 @@ impl Injector for Simulated<'_> {
             );
         };
         let fault = self.0.borrow_mut().inject(model, injection.targets);
-        self.resume(Work::Inject(fault), true)
+        self.resume(WaitingWork::Inject(fault), true)
     }
 
     fn pulse(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
@@ -131,7 +131,7 @@ impl Injector for Simulated<'_> {
         let mut nodes = injected.effect.removed;
         nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
         self.resume(
-            Work::Restore { nodes, deadline: nanos(self.now()) + RESTORE_WITHIN, is_final: false },
+            WaitingWork::Restore { nodes, deadline: nanos(self.now()) + RESTORE_WITHIN, is_final: false },
             true,
         )
     }
@@ -139,22 +139,26 @@ impl Injector for Simulated<'_> {
     fn heal_everything(&mut self, nodes: BTreeSet<NodeId>) -> TaskState<Self> {
         self.nodes().into_iter().for_each(|node| self.0.borrow_mut().revive(node));
         self.resume(
-            Work::Restore { nodes, deadline: nanos(self.now()) + FINAL_RESTORE_WITHIN, is_final: true },
+            WaitingWork::Restore {
+                nodes,
+                deadline: nanos(self.now()) + FINAL_RESTORE_WITHIN,
+                is_final: true,
+            },
             true,
         )
     }
 
-    fn resume(&mut self, work: Work, may_continue: bool) -> TaskState<Self> {
+    fn resume(&mut self, work: WaitingWork, may_continue: bool) -> TaskState<Self> {
         let mut world = self.0.borrow_mut();
         let (now, may_continue) = (world.shared.agenda.now, may_continue && !world.shared.network.is_flooded);
         match &work {
-            &Work::Inject(fault) => match world.continue_injection(fault, may_continue) {
-                Progress::Waiting => {}
-                Progress::Ended(Outcome::Skipped, seen) => {
+            &WaitingWork::Inject(fault) => match world.continue_injection(fault, may_continue) {
+                InjectionState::Waiting => {}
+                InjectionState::Ended(Outcome::Skipped, seen) => {
                     world.heal(fault);
                     return ended(Outcome::Skipped, seen, Injected::default());
                 }
-                Progress::Ended(outcome, seen) => {
+                InjectionState::Ended(outcome, seen) => {
                     return ended(
                         outcome,
                         seen,
@@ -162,7 +166,7 @@ impl Injector for Simulated<'_> {
                     );
                 }
             },
-            Work::Restore { nodes, deadline, is_final } => {
+            WaitingWork::Restore { nodes, deadline, is_final } => {
                 if nodes.iter().filter(|&&node| !world.make_voter(node)).count() == 0 {
                     return ended(Outcome::Installed, "healed", Injected::default());
                 }

@@ -19,10 +19,10 @@ use raft_kv::trace::TraceEvent;
 use rand::RngExt;
 
 use super::agenda::{Due, MICROSECOND, MILLISECOND, NEVER, SECOND};
-use super::clock::Clock;
-use super::disk::Disk;
-use super::tracer::Tracer;
-use super::world::Shared;
+use super::clock::SimClock;
+use super::disk::SimDisk;
+use super::tracer::SimTracer;
+use super::world::SimContext;
 
 const TICK_NS: Time = TICK.subsec_nanos() as Time;
 /// The time of day at the start of a run.
@@ -30,13 +30,13 @@ const EPOCH: Time = 1_800_000_000 * SECOND;
 /// A slowed node runs at the start of each period of this length.
 const THROTTLE_PERIOD: Time = 100 * MILLISECOND;
 
-pub(super) struct Machine {
+pub(super) struct SimMachine {
     pub(super) settings: Settings,
     pub(super) gateway: Gateway,
-    pub(super) disk: Disk,
+    pub(super) disk: SimDisk,
     pub(super) failpoints: Failpoints,
     pub(super) devices: Devices,
-    process: Option<Box<Process>>,
+    process: Option<Box<NodeProcess>>,
     /// The percentage of the time for which the node runs: 0 while it is paused.
     cpu_percent: u64,
     /// The time at which the node last crashed at a failpoint.
@@ -46,9 +46,9 @@ pub(super) struct Machine {
 
 /// The parts of a machine that its node uses during a step.
 pub(super) struct Devices {
-    pub(super) tracer: Tracer,
-    monotonic: Clock,
-    realtime: Clock,
+    pub(super) tracer: SimTracer,
+    monotonic: SimClock,
+    realtime: SimClock,
     /// The time that faults add to each sync.
     sync_delay: Time,
     /// The writes that are not durable yet.
@@ -59,7 +59,7 @@ pub(super) struct Devices {
 }
 
 /// Everything that a node loses when it ends.
-struct Process {
+struct NodeProcess {
     node: Node,
     storage: Storage,
     requests: VecDeque<ApiRequest>,
@@ -73,18 +73,18 @@ struct Process {
     busy_until: Time,
 }
 
-impl Machine {
-    pub(super) fn new(settings: Settings, tracer: Tracer) -> Self {
+impl SimMachine {
+    pub(super) fn new(settings: Settings, tracer: SimTracer) -> Self {
         let devices = Devices {
             tracer,
-            monotonic: Clock::new(SECOND),
-            realtime: Clock::new(EPOCH),
+            monotonic: SimClock::new(SECOND),
+            realtime: SimClock::new(EPOCH),
             sync_delay: 0,
             writes: Vec::new(),
             batch: (NEVER, 0),
             snapshot: (NEVER, None),
         };
-        let (gateway, disk, failpoints) = (settings.gateway(), Disk::default(), Failpoints::unwinding());
+        let (gateway, disk, failpoints) = (settings.gateway(), SimDisk::default(), Failpoints::unwinding());
         Self {
             settings,
             gateway,
@@ -112,7 +112,7 @@ impl Machine {
     }
 
     /// Starts the node, unless it is running.
-    pub(super) fn start(&mut self, shared: &mut Shared) {
+    pub(super) fn start(&mut self, shared: &mut SimContext) {
         if self.process.is_some() {
             return;
         }
@@ -127,9 +127,9 @@ impl Machine {
                 (recovered, torn_bytes),
                 now,
                 failpoints.clone(),
-                &mut Step { devices, shared },
+                &mut StepHost { devices, shared },
             )?;
-            machine.process = Some(Box::new(Process {
+            machine.process = Some(Box::new(NodeProcess {
                 idle_ticks: node.raft().idle_ticks(),
                 node,
                 storage: storage.with_failpoints(failpoints.clone()),
@@ -146,14 +146,14 @@ impl Machine {
     }
 
     /// Kills the node, if it is running.
-    pub(super) fn kill(&mut self, shared: &mut Shared) {
+    pub(super) fn kill(&mut self, shared: &mut SimContext) {
         if self.process.is_some() {
             self.end(None, shared);
         }
         self.disk.lock().operations_left = None;
     }
 
-    fn end(&mut self, failpoint: Option<&str>, shared: &mut Shared) {
+    fn end(&mut self, failpoint: Option<&str>, shared: &mut SimContext) {
         self.failpoints.arm(String::new());
         let (mut writes, job) = (std::mem::take(&mut self.devices.writes), self.devices.snapshot.1.take());
         if let Some(mut process) = self.process.take().filter(|_| !self.disk.lock().is_frozen()) {
@@ -174,8 +174,8 @@ impl Machine {
     /// Runs code of the node. Records its death if the code fails or panics, as the harness does for a real process.
     fn supervise(
         &mut self,
-        shared: &mut Shared,
-        code: impl FnOnce(&mut Self, &mut Shared) -> Result<(), NodeError>,
+        shared: &mut SimContext,
+        code: impl FnOnce(&mut Self, &mut SimContext) -> Result<(), NodeError>,
     ) {
         let (status, crash, log) = match catch_silently(|| code(self, shared)) {
             Ok(Ok(())) => return,
@@ -207,7 +207,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn request(&mut self, request: ApiRequest, shared: &mut Shared) {
+    pub(super) fn request(&mut self, request: ApiRequest, shared: &mut SimContext) {
         if let Some(process) = &mut self.process {
             process.requests.push_back(request);
         }
@@ -215,7 +215,7 @@ impl Machine {
     }
 
     /// Lets the node handle a request at once, or never. A request that waited could take effect after its fault has ended.
-    pub(super) fn administer(&mut self, request: ApiRequest, shared: &mut Shared) {
+    pub(super) fn administer(&mut self, request: ApiRequest, shared: &mut SimContext) {
         if let Some(process) = self.process.as_mut().filter(|_| self.cpu_percent > 0) {
             process.requests.push_front(request);
             self.supervise(shared, Self::step);
@@ -224,7 +224,7 @@ impl Machine {
     }
 
     /// Does the work that is due, and schedules the next call.
-    pub(super) fn run(&mut self, shared: &mut Shared) {
+    pub(super) fn run(&mut self, shared: &mut SimContext) {
         let Some(process) = self.process.as_ref().filter(|_| !self.is_paused()) else { return };
         let (now, due) = (shared.agenda.now, Due::Machine(self.index() as u32));
         let is_throttled =
@@ -241,12 +241,12 @@ impl Machine {
         shared.agenda.wake(&mut self.alarm, next, due);
     }
 
-    fn step(&mut self, shared: &mut Shared) -> Result<(), NodeError> {
+    fn step(&mut self, shared: &mut SimContext) -> Result<(), NodeError> {
         let (process, devices) =
             (self.process.as_mut().expect("only a running node steps"), &mut self.devices);
         let now = shared.agenda.now;
         process.pass_ticks(devices.monotonic.read(now));
-        let Process { node, storage, inputs, requests, messages, .. } = &mut **process;
+        let NodeProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
         if devices.batch.0 <= now {
             let later = devices.writes.split_off(std::mem::replace(&mut devices.batch, (NEVER, 0)).1);
             let batch = std::mem::replace(&mut devices.writes, later);
@@ -268,7 +268,7 @@ impl Machine {
             }
         }
         if !inputs.is_empty() {
-            node.step(inputs, &mut Step { devices, shared })?;
+            node.step(inputs, &mut StepHost { devices, shared })?;
             process.idle_ticks = node.raft().idle_ticks();
             process.busy_until = now + Time::from(shared.environment.step_us) * MICROSECOND;
         }
@@ -279,7 +279,7 @@ impl Machine {
     }
 
     /// Changes the processor, a clock or the disk. Like a real node, the node does not get the ticks that it has missed.
-    fn adjust(&mut self, shared: &mut Shared, change: impl FnOnce(&mut Self, Time)) {
+    fn adjust(&mut self, shared: &mut SimContext, change: impl FnOnce(&mut Self, Time)) {
         self.run(shared);
         let (now, was_paused) = (shared.agenda.now, self.is_paused());
         let before = self.devices.monotonic.read(now);
@@ -292,7 +292,7 @@ impl Machine {
     }
 
     /// Sets the percentage of the time for which the node runs, and the time that faults add to each sync.
-    pub(super) fn set_speed(&mut self, cpu_percent: u64, sync_delay: Time, shared: &mut Shared) {
+    pub(super) fn set_speed(&mut self, cpu_percent: u64, sync_delay: Time, shared: &mut SimContext) {
         if (cpu_percent, sync_delay) == (self.cpu_percent, self.devices.sync_delay) {
             return;
         }
@@ -307,10 +307,10 @@ impl Machine {
     }
 
     /// Skews a clock, or restores it if `change` is `None`. The monotonic clock never goes back.
-    pub(super) fn set_clock(&mut self, clock: clock::Clock, change: Option<Change>, shared: &mut Shared) {
+    pub(super) fn set_clock(&mut self, clock: clock::Clock, change: Option<Change>, shared: &mut SimContext) {
         self.adjust(shared, |Self { devices, .. }, now| match (clock, change) {
             (clock::Clock::Realtime, Some(change)) => devices.realtime.change(change, now),
-            (clock::Clock::Realtime, None) => devices.realtime = Clock::new(EPOCH),
+            (clock::Clock::Realtime, None) => devices.realtime = SimClock::new(EPOCH),
             (clock::Clock::Monotonic, _) => {
                 devices.monotonic.change(change.unwrap_or(Change::Rate { percent: 100 }), now);
             }
@@ -318,7 +318,7 @@ impl Machine {
     }
 }
 
-impl Process {
+impl NodeProcess {
     /// Skips the idle ticks up to this reading of the clock, and adds the first other tick to the inputs.
     fn pass_ticks(&mut self, reading: Time) {
         let Some(late) = reading.checked_sub(self.next_tick) else { return };
@@ -334,19 +334,19 @@ impl Process {
 }
 
 impl Devices {
-    fn sync_ends(&self, shared: &mut Shared) -> Time {
+    fn sync_ends(&self, shared: &mut SimContext) -> Time {
         let sync = Time::from(shared.environment.sync_us) * MICROSECOND;
         shared.agenda.now + self.sync_delay + shared.rng.random_range(sync / 4..=sync)
     }
 }
 
 /// The host of a node during one step.
-struct Step<'a> {
+struct StepHost<'a> {
     devices: &'a mut Devices,
-    shared: &'a mut Shared,
+    shared: &'a mut SimContext,
 }
 
-impl Host for Step<'_> {
+impl Host for StepHost<'_> {
     fn trace(&mut self, event: TraceEvent) {
         self.devices.tracer.push(self.shared.agenda.stamp(), event);
     }

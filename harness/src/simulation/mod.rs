@@ -16,17 +16,17 @@ mod faults;
 mod injector;
 mod machine;
 mod network;
-mod openings;
 mod operator;
 mod planner;
 mod saved;
+mod templates;
 mod tracer;
 mod world;
 
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
-pub use planner::Planner;
+pub use planner::SimPlanner;
 pub use saved::{is_same, save, save_in};
 use systems::{RaftKv, System};
 
@@ -36,7 +36,7 @@ use crate::plan::{Environment, Plan};
 
 /// The result of a simulated run.
 #[derive(Clone, Debug)]
-pub struct Recording {
+pub struct SimulatedRun {
     /// The input of the checkers.
     pub evidence: Evidence,
     /// The history and the traces, each with its path in a run directory. Only [`simulate_with_files`] returns them.
@@ -47,7 +47,7 @@ pub struct Recording {
     pub messages: u64,
 }
 
-impl Recording {
+impl SimulatedRun {
     /// Runs all checkers.
     pub fn judge(&self) -> Vec<Finding> {
         checkers::check(CHECKERS, &self.evidence, Budget::default())
@@ -59,7 +59,7 @@ impl Recording {
 /// # Errors
 ///
 /// Returns a usage error if the plan is invalid, or is for another system than raft-kv.
-pub fn simulate(plan: &Plan) -> Result<Recording> {
+pub fn simulate(plan: &Plan) -> Result<SimulatedRun> {
     check_plan(plan).and_then(|()| world::run(plan, false))
 }
 
@@ -68,7 +68,7 @@ pub fn simulate(plan: &Plan) -> Result<Recording> {
 /// # Errors
 ///
 /// As for [`simulate`].
-pub fn simulate_with_files(plan: &Plan) -> Result<Recording> {
+pub fn simulate_with_files(plan: &Plan) -> Result<SimulatedRun> {
     check_plan(plan).and_then(|()| world::run(plan, true))
 }
 

@@ -30,10 +30,10 @@ const STRAGGLERS: usize = 3;
 /// The number of messages on one link within a second at which the run ends. The checker `message-storm` reports it.
 const FLOOD_MESSAGES: u32 = 20_000;
 
-pub(super) struct Network {
+pub(super) struct SimNetwork {
     nodes: usize,
     /// The links, by sender and then by receiver.
-    links: Vec<Link>,
+    links: Vec<SimLink>,
     /// Whether each node accepts connections.
     is_listening: Vec<bool>,
     /// The frames in transit, and the unused frames that `unused` lists.
@@ -48,7 +48,7 @@ pub(super) struct Network {
     pub(super) is_flooded: bool,
 }
 
-struct Link {
+struct SimLink {
     /// `None` while no fault affects the link.
     rule: Option<Rule>,
     switch: link::Link,
@@ -76,16 +76,16 @@ struct Frame {
     may_duplicate: bool,
 }
 
-impl Link {
+impl SimLink {
     fn is_down(&mut self, now: Time) -> bool {
         self.rule.as_ref().is_some_and(|rule| self.switch.is_down(rule, Duration::from_nanos(now)))
     }
 }
 
-impl Network {
+impl SimNetwork {
     pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static Rules) -> Self {
         let (nodes, mut rng) = (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.streams.packets));
-        let link = |_| Link {
+        let link = |_| SimLink {
             rule: None,
             switch: link::Link::new(Pcg64Mcg::new(rng.random())),
             encoder: None,

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
-use super::openings::Opening;
+use super::templates::Template;
 use super::{Environment, check_plan, check_system, dense};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
@@ -34,7 +34,7 @@ const WORKLOADS: &[&str] = &[
 ];
 
 /// Draws a plan for each seed.
-pub struct Planner {
+pub struct SimPlanner {
     spec: RunSpec,
     config: RunConfig,
 }
@@ -43,7 +43,7 @@ pub(super) fn pick<T: Clone>(values: &[T], rng: &mut Pcg64Mcg) -> T {
     values.choose(rng).expect("the list is not empty").clone()
 }
 
-impl Planner {
+impl SimPlanner {
     /// Checks the options.
     ///
     /// # Errors
@@ -58,7 +58,7 @@ impl Planner {
         check_plan(&planner.plan(1)?).map(|()| planner)
     }
 
-    /// Like [`Planner::new`], for options of `harness test` such as `--nodes 3 --bug stale-read`.
+    /// Like [`SimPlanner::new`], for options of `harness test` such as `--nodes 3 --bug stale-read`.
     ///
     /// # Errors
     ///
@@ -87,11 +87,11 @@ impl Planner {
         if !is_dense {
             return Ok(plan(&self.config, seed)?.in_environment(Some(environment)));
         }
-        let (mut config, opening) =
-            (self.draw_settings(rng), Opening::of(seed).filter(|_| self.allows_openings()));
-        opening.iter().for_each(|opening| opening.prepare(&mut config));
+        let (mut config, template) =
+            (self.draw_settings(rng), Template::of(seed).filter(|_| self.allows_templates()));
+        template.iter().for_each(|template| template.prepare(&mut config));
         let mut plan = plan(&config, seed)?.in_environment(Some(environment));
-        plan.schedule = dense::draw(&plan, opening, self.spec.skewed_clocks, rng);
+        plan.schedule = dense::draw(&plan, template, self.spec.skewed_clocks, rng);
         if let MajorityService::Required(times) = &mut plan.expectations.majority_service {
             times.limit_ms += plan.schedule.packet_delay_ms();
         }
@@ -105,8 +105,8 @@ impl Planner {
         Ok(plan)
     }
 
-    /// Whether the user has set none of the options that an opening sets.
-    fn allows_openings(&self) -> bool {
+    /// Whether the user has set none of the options that a template sets.
+    fn allows_templates(&self) -> bool {
         let (run, cluster) = (&self.spec, &self.spec.cluster);
         cluster.nodes.is_none()
             && cluster.snapshot_entries.is_none()

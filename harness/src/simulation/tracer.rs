@@ -9,7 +9,7 @@ use checkers::trace::{
 use raft_kv::raft;
 use raft_kv::trace::{self, FORMAT, Line, TraceEvent as Written};
 
-pub(super) struct Tracer {
+pub(super) struct SimTracer {
     pub(super) node: NodeId,
     pub(super) lines: Vec<TraceLine>,
     /// The lines as a real node writes them, if the run is saved.
@@ -22,7 +22,7 @@ pub(super) struct Tracer {
     pub(super) led: Vec<u64>,
 }
 
-impl Tracer {
+impl SimTracer {
     pub(super) fn new(node: NodeId, counted: &[&str], with_text: bool) -> Self {
         let counts = counted.iter().map(|&event| (event.to_owned(), 0)).collect();
         Self {

@@ -17,13 +17,13 @@ use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
 use super::agenda::{Agenda, Due, MILLISECOND, NEVER};
-use super::clients::{Client, Job, Replied};
+use super::clients::{Job, Replied, SimClient};
 use super::faults::Active;
 use super::injector::Simulated;
-use super::machine::Machine;
-use super::network::{CLUSTER, Network};
-use super::tracer::Tracer;
-use super::{Environment, Recording};
+use super::machine::SimMachine;
+use super::network::{CLUSTER, SimNetwork};
+use super::tracer::SimTracer;
+use super::{Environment, SimulatedRun};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::workload::{self, ClientSlot, Generator};
@@ -32,9 +32,9 @@ use crate::workload::{self, ClientSlot, Generator};
 const PHASE_POLL: Time = 50 * MILLISECOND;
 
 pub(super) struct World {
-    pub(super) shared: Shared,
-    pub(super) machines: Vec<Machine>,
-    pub(super) clients: Vec<Client>,
+    pub(super) shared: SimContext,
+    pub(super) machines: Vec<SimMachine>,
+    pub(super) clients: Vec<SimClient>,
     /// One flag for each machine.
     replied: Vec<Arc<Replied>>,
     /// Every injection so far; `None` after its heal.
@@ -42,9 +42,9 @@ pub(super) struct World {
 }
 
 /// What all machines and clients use.
-pub(super) struct Shared {
+pub(super) struct SimContext {
     pub(super) agenda: Agenda,
-    pub(super) network: Network,
+    pub(super) network: SimNetwork,
     pub(super) environment: Environment,
     pub(super) generator: Box<dyn Generator>,
     /// The random choices of the machines.
@@ -55,7 +55,7 @@ pub(super) struct Shared {
     processes: u32,
 }
 
-impl Shared {
+impl SimContext {
     pub(super) fn record(&mut self, event: impl FnOnce(Time) -> Event) {
         self.history.push(event(self.agenda.stamp()));
     }
@@ -72,11 +72,11 @@ pub(super) fn index(node: NodeId) -> usize {
 }
 
 /// Runs all phases of a plan. If `with_files` is true, the recording also contains the text of the files.
-pub(super) fn run(plan: &Plan, with_files: bool) -> Result<Recording> {
+pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
     let mut world = World::new(plan, with_files)?;
     let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + PHASE_POLL);
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
-    let knows_leader = |machine: &Machine| machine.raft().is_some_and(|raft| raft.leader().is_some());
+    let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
     world.run_while(limit, |world| !world.machines.iter().all(knows_leader));
 
     world.phase(Phase::Drive);
@@ -141,11 +141,11 @@ impl World {
             conditions.for_each(|condition| traced_events(condition, &mut counted));
         }
         let machine =
-            |node| Machine::new(settings(plan, node), Tracer::new(NodeId(node), &counted, with_files));
+            |node| SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted, with_files));
         Ok(Self {
-            shared: Shared {
+            shared: SimContext {
                 agenda: Agenda::default(),
-                network: Network::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
+                network: SimNetwork::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
                 environment,
                 generator: (workload::find(&plan.workload)?.generator)(),
                 rng: Pcg64Mcg::seed_from_u64(plan.streams.nodes),
@@ -177,7 +177,14 @@ impl World {
 
     fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {
         let replied = Arc::clone(&self.replied[index(node)]).into();
-        self.clients.push(Client::new(self.clients.len() as u32, node, job, plan, replied, &mut self.shared));
+        self.clients.push(SimClient::new(
+            self.clients.len() as u32,
+            node,
+            job,
+            plan,
+            replied,
+            &mut self.shared,
+        ));
     }
 
     fn phase(&mut self, phase: Phase) {
@@ -242,8 +249,8 @@ impl World {
         }
     }
 
-    fn recording(self, plan: &Plan, with_files: bool) -> Recording {
-        let Shared { history, agenda, network, .. } = self.shared;
+    fn recording(self, plan: &Plan, with_files: bool) -> SimulatedRun {
+        let SimContext { history, agenda, network, .. } = self.shared;
         let header = Header {
             origin_ns: 0,
             system: plan.system_label(),
@@ -255,7 +262,7 @@ impl World {
             let lines = std::iter::once(header.to_line()).chain(history.iter().map(write_line));
             files.push(("history.jsonl".to_owned(), lines.map(|line| line + "\n").collect()));
         }
-        for Tracer { node, lines, text, .. } in
+        for SimTracer { node, lines, text, .. } in
             self.machines.into_iter().map(|machine| machine.devices.tracer)
         {
             let name = format!("nodes/{node}/trace.jsonl");
@@ -264,7 +271,12 @@ impl World {
         }
         let history = History::new(header, history).expect("the simulation records well-formed histories");
         let evidence = Evidence { history, traces, expectations: plan.expectations.clone() };
-        Recording { evidence, files, duration: Duration::from_nanos(agenda.now), messages: network.messages }
+        SimulatedRun {
+            evidence,
+            files,
+            duration: Duration::from_nanos(agenda.now),
+            messages: network.messages,
+        }
     }
 }
 

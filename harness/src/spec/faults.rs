@@ -13,7 +13,7 @@ use nemesis::faults::{FAULTS, Fault, Needs, find};
 use systems::System;
 
 use crate::error::{Error, Result};
-use crate::spec::left_out::{Kind, LeftOut};
+use crate::spec::left_out::{LeftOut, Omitted};
 
 /// The capabilities of this machine. The first call probes the machine, and later calls return the same result.
 ///
@@ -54,7 +54,7 @@ impl SelectedFaults {
         }
         if is_selected && !has_other_version && !text.contains(NAME) && self.faults.len() > 1 {
             self.faults.retain(|choice| choice.fault != NAME);
-            self.left_out.add(Kind::Fault, NAME, "it needs --other-version or --other-binary");
+            self.left_out.add(Omitted::Fault, NAME, "it needs --other-version or --other-binary");
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
             None if choice.group.is_some() && opt_in_reason(fault).is_some() => (),
             None => selected.faults.push(choice.clone()),
             Some((reason, _)) if can_be_omitted(choice) => {
-                selected.left_out.add(Kind::Fault, fault.name, reason);
+                selected.left_out.add(Omitted::Fault, fault.name, reason);
             }
             Some((reason, help)) => {
                 let error = Error::harness(format!("{} cannot be injected: {reason}", fault.name));
@@ -117,7 +117,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
     {
         let is_requested = selected.faults.iter().any(|choice| choice.fault == fault.name);
         if let Some(reason) = opt_in_reason(fault).filter(|_| !is_requested) {
-            selected.left_out.add(Kind::Fault, fault.name, reason);
+            selected.left_out.add(Omitted::Fault, fault.name, reason);
         }
     }
     for fault in all {
@@ -125,7 +125,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
         let reason = unsupported_reason(fault).map(|(reason, _)| reason);
         match reason.or_else(|| opt_in_reason(fault).map(str::to_owned)) {
             _ if selected.faults.contains(&choice) => (),
-            Some(reason) => selected.left_out.add(Kind::Fault, fault.name, reason),
+            Some(reason) => selected.left_out.add(Omitted::Fault, fault.name, reason),
             None => selected.faults.push(choice),
         }
     }

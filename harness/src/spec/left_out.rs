@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 /// Everything that was left out of a run, or of a series of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeftOut(BTreeSet<Item>);
+pub struct LeftOut(BTreeSet<Omission>);
 
 /// What kind of thing was left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum Omitted {
     /// An operation of the workload that the clients do not send.
     Operation,
     /// A fault that is not injected.
@@ -27,16 +27,16 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Item {
-    kind: Kind,
+struct Omission {
+    kind: Omitted,
     name: String,
     reason: String,
 }
 
 impl LeftOut {
     /// Records that something was left out.
-    pub fn add(&mut self, kind: Kind, name: &str, reason: impl Into<String>) {
-        self.0.insert(Item { kind, name: name.to_owned(), reason: reason.into() });
+    pub fn add(&mut self, kind: Omitted, name: &str, reason: impl Into<String>) {
+        self.0.insert(Omission { kind, name: name.to_owned(), reason: reason.into() });
     }
 
     /// Adds everything that `other` contains.
@@ -88,7 +88,7 @@ mod tests {
 
     fn faults(items: &[(&str, &str)]) -> LeftOut {
         let mut left_out = LeftOut::default();
-        items.iter().for_each(|(name, reason)| left_out.add(Kind::Fault, name, *reason));
+        items.iter().for_each(|(name, reason)| left_out.add(Omitted::Fault, name, *reason));
         left_out
     }
 

@@ -26,14 +26,14 @@ mod tcp;
 /// The value of an option that is `on` or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Switch {
+pub enum OnOff {
     /// The setting is enabled.
     On,
     /// The setting is disabled.
     Off,
 }
 
-impl From<bool> for Switch {
+impl From<bool> for OnOff {
     fn from(is_on: bool) -> Self {
         if is_on { Self::On } else { Self::Off }
     }
@@ -65,11 +65,11 @@ pub struct ClusterSpec {
     ///
     /// A node asks whether it could win before it starts an election (Raft thesis, 9.6). A description has its own default
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
-    pub pre_vote: Option<Switch>,
+    pub pre_vote: Option<OnOff>,
     /// CheckQuorum: a leader that receives no responses from a majority steps down (Raft thesis, 6.2) [default: on, or as in
     /// the system's description]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = CLUSTER)]
-    pub check_quorum: Option<Switch>,
+    pub check_quorum: Option<OnOff>,
     /// Interval between heartbeats [default: 100ms, or as in the system's description]
     #[arg(long, value_name = "TIME", help_heading = CLUSTER)]
     pub heartbeat: Option<Timeout>,
@@ -254,7 +254,7 @@ impl ClusterSpec {
     /// system.
     pub fn settings(&self, system: &dyn System) -> Settings {
         let defaults = system.settings();
-        let is_on = |switch: Option<Switch>, default| switch.map(|switch| switch == Switch::On).or(default);
+        let is_on = |switch: Option<OnOff>, default| switch.map(|switch| switch == OnOff::On).or(default);
         Settings {
             pre_vote: is_on(self.pre_vote, defaults.pre_vote),
             check_quorum: is_on(self.check_quorum, defaults.check_quorum),

@@ -171,7 +171,7 @@ fn name_and_value(option: &str) -> (&str, Option<&str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::Switch;
+    use crate::spec::OnOff;
 
     #[test]
     fn options_can_be_parsed_after_formatting() {
@@ -180,10 +180,10 @@ mod tests {
         assert_eq!(spec.to_options(), words);
         assert_eq!(
             (spec.cluster.nodes, spec.cluster.pre_vote, spec.swarm),
-            (Some(3), Some(Switch::Off), true)
+            (Some(3), Some(OnOff::Off), true)
         );
         let side = RunSpec::from_settings("--pre-vote=off,nodes=3").expect("these are options");
-        assert_eq!((side.cluster.nodes, side.cluster.pre_vote), (Some(3), Some(Switch::Off)));
+        assert_eq!((side.cluster.nodes, side.cluster.pre_vote), (Some(3), Some(OnOff::Off)));
         assert_eq!(toml::from_str::<RunSpec>(&spec.to_toml()).expect("it was just written"), spec);
     }
 

@@ -3,7 +3,7 @@
 use nemesis::net::Tcp;
 use serde::{Deserialize, Serialize};
 
-use super::{Switch, Timeout};
+use super::{OnOff, Timeout};
 
 const HEADING: &str = "TCP settings";
 
@@ -22,7 +22,7 @@ pub struct TcpSpec {
     pub tcp_initial_window: Option<u32>,
     /// An idle connection returns to its initial window [default: on, or as in the scenario]
     #[arg(long, value_name = "on|off", hide_possible_values = true, help_heading = HEADING)]
-    pub tcp_slow_start_after_idle: Option<Switch>,
+    pub tcp_slow_start_after_idle: Option<OnOff>,
 }
 
 impl TcpSpec {
@@ -34,7 +34,7 @@ impl TcpSpec {
             initial_window: self.tcp_initial_window.unwrap_or(base.initial_window),
             slow_start_after_idle: self
                 .tcp_slow_start_after_idle
-                .map_or(base.slow_start_after_idle, |switch| switch == Switch::On),
+                .map_or(base.slow_start_after_idle, |switch| switch == OnOff::On),
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) const ELECTION: Workload = Workload {
     // Most clients wait in the queue of an election most of the time, so the default rate of operations is low.
     load: Some(Load { concurrency: 12, rate: 60, time_limit_s: 30 }),
     generator: || {
-        Box::new(Elections {
+        Box::new(Candidates {
             keys: Keys::new("e", KEYS_IN_USE, OPERATIONS_PER_KEY),
             slots: HashMap::new(),
             leaders: 0,
@@ -45,7 +45,7 @@ pub(super) const ELECTION: Workload = Workload {
     ..DEFAULTS
 };
 
-struct Elections {
+struct Candidates {
     keys: Keys<()>,
     /// For each client slot, the election in which its client is a candidate. If the client is the leader, also its
     /// number in the order of all leaders of the run.
@@ -53,7 +53,7 @@ struct Elections {
     leaders: u32,
 }
 
-impl Generator for Elections {
+impl Generator for Candidates {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         match self.slots.get(&slot.number).cloned() {
             Some((key, Some(_))) => Op::Resign { key },

@@ -12,11 +12,11 @@ pub(super) struct Keys<S> {
     prefix: &'static str,
     in_use_max: usize,
     operations_max: u32,
-    in_use: Vec<Key<S>>,
+    in_use: Vec<KeyInUse<S>>,
     made: u32,
 }
 
-pub(super) struct Key<S> {
+pub(super) struct KeyInUse<S> {
     pub(super) name: String,
     pub(super) state: S,
     operations: u32,
@@ -35,7 +35,7 @@ impl<S: Default> Keys<S> {
     }
 
     /// Selects a random key for the next operation.
-    pub(super) fn draw(&mut self, rng: &mut Pcg64Mcg) -> &mut Key<S> {
+    pub(super) fn draw(&mut self, rng: &mut Pcg64Mcg) -> &mut KeyInUse<S> {
         let slot = rng.random_range(0..self.in_use_max);
         while self.in_use.len() < self.in_use_max {
             let key = self.fresh();
@@ -74,8 +74,8 @@ impl<S: Default> Keys<S> {
         self.used().into_iter().map(|key| Op::Read { key }).collect()
     }
 
-    fn fresh(&mut self) -> Key<S> {
+    fn fresh(&mut self) -> KeyInUse<S> {
         self.made += 1;
-        Key { name: format!("{}{}", self.prefix, self.made), state: S::default(), operations: 0 }
+        KeyInUse { name: format!("{}{}", self.prefix, self.made), state: S::default(), operations: 0 }
     }
 }

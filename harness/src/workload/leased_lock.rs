@@ -38,12 +38,12 @@ pub(super) const LEASED_LOCK: Workload = Workload {
     load: Some(Load { concurrency: 10, rate: 10, time_limit_s: 30 }),
     lease: Some(Lease::Bare),
     generator: || {
-        Box::new(Locks { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), slots: HashMap::new() })
+        Box::new(LeasedLocks { keys: Keys::new("l", KEYS_IN_USE, OPERATIONS_PER_KEY), slots: HashMap::new() })
     },
     ..DEFAULTS
 };
 
-struct Locks {
+struct LeasedLocks {
     keys: Keys<()>,
     /// The lock that the client of each slot holds or has requested.
     slots: HashMap<u32, RequestedLock>,
@@ -55,7 +55,7 @@ struct RequestedLock {
     is_held: bool,
 }
 
-impl Generator for Locks {
+impl Generator for LeasedLocks {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         if let Some(lock) = self.slots.get(&slot.number).filter(|lock| lock.is_held) {
             return Op::Release { key: lock.key.clone() };

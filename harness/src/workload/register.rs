@@ -16,20 +16,20 @@ pub(super) const REGISTER: Workload = Workload {
     name: "register",
     about: "independent registers: read, write a unique value, compare-and-set",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
-    generator: || Box::new(Registers { keys: Keys::usual("r"), next_value: 0 }),
+    generator: || Box::new(CasRegisters { keys: Keys::usual("r"), next_value: 0 }),
     load: None,
     lease: None,
     guard: Guard::Revision,
     consistency: Consistency::Linearizable,
 };
 
-struct Registers {
+struct CasRegisters {
     /// The state of each key is the last value that a client has read from it or written to it.
     keys: Keys<Option<Value>>,
     next_value: Value,
 }
 
-impl Generator for Registers {
+impl Generator for CasRegisters {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         let drawn = self.keys.draw(rng);
         let (key, seen) = (drawn.name.clone(), drawn.state);

@@ -21,16 +21,16 @@ pub(super) const TXN: Workload = Workload {
     name: "txn",
     about: "transactions that append to and read several lists (guarded by the revision of each list)",
     operation_kinds: &[OpKind::Txn],
-    generator: || Box::new(Transactions { keys: Keys::usual("t"), next_element: 0 }),
+    generator: || Box::new(ListTransactions { keys: Keys::usual("t"), next_element: 0 }),
     ..DEFAULTS
 };
 
-struct Transactions {
+struct ListTransactions {
     keys: Keys<()>,
     next_element: Value,
 }
 
-impl Generator for Transactions {
+impl Generator for ListTransactions {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         let mut step = |rng: &mut Pcg64Mcg| {
             let key = self.keys.draw(rng).name.clone();

@@ -80,7 +80,7 @@ pub(super) const GUARDED_TXN: Workload = Workload {
     ..DEFAULTS
 };
 
-struct Updates {
+struct UniqueUpdates {
     keys: Keys<()>,
     /// A client that also writes sends one read in this number of operations.
     read_every: u32,
@@ -89,10 +89,10 @@ struct Updates {
 }
 
 fn updates(keys: Keys<()>, read_every: u32, update: fn(String, Value) -> Op) -> Box<dyn Generator> {
-    Box::new(Updates { keys, read_every, update, last_value: 0 })
+    Box::new(UniqueUpdates { keys, read_every, update, last_value: 0 })
 }
 
-impl Generator for Updates {
+impl Generator for UniqueUpdates {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         let is_read = slot.part == Part::Reader || rng.random_ratio(1, self.read_every);
         let key = self.keys.draw(rng).name.clone();

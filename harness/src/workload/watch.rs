@@ -28,7 +28,7 @@ pub(super) const WATCH: Workload = Workload {
     about: "registers that are written and deleted, and watchers that follow all updates and resume at a revision",
     operation_kinds: &[OpKind::Watch, OpKind::Write, OpKind::Delete, OpKind::Read],
     generator: || {
-        Box::new(Watched {
+        Box::new(Watchers {
             keys: Keys::new("w", KEYS_IN_USE, OPERATIONS_PER_KEY),
             last_value: 0,
             next: BTreeMap::new(),
@@ -37,14 +37,14 @@ pub(super) const WATCH: Workload = Workload {
     ..DEFAULTS
 };
 
-struct Watched {
+struct Watchers {
     keys: Keys<()>,
     last_value: Value,
     /// The revision at which the watcher in each slot continues.
     next: BTreeMap<u32, Revision>,
 }
 
-impl Generator for Watched {
+impl Generator for Watchers {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         if slot.part == Part::Reader {
             let next = self.next.get(&slot.number).copied().unwrap_or(1);

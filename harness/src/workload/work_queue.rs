@@ -22,12 +22,12 @@ pub(super) const WORK_QUEUE: Workload = Workload {
     about: "one queue of a message broker: every acknowledged element is dequeued at least once, in any order",
     operation_kinds: &[OpKind::Enqueue, OpKind::Dequeue],
     consistency: Consistency::AtLeastOnce,
-    generator: || Box::new(Elements::default()),
+    generator: || Box::new(WorkItems::default()),
     ..DEFAULTS
 };
 
 #[derive(Default)]
-struct Elements {
+struct WorkItems {
     last: Value,
     /// The elements that may still be in the queue, each with whether its enqueue was acknowledged.
     waiting: BTreeMap<Value, bool>,
@@ -37,7 +37,7 @@ fn dequeue() -> Op {
     Op::Dequeue { key: KEY.to_owned() }
 }
 
-impl Generator for Elements {
+impl Generator for WorkItems {
     fn next(&mut self, slot: ClientSlot, rng: &mut Pcg64Mcg) -> Op {
         if slot.part == Part::Reader || rng.random_ratio(1, DEQUEUE_EVERY) {
             return dequeue();

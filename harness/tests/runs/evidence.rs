@@ -11,7 +11,7 @@ use checkers::story::Story;
 use checkers::trace::{DiagnosticEvent, Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
 use harness::plan::{Plan, plan};
-use harness::simulation::{Planner, save_in, simulate};
+use harness::simulation::{SimPlanner, save_in, simulate};
 use harness::spec::RunSpec;
 use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
@@ -177,7 +177,7 @@ fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted
                 nodes = 3\ntime_limit_s = 16\nrate = 20\n\
                 steps = [{ at_ms = 1000, duration_ms = 14000, fault = 'kill', target = 'leader' }]";
     std::fs::write(&scenario, text).expect("our own file");
-    let planner = Planner::from_words(&format!("--scenario {}", scenario.display())).expect("options");
+    let planner = SimPlanner::from_words(&format!("--scenario {}", scenario.display())).expect("options");
     let run = planner.plan(1).expect("a plan");
     let complete = simulate(&run).expect("a simulation").evidence;
     let saved = save_in(scratch.path(), &run).expect("a run directory");

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use harness::plan::{RunConfig, plan};
 use harness::report::files::judge_run;
 use harness::results::run_dir::RunDir;
-use harness::simulation::{Planner, simulate_with_files};
+use harness::simulation::{SimPlanner, simulate_with_files};
 use serde_json::{Value as Json, json};
 use systems::Settings;
 
@@ -347,7 +347,7 @@ steps = [{ at_ms = 9223372036854775807, duration_ms = 9223372036854775807, fault
 
 /// Creates the directory of a valid run from a simulation.
 fn write_run(at: &Path) {
-    let simulated = Planner::from_words("--nodes 5 --workload register")
+    let simulated = SimPlanner::from_words("--nodes 5 --workload register")
         .and_then(|planner| planner.plan(1))
         .expect("the options are valid");
     let config = RunConfig::idle("raft-kv", 5, Settings::default());

@@ -113,7 +113,7 @@ fn the_server_serves_the_directory_and_nothing_else() {
 fn hostile_text_is_never_markup() {
     let scratch = Scratch::new("markup");
     let run = add_run(scratch.path(), "stale-read-of-a-cut-off-leader", "20261201T080000");
-    let key = format!("<script>alert('1')</script>\"&\u{202e}\n\u{1b}[31m{}", "x".repeat(1 << 20));
+    let key = format!("<script>alert('1')</script>\"&\u{202e}\n\u{1b}[31m{}", "x".repeat(1 << 15));
     let key = serde_json::to_string(&key).expect("a string is JSON");
     let history = fs::read_to_string(run.join("history.jsonl")).expect("it was copied");
     fs::write(run.join("history.jsonl"), history.replace("\"r10\"", &key)).expect("the copy is ours");
@@ -130,6 +130,7 @@ fn hostile_text_is_never_markup() {
     let report = fs::read_to_string(run.join("report.html")).expect("it was written");
     let picture = fs::read_to_string(run.join("counterexample.svg")).expect("it was written");
     assert!(report.len() <= 1_000_000, "{} bytes", report.len());
+    assert!(!report.contains(&"x".repeat(1 << 14)), "the key is shortened");
     assert_eq!(report.matches("<script").count(), 2, "only the data and the script of the page");
     for page in [&report, &picture] {
         assert!(page.contains("alert("), "the key is shown as text");

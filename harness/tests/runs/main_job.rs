@@ -330,7 +330,7 @@ fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation(
                 && matches!(event, TraceEvent::Boot { term: booted, vote: None, .. } if *booted == term)
         };
         assert!(record.events().iter().any(has_forgotten), "{leader} restarted without its vote");
-        let found = harness::results::findings::found(run).expect("it was judged");
+        let found = harness::results::findings::read_findings(run).expect("it was judged");
         assert!(
             found.verdict == Verdict::Invalid
                 && found.failed_checkers().contains(&"durable-votes".to_owned())

@@ -97,7 +97,7 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
         .output()
         .expect("the harness starts");
     assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
-    let failed = harness::results::findings::found(&scratch.path().join("latest"))
+    let failed = harness::results::findings::read_findings(&scratch.path().join("latest"))
         .expect("the run was judged")
         .failed_checkers();
     assert_eq!(failed[..2], ["logged-once", "one-response"]);

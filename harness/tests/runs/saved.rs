@@ -8,7 +8,7 @@ use harness::report::files::judge_run;
 use harness::reproduce::replay::{anchor, resolve};
 use harness::reproduce::saved;
 use harness::results::evidence::read_evidence;
-use harness::results::findings::{Found, found};
+use harness::results::findings::{SavedFindings, read_findings};
 use harness::results::run_dir::RunDir;
 use nemesis::schedule::Step;
 use nemesis::schedule::trigger::{Condition, Since, Trigger};
@@ -41,10 +41,10 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
         let name = place.file_name().expect("a directory has a name");
         let copied = scratch.join(name);
         copy(place, &copied);
-        let original = found(place).expect("findings are saved with the failure");
+        let original = read_findings(place).expect("findings are saved with the failure");
         let judgement =
             judge_run(&RunDir::open(&copied).expect("it has a history")).expect("it can be judged");
-        let current = Found { verdict: judgement.verdict, findings: judgement.findings };
+        let current = SavedFindings { verdict: judgement.verdict, findings: judgement.findings };
         assert_eq!(current.verdict, original.verdict, "{}", place.display());
         assert_eq!(current.anomalies(), original.anomalies(), "{}", place.display());
     }
@@ -55,7 +55,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
 #[test]
 fn a_saved_stale_read_is_explained() {
     let place = results().join(saved::DIRECTORY).join("stale-read-of-a-cut-off-leader");
-    let found = found(&place).expect("findings are saved with the failure");
+    let found = read_findings(&place).expect("findings are saved with the failure");
     let run = RunDir::open(&place).expect("it has a history");
     let (evidence, _) = read_evidence(&run).expect("it can be read");
     let text = explain(checkers::CHECKERS, &evidence, &found.findings);

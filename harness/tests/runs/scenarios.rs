@@ -3,7 +3,7 @@
 use std::fs;
 
 use checkers::Verdict;
-use harness::simulation::{Planner, simulate, sweep};
+use harness::simulation::{SimPlanner, simulate, sweep};
 use harness::spec::RunSpec;
 use harness::spec::scenario::{self, SCENARIOS};
 
@@ -72,7 +72,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
             return None;
         }
         let violated = |run: &RunSpec, seed| {
-            let planner = Planner::new(run);
+            let planner = SimPlanner::new(run);
             let findings = planner.and_then(|planner| simulate(&planner.plan(seed)?)).expect(name).judge();
             let violations = findings.into_iter().filter(|finding| finding.verdict == Verdict::Invalid);
             violations.map(|finding| finding.checker).collect::<Vec<_>>()

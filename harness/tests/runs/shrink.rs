@@ -78,7 +78,7 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     );
     let text = String::from_utf8_lossy(&second.stdout).into_owned();
     assert!(text.contains("fails        2 of 2 runs"), "{text}");
-    assert!(text.contains("without faults"), "{text}");
+    assert!(text.contains(", no faults"), "{text}");
 
     let file = place.join("scenario.toml").display().to_string();
     let options = fs::read_to_string(&file).expect("it was written");

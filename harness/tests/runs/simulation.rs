@@ -10,7 +10,7 @@ use harness::plan::Plan;
 use harness::report::files::judge_run;
 use harness::reproduce::shrink::simulated::shrink;
 use harness::results::evidence::read_evidence;
-use harness::simulation::{Planner, is_same, save_in, simulate, sweep};
+use harness::simulation::{SimPlanner, is_same, save_in, simulate, sweep};
 use harness::spec::RunSpec;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
@@ -18,7 +18,7 @@ use raft_kv::bugs::BUGS;
 use crate::common::{Scratch, harness, object, shown};
 
 fn plan(options: &str, seed: u64) -> Plan {
-    Planner::from_words(options).and_then(|planner| planner.plan(seed)).expect(options)
+    SimPlanner::from_words(options).and_then(|planner| planner.plan(seed)).expect(options)
 }
 
 /// Returns the findings that are not valid.
@@ -82,7 +82,7 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
     assert!(elections(0) > elections(3000), "only a sudden delay makes the leader step down");
     for options in ["--faults slow-tcp", "--tcp-congestion reno"] {
         assert!(
-            Planner::from_words(options).is_err_and(|error| error.message.contains("cannot be simulated"))
+            SimPlanner::from_words(options).is_err_and(|error| error.message.contains("cannot be simulated"))
         );
     }
 }
@@ -123,7 +123,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
         let run =
             RunSpec::from_words(&format!("--reads {reads} --workload register --rate 10 --skewed-clocks"))
                 .expect("valid options");
-        let planner = Planner::new(&run).expect("valid options");
+        let planner = SimPlanner::new(&run).expect("valid options");
         let findings = sweep(0..100, |seed| findings(&planner.plan(seed).expect("valid options")));
         findings.into_values().flatten().map(|finding| finding.checker).collect::<BTreeSet<_>>()
     };

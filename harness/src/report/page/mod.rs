@@ -38,7 +38,7 @@ const NOT_DUE: &str = "the run ended before this step was due";
 const LOG_LINE_MAX: usize = 300;
 
 /// A judged run.
-pub(crate) struct Report<'a> {
+pub(crate) struct RunPage<'a> {
     pub(crate) run: &'a RunDir,
     pub(crate) plan: &'a Plan,
     pub(crate) evidence: &'a Evidence,
@@ -48,7 +48,7 @@ pub(crate) struct Report<'a> {
     pub(crate) picture: Option<&'a str>,
 }
 
-impl Report<'_> {
+impl RunPage<'_> {
     /// The report as HTML.
     pub(crate) fn to_html(&self) -> String {
         let mut page = String::new();

@@ -17,7 +17,7 @@ use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
 use crate::report::{Progress, print_progress};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::found;
+use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation::save_in;
@@ -34,7 +34,7 @@ pub struct Replayed {
     /// The plan of the repetitions.
     pub plan: Plan,
     /// The error of a repetition that ended without a verdict. After this error, no further repetition was started.
-    pub trouble: Option<Error>,
+    pub error: Option<Error>,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ pub fn replay(
     repetition: Repetition,
 ) -> Result<Replayed> {
     let Repetition { times, jobs, as_planned } = repetition;
-    let original = found(recorded.path())?;
+    let original = read_findings(recorded.path())?;
     let plan = if as_planned { Plan::clone(admitted) } else { anchor(admitted, &read_evidence(recorded)?.0) };
     print_progress(&plan.summary());
     plan.commands().iter().for_each(|command| print_progress(command));
@@ -82,7 +82,7 @@ pub fn replay(
     let mut runs = BTreeMap::new();
     let progress = Progress::new("replay", times.into());
     let mut record = |nth: u32, run: RunDir| {
-        let found_again = found(run.path())?;
+        let found_again = read_findings(run.path())?;
         let is_same = if checkers.is_empty() {
             found_again.verdict == original.verdict
         } else {
@@ -108,12 +108,12 @@ pub fn replay(
         })
     };
     progress.clear();
-    let trouble = repeated.err();
+    let error = repeated.err();
     if runs.is_empty() {
-        return Err(trouble.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
+        return Err(error.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
     }
     let runs = runs.into_values().collect();
-    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, trouble })
+    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, error })
 }
 
 impl Replayed {

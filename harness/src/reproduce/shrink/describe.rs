@@ -8,7 +8,7 @@ use nemesis::target::Target;
 
 use crate::plan::Plan;
 use crate::spec::scenario::Scenario;
-use crate::spec::{ClusterSpec, RunSpec, SYSTEM, Span, Switch};
+use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span};
 
 /// Describes the plan, with one line per fault.
 pub(super) fn describe_plan(plan: &Plan) -> Vec<String> {
@@ -101,7 +101,7 @@ pub(crate) fn options(plan: &Plan) -> String {
         (Some(file), _) => file.selector().to_string(),
         (None, _) => plan.system_label(),
     };
-    let switch = |own: Option<bool>, default| own.filter(|_| own != default).map(Switch::from);
+    let switch = |own: Option<bool>, default| own.filter(|_| own != default).map(OnOff::from);
     let time = |own_ms, default_ms| (own_ms != default_ms).then_some(Span(own_ms));
     let other = plan.other_program.as_ref().filter(|_| plan.schedule.needs(Needs::Versions));
     let spec = RunSpec {

@@ -35,7 +35,7 @@ use crate::report::statistics::rate;
 use crate::report::{Progress, labelled};
 use crate::reproduce::replay::{anchor, resolve};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::found;
+use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 
@@ -68,7 +68,7 @@ pub(crate) struct Effort {
 /// The state of a search. Saved after every candidate.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Search {
+struct ShrinkState {
     format: u32,
     /// The checkers that found the failure in the recorded run. A run reproduces the failure if one of these checkers
     /// finds a violation.
@@ -87,7 +87,7 @@ struct Search {
     /// Number of candidate plans that were tried.
     candidates: usize,
     /// The candidates with their results, in the order in which they were tried.
-    log: Vec<Candidate>,
+    log: Vec<TriedEdit>,
     /// The plans that failed too rarely.
     refused: Vec<Plan>,
 }
@@ -95,7 +95,7 @@ struct Search {
 /// A candidate plan and its result.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Candidate {
+struct TriedEdit {
     /// Description of the edit.
     about: String,
     /// Number of candidates that had been accepted before this candidate. This number identifies the plan that was
@@ -109,7 +109,7 @@ struct Candidate {
 
 /// The result of a search: the smallest plan that still fails.
 pub(crate) struct Shrunk {
-    search: Search,
+    search: ShrinkState,
     /// The final runs of the smallest plan.
     confirmed: Repeated,
     /// `true` if every edit that would make the plan even smaller was refused. `false` if the search reached its time
@@ -134,13 +134,13 @@ pub(crate) fn shrink(
     let (file, progress) = (&directory.join("shrink.json"), Progress::new("shrink", effort.budget.as_secs()));
     let mut context =
         SearchContext { original, runner, effort, file, began: Instant::now(), earlier_ms: 0, progress };
-    let mut search = match Search::read(file, original)? {
+    let mut search = match ShrinkState::read(file, original)? {
         Some(search) => {
             context.earlier_ms = search.spent_ms;
             context.progress.line(&format!("continuing after {}", count(search.candidates, "candidate")));
             search
         }
-        None => Search::begin(failed, &context)?,
+        None => ShrinkState::begin(failed, &context)?,
     };
     search.write(&context)?;
     let (outcome, is_minimal) = loop {
@@ -168,7 +168,7 @@ pub(crate) fn shrink(
     Ok(Shrunk { search, confirmed: outcome, is_minimal })
 }
 
-impl Search {
+impl ShrinkState {
     fn read(file: &Path, original: &Admitted<Plan>) -> Result<Option<Self>> {
         if !file.exists() {
             return Ok(None);
@@ -201,7 +201,7 @@ impl Search {
 
     /// Starts a search: selects the first plan and measures its failure rate.
     fn begin(failed: &RunDir, context: &SearchContext<'_>) -> Result<Self> {
-        let checkers = found(failed.path())?.failed_checkers();
+        let checkers = read_findings(failed.path())?.failed_checkers();
         if checkers.is_empty() {
             return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
                 .help("`harness check` shows its verdict"));
@@ -290,7 +290,7 @@ impl Search {
             let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
             let outcome = context.repeat(&edit.plan, &self.checkers, tries, &is_undecided)?;
             let is_accepted = outcome.hits >= needed;
-            let candidate = Candidate {
+            let candidate = TriedEdit {
                 about: edit.about.clone(),
                 after: self.accepted().count(),
                 hits: outcome.hits,
@@ -311,7 +311,7 @@ impl Search {
         Ok(None)
     }
 
-    fn accepted(&self) -> impl Iterator<Item = &Candidate> {
+    fn accepted(&self) -> impl Iterator<Item = &TriedEdit> {
         self.log.iter().filter(|candidate| candidate.taken)
     }
 
@@ -348,7 +348,7 @@ impl Search {
 /// The plans with which a search may start, each with a description. The shortest plan comes first.
 fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
     let (evidence, _) = read_evidence(failed)?;
-    let findings = found(failed.path())?.findings;
+    let findings = read_findings(failed.path())?.findings;
     let invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
     // Use the earliest violation, because later violations may be its consequences.
     let failed_at = invalid.flat_map(|finding| &finding.anomalies).filter_map(|anomaly| {
@@ -384,7 +384,7 @@ fn has_valid_schedule(plan: &Plan) -> bool {
     plan.schedule.check(usize::from(plan.nodes)).is_ok()
 }
 
-impl Candidate {
+impl TriedEdit {
     fn summary(&self) -> String {
         let result = if self.taken { "still fails" } else { "fails too rarely" };
         format!("{}: {result}, {} of {}", self.about, self.hits, self.tries)

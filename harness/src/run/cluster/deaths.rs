@@ -15,7 +15,7 @@ use systems::Observe;
 
 use super::Cluster;
 use super::errors::Errors;
-use super::machine::{End, Machine};
+use super::machine::{NodeEnd, RunningNode};
 use crate::error::Result;
 use crate::os::logs;
 use crate::os::periodic::Periodic;
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     /// Returns whether a node has ended by itself, and if so, handles its end. The caller must then remove the machine.
-    pub(super) fn has_ended(&self, node: NodeId, machine: &mut Machine) -> std::io::Result<bool> {
+    pub(super) fn has_ended(&self, node: NodeId, machine: &mut RunningNode) -> std::io::Result<bool> {
         let Some(end) = machine.try_wait()? else { return Ok(false) };
         self.shared.observer.down(node);
         self.ended_by_itself(node, end);
@@ -103,8 +103,8 @@ impl Cluster {
     /// Handles a node that ended although the harness did not kill it. If the node exited at an armed failpoint, the
     /// fault that armed the failpoint gets the exit status. Otherwise, the death is recorded in the history, unless the
     /// node ended because it was removed from the cluster.
-    pub(super) fn ended_by_itself(&self, node: NodeId, end: End) {
-        let End { status, in_background } = end;
+    pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
+        let NodeEnd { status, in_background } = end;
         let may_abort = self.errors(node).end();
         if self.exited_because_removed(node, status) {
             return;

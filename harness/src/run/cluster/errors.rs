@@ -20,7 +20,7 @@ const STOP_LIMIT: Duration = Duration::from_nanos(STOP_AFTER_DISK_ERROR_NS);
 const LINE_CHARS: usize = 400;
 
 /// A line of a log, and whether it reports a panic.
-pub(super) type Line = (bool, String);
+pub(super) type ErrorLine = (bool, String);
 
 /// The errors of one node.
 pub(super) struct Errors {
@@ -35,7 +35,7 @@ pub(super) struct Errors {
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
     held_back: Vec<(Instant, String)>,
     /// Lines that are reported at once.
-    unreported: Vec<Line>,
+    unreported: Vec<ErrorLine>,
     unreported_error: Option<String>,
     reported_at: Option<Instant>,
 }
@@ -100,7 +100,7 @@ impl Errors {
     }
 
     /// Returns the lines that must be recorded now. With `is_last`, no error is held back.
-    pub(super) fn take(&mut self, is_last: bool) -> Vec<Line> {
+    pub(super) fn take(&mut self, is_last: bool) -> Vec<ErrorLine> {
         let is_due = is_last || self.reported_at.is_none_or(|at| at.elapsed() >= ERROR_PERIOD);
         let error = self.unreported_error.take_if(|_| is_due).map(|error| (false, error));
         if error.is_some() {

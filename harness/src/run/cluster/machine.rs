@@ -29,7 +29,7 @@ use nix::unistd::Pid;
 const REAP_POLL_PERIOD: Duration = Duration::from_millis(1);
 
 /// The processes of a node that is up.
-pub(super) struct Machine {
+pub(super) struct RunningNode {
     main: Child,
     /// Other processes that the harness started for the node.
     auxiliary: Vec<Child>,
@@ -43,7 +43,7 @@ pub(super) struct Machine {
 
 /// How a node ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct End {
+pub(super) struct NodeEnd {
     /// The exit status of the main process, or of the auxiliary process that ended first.
     pub(super) status: ExitStatus,
     /// Whether the node continued to run after the main process had ended. The exit status of the node's last process
@@ -51,7 +51,7 @@ pub(super) struct End {
     pub(super) in_background: bool,
 }
 
-impl Machine {
+impl RunningNode {
     pub(super) fn new(main: Child, all: NodeProcesses, disk: Option<Arc<Disk>>) -> Self {
         Self { main, auxiliary: Vec::new(), all, disk, in_background: false }
     }
@@ -84,11 +84,11 @@ impl Machine {
 
     /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its
     /// remaining processes.
-    pub(super) fn try_wait(&mut self) -> io::Result<Option<End>> {
+    pub(super) fn try_wait(&mut self) -> io::Result<Option<NodeEnd>> {
         for process in &mut self.auxiliary {
             if let Some(status) = process.try_wait()? {
                 self.end()?;
-                return Ok(Some(End { status, in_background: false }));
+                return Ok(Some(NodeEnd { status, in_background: false }));
             }
         }
         let Some(status) = self.main.try_wait()? else { return Ok(None) };
@@ -100,7 +100,7 @@ impl Machine {
     }
 
     /// Sends SIGKILL to all processes of the node and waits until these processes have ended.
-    pub(super) fn end(&mut self) -> io::Result<End> {
+    pub(super) fn end(&mut self) -> io::Result<NodeEnd> {
         // `self.all` does not find a process whose main thread has ended. So first kill the processes that the harness
         // itself started.
         self.main.kill()?;
@@ -112,7 +112,7 @@ impl Machine {
         })?;
         let disk = self.disk.as_deref();
         self.auxiliary.iter_mut().try_for_each(|process| reap(process, disk).map(drop))?;
-        Ok(End { status: reap(&mut self.main, disk)?, in_background: self.in_background })
+        Ok(NodeEnd { status: reap(&mut self.main, disk)?, in_background: self.in_background })
     }
 
     /// The first process of the node that still runs after the main process has ended, except auxiliary processes.

@@ -21,7 +21,7 @@ use super::Cluster;
 
 /// Determines the order in which changes and reads of the membership are sent.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct MemberChanges {
     pending: Mutex<Pending>,
     answered: Condvar,
 }
@@ -35,15 +35,15 @@ struct Pending {
 }
 
 /// The position of a request in the order of membership changes.
-struct Position {
-    changes: Arc<Changes>,
+struct ChangeOrder {
+    changes: Arc<MemberChanges>,
     /// The request waits for all changes with a lower number.
     before: u64,
 }
 
-impl Position {
+impl ChangeOrder {
     /// The position of a request that reads the members.
-    fn of_read(changes: &Arc<Changes>) -> Self {
+    fn of_read(changes: &Arc<MemberChanges>) -> Self {
         let before = changes.pending.lock().last + 1;
         Self { changes: Arc::clone(changes), before }
     }
@@ -51,7 +51,7 @@ impl Position {
     /// Returns the position of a new membership change, and a guard. When the guard is dropped, the change counts as
     /// answered. This function also removes all pending changes that were sent to an earlier leader, so that no request
     /// waits for them. A change that was sent to an earlier leader is either in the log of the new leader or lost.
-    fn of_change(changes: &Arc<Changes>, leader: NodeId) -> (Self, ChangeGuard) {
+    fn of_change(changes: &Arc<MemberChanges>, leader: NodeId) -> (Self, ChangeGuard) {
         let mut pending = changes.pending.lock();
         pending.last += 1;
         let number = pending.last;
@@ -72,7 +72,7 @@ impl Position {
 
 /// Marks a membership change as answered when this guard is dropped.
 struct ChangeGuard {
-    changes: Arc<Changes>,
+    changes: Arc<MemberChanges>,
     number: u64,
 }
 
@@ -89,7 +89,7 @@ impl Membership for Cluster {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let (api, spec) = (self.api(), self.spec(asked).clone());
-        let position = Position::of_read(&self.shared.changes);
+        let position = ChangeOrder::of_read(&self.shared.changes);
         Answer::of(move || {
             position.wait();
             let refused =
@@ -140,7 +140,7 @@ impl Cluster {
             return Answer::known(Err(refused("no leader is known".to_owned())));
         };
         let (api, leader_spec, spec) = (self.api(), self.spec(leader).clone(), self.spec(node).clone());
-        let (position, guard) = Position::of_change(&self.shared.changes, leader);
+        let (position, guard) = ChangeOrder::of_change(&self.shared.changes, leader);
         Answer::of(move || {
             position.wait();
             let changed = api.change(&leader_spec, change, &spec).map_err(refused);

@@ -13,8 +13,8 @@ use checkers::trace::{DiagnosticEvent, SecondResponse};
 use clients::PausedClients;
 use deaths::UnreportedDeath;
 use errors::Errors;
-use machine::Machine;
-use members::Changes;
+use machine::RunningNode;
+use members::MemberChanges;
 use nemesis::clock::NodeClock;
 use nemesis::cluster::{
     Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Signals,
@@ -31,7 +31,7 @@ use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;
-use crate::run::observer::{Observed, Observer};
+use crate::run::observer::{ObservedFiles, Observer};
 
 mod audit;
 mod clients;
@@ -49,10 +49,10 @@ pub use deaths::Death;
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]
 pub struct Cluster {
-    shared: Arc<Shared>,
+    shared: Arc<ClusterParts>,
 }
 
-struct Shared {
+struct ClusterParts {
     system: &'static dyn System,
     plan: Plan,
     run: RunDir,
@@ -66,11 +66,11 @@ struct Shared {
     disks: BTreeMap<NodeId, Arc<Disk>>,
     observer: Observer,
     /// The nodes that are up.
-    machines: Mutex<BTreeMap<NodeId, Machine>>,
+    machines: Mutex<BTreeMap<NodeId, RunningNode>>,
     errors: BTreeMap<NodeId, Mutex<Errors>>,
     /// No other lock is taken while this one is held.
     nodes: Mutex<NodeStates>,
-    changes: Arc<Changes>,
+    changes: Arc<MemberChanges>,
     paused_clients: PausedClients,
 }
 
@@ -126,7 +126,7 @@ impl Cluster {
                 (id, spec)
             })
             .collect::<BTreeMap<_, _>>();
-        let observed = |spec: &NodeSpec| Observed {
+        let observed = |spec: &NodeSpec| ObservedFiles {
             node: spec.id,
             observe: system.observe(spec),
             trace: spec.trace.clone(),
@@ -137,7 +137,7 @@ impl Cluster {
         let errors =
             specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ClusterParts {
                 system,
                 plan: Plan::clone(plan),
                 run: run.clone(),
@@ -227,7 +227,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Shared {
+impl Drop for ClusterParts {
     fn drop(&mut self) {
         self.machines.get_mut().values_mut().for_each(|machine| drop(machine.end()));
     }

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use systems::NodeSpec;
 
 use super::deaths::describe_status;
-use super::{Cluster, Machine};
+use super::{Cluster, RunningNode};
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
@@ -27,7 +27,7 @@ impl Processes for Cluster {
     }
 
     fn pids(&self, node: NodeId) -> Result<Vec<Pid>, ClusterError> {
-        let pids = self.shared.machines.lock().get_mut(&node).map_or(Ok(Vec::new()), Machine::pids);
+        let pids = self.shared.machines.lock().get_mut(&node).map_or(Ok(Vec::new()), RunningNode::pids);
         pids.map_err(|source| ClusterError::Os { action: LIST_ACTION, node, source })
     }
 
@@ -125,7 +125,7 @@ impl Cluster {
         machine.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
     }
 
-    fn spawn(&self, node: NodeId) -> std::io::Result<(Machine, Pid)> {
+    fn spawn(&self, node: NodeId) -> std::io::Result<(RunningNode, Pid)> {
         let mut spec = self.shared.specs[&node].clone();
         spec.program = self.programs(node)[0].cloned();
         if let Some(others) = self.states().wiped.get(&node) {
@@ -142,7 +142,7 @@ impl Cluster {
         };
         let pid = process.pid();
         let all = self.shared.network.processes_of(node)?;
-        let mut machine = Machine::new(process, all, self.shared.disks.get(&node).cloned());
+        let mut machine = RunningNode::new(process, all, self.shared.disks.get(&node).cloned());
         for command in commands {
             let process = self.placed(&spec, command).and_then(|mut command| match clock {
                 Some(clock) => clock.spawn_with_same_clocks(command),

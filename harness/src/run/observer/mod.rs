@@ -19,8 +19,8 @@ use nemesis::cluster::{NodeSignals, Signals};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use source::Source;
 pub(crate) use source::Tail;
+use source::TraceSource;
 use systems::Observe;
 
 use crate::error::{Error, Result};
@@ -34,15 +34,15 @@ const READ_PERIOD: Duration = Duration::from_millis(10);
 
 /// Reads the growing traces of all nodes until this value is dropped.
 pub struct Observer {
-    view: Arc<Mutex<View>>,
-    sources: Arc<BTreeMap<NodeId, Mutex<Source>>>,
+    view: Arc<Mutex<ObservedCluster>>,
+    sources: Arc<BTreeMap<NodeId, Mutex<TraceSource>>>,
     /// The first error that occurred when a log was read or a trace was written.
     error: Arc<Mutex<Option<io::Error>>>,
     thread: Mutex<Option<Periodic>>,
 }
 
 /// The files of one node that the observer reads.
-pub struct Observed {
+pub struct ObservedFiles {
     /// The node that writes the files.
     pub node: NodeId,
     /// The file that the observer reads: the trace, or the log with its translator.
@@ -55,7 +55,7 @@ pub struct Observed {
 }
 
 #[derive(Debug, Default)]
-struct View {
+struct ObservedCluster {
     nodes: BTreeMap<NodeId, NodeView>,
     /// The highest term in which a leader was observed, and that leader.
     newest: Option<(u64, NodeId)>,
@@ -77,14 +77,15 @@ struct NodeView {
 
 impl Observer {
     /// Starts the thread that reads the traces.
-    pub fn start(nodes: Vec<Observed>) -> Result<Self> {
+    pub fn start(nodes: Vec<ObservedFiles>) -> Result<Self> {
         let (mut logs, mut sources) = (Vec::new(), BTreeMap::new());
-        for Observed { node, observe, trace, logs: paths } in nodes {
+        for ObservedFiles { node, observe, trace, logs: paths } in nodes {
             logs.extend(paths.into_iter().map(BoundedLog::new));
-            let source = Source::new(node, observe, trace.clone());
+            let source = TraceSource::new(node, observe, trace.clone());
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
-        let shared = (Arc::<Mutex<View>>::default(), Arc::new(sources), Arc::<Mutex<Option<_>>>::default());
+        let shared =
+            (Arc::<Mutex<ObservedCluster>>::default(), Arc::new(sources), Arc::<Mutex<Option<_>>>::default());
         let (view, sources, error) = shared.clone();
         let read = move |is_last| {
             for (&node, source) in sources.iter() {
@@ -198,7 +199,7 @@ struct TraceEventFields<'a> {
 }
 
 /// Updates the observed state of the cluster with lines from a node's trace.
-fn update_view(node: NodeId, lines: &[u8], view: &Mutex<View>) {
+fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
     let parsed = lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty());
     let parsed = parsed
         .filter_map(|line| serde_json::from_slice::<TraceEventFields<'_>>(line).ok())
@@ -209,7 +210,7 @@ fn update_view(node: NodeId, lines: &[u8], view: &Mutex<View>) {
     }
 }
 
-impl View {
+impl ObservedCluster {
     fn leader(&self) -> Option<(NodeId, u64)> {
         self.nodes.iter().filter_map(|(&node, seen)| Some((node, seen.leads?))).max_by_key(|&(_, term)| term)
     }
@@ -275,7 +276,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("observer-{}.jsonl", std::process::id()));
         let mut trace = File::create(&path).expect("a temporary file");
         let observe = Observe::Trace(path.clone());
-        let observed = Observed { node: NodeId(2), observe, trace: path.clone(), logs: Vec::new() };
+        let observed = ObservedFiles { node: NodeId(2), observe, trace: path.clone(), logs: Vec::new() };
         let observer = Observer::start(vec![observed]).expect("a thread");
         let wait = |leader: Option<(NodeId, u64)>| {
             let deadline = Instant::now() + Duration::from_secs(20);

@@ -25,13 +25,13 @@ use systems::{LogLine, Observe, Translator};
 use crate::os::clock::monotonic_ns;
 
 /// The source of the trace events of one node.
-pub(super) struct Source {
+pub(super) struct TraceSource {
     node: NodeId,
     tail: Tail,
     translation: Option<Translation>,
 }
 
-impl Source {
+impl TraceSource {
     /// `trace` is the file to which the translation of a log is written.
     pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf) -> io::Result<Self> {
         Ok(match observe {
@@ -201,7 +201,7 @@ mod tests {
         std::fs::create_dir_all(&dir).expect("a temporary directory");
         let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
         let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
-        let mut source = Source::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
         assert!(source.read().expect("no log yet").is_empty());
         let before_ns = monotonic_ns();
         let wall_ns = SystemTime::now().duration_since(UNIX_EPOCH).expect("past 1970").as_nanos();
@@ -248,7 +248,7 @@ mod tests {
 
         // If the node has written no line, its end is not recorded.
         let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
-        let mut source = Source::new(NodeId(2), observe, trace.clone()).expect("a trace");
+        let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
         source.exit().expect("no log yet");
         assert_eq!(events(), []);
         append(&log, "0 1\n0 2");
@@ -259,7 +259,7 @@ mod tests {
 
         std::fs::remove_file(&trace).expect("the trace is ours");
         let mut source =
-            Source::new(NodeId(2), Observe::Trace(trace.clone()), trace.clone()).expect("a trace");
+            TraceSource::new(NodeId(2), Observe::Trace(trace.clone()), trace.clone()).expect("a trace");
         source.exit().expect("a node that never started");
         assert!(!trace.exists());
         append(&trace, &line(1));

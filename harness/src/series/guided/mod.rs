@@ -15,12 +15,12 @@ use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 
 use self::tactics::ROTATION;
-use super::tally::Coverage;
+use super::tally::Covered;
 use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RunConfig, plan};
 use crate::spec::RunSpec;
-use crate::spec::left_out::Kind;
+use crate::spec::left_out::Omitted;
 
 /// The workloads of the search. Those with leases are left out, because correct systems can fail some of them.
 const WORKLOADS: &[&str] =
@@ -30,7 +30,7 @@ const WORKLOADS: &[&str] =
 const RECOVERY_LIMIT_MS: u64 = 60_000;
 
 /// Draws the plans for one system.
-pub(super) struct Planner {
+pub(super) struct GuidedPlanner {
     /// The configuration that admits the plans.
     pub admitted: Admitted<RunConfig>,
     /// The options that the user has set. No tactic changes them.
@@ -43,7 +43,7 @@ pub(super) struct Planner {
     situations: Vec<&'static str>,
 }
 
-impl Planner {
+impl GuidedPlanner {
     /// Checks the options.
     pub(super) fn new(given: &Admitted<RunSpec>, tun: &Path) -> Result<Self> {
         // The defaults name no program.
@@ -83,15 +83,15 @@ impl Planner {
 
     /// Returns the plan of a seed with the name of its tactic. If the tactic is not possible, for example because the
     /// system does not report its leader, the run is drawn from all faults.
-    pub(super) fn plan(&self, seed: u64, coverage: &Coverage) -> Result<(&'static str, Plan)> {
+    pub(super) fn plan(&self, seed: u64, coverage: &Covered) -> Result<(&'static str, Plan)> {
         let (tactic, mut plan) = self.draw(seed, coverage)?;
         for name in self.faults().filter(|name| plan.schedule.steps.iter().all(|step| step.fault != *name)) {
-            plan.left_out.add(Kind::Fault, name, "not drawn; other seeds draw other faults");
+            plan.left_out.add(Omitted::Fault, name, "not drawn; other seeds draw other faults");
         }
         Ok((tactic, plan))
     }
 
-    fn draw(&self, seed: u64, coverage: &Coverage) -> Result<(&'static str, Plan)> {
+    fn draw(&self, seed: u64, coverage: &Covered) -> Result<(&'static str, Plan)> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let (name, tactic) = ROTATION[(seed % ROTATION.len() as u64) as usize];
         let fits =
@@ -126,17 +126,17 @@ mod tests {
     use nemesis::faults::selection;
     use systems::Settings;
 
-    use super::super::tally::{Kind, pair};
+    use super::super::tally::{Dimension, pair};
     use super::*;
     use crate::plan::{Environment, Variety};
     use crate::simulation::simulate;
 
-    fn planner(given: &str) -> Planner {
+    fn planner(given: &str) -> GuidedPlanner {
         let mut faults = selection::parse("all").expect("a group");
         faults.retain(|choice| faults::find(&choice.fault).is_ok_and(faults::Fault::is_simulated));
         let mut idle = RunConfig::idle("raft-kv", 3, Settings::default());
         (idle.time_limit_ms, idle.recovery_limit_ms, idle.rate, idle.concurrency) = (30_000, 20_000, 20, 6);
-        Planner {
+        GuidedPlanner {
             given: RunSpec::from_settings(given).expect("these are options"),
             base: RunConfig { faults, variety: Variety::Mix, ..idle },
             workloads: vec!["register".to_owned()],
@@ -151,14 +151,14 @@ mod tests {
     fn every_tactic_keeps_given_options_and_causes_no_alarm_in_a_correct_system() {
         let planner = planner("concurrency=7");
         for (seed, (name, _)) in (0..).zip(ROTATION) {
-            let (tactic, plan) = planner.plan(seed, &Coverage::default()).expect(name);
+            let (tactic, plan) = planner.plan(seed, &Covered::default()).expect(name);
             assert_eq!((tactic, plan.concurrency), (*name, 7));
             let plan = Plan { tcp: nemesis::net::Tcp::default(), ..plan };
             let recording = simulate(&plan.clone().in_environment(Some(Environment::default()))).expect(name);
             assert_ne!(checkers::verdict(&recording.judge()), checkers::Verdict::Invalid, "{name}");
             let has_pairs =
-                !Coverage::of(&plan, &recording.evidence, &checkers::Summary::of(&recording.evidence)).0
-                    [&Kind::Pairs]
+                !Covered::of(&plan, &recording.evidence, &checkers::Summary::of(&recording.evidence)).0
+                    [&Dimension::Pairs]
                     .is_empty();
             assert!(*name == "rare-situation" || has_pairs == (*name == "late-messages"), "{name}");
         }
@@ -169,7 +169,7 @@ mod tests {
         let planner = planner("");
         let others = planner.pairs().into_iter().filter(|names| *names != ["kill", "loss"]);
         let coverage =
-            Coverage([(Kind::Pairs, others.map(|[one, other]| (pair(one, other), 1)).collect())].into());
+            Covered([(Dimension::Pairs, others.map(|[one, other]| (pair(one, other), 1)).collect())].into());
         let (_, plan) = planner.plan(4, &coverage).expect("it can run");
         assert_eq!(
             plan.expectations.faults.iter().map(|fault| &fault.name).collect::<Vec<_>>(),

@@ -9,50 +9,50 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::Planner;
+use super::GuidedPlanner;
 use super::leader::{self, CUTS};
 use crate::plan::{RunConfig, Variety};
 use crate::series::expect::FINDS;
-use crate::series::tally::{Coverage, Kind, pair};
+use crate::series::tally::{Covered, Dimension, pair};
 use crate::spec::scenario::{self, SCENARIOS, Scenario};
 
 /// The name of a tactic, and the function that draws its run. It returns `None` if it does not apply to the system.
-type Tactic = (&'static str, fn(&Planner, &Coverage, &mut Pcg64Mcg) -> Option<RunConfig>);
+type Tactic = (&'static str, fn(&GuidedPlanner, &Covered, &mut Pcg64Mcg) -> Option<RunConfig>);
 
-const WAITING_CLIENTS: Tactic = ("waiting-clients", Planner::waiting_clients);
-const BUSY_CLIENTS: Tactic = ("busy-clients", Planner::busy_clients);
-const LATE_MESSAGES: Tactic = ("late-messages", Planner::late_messages);
-const FAULT_PAIR: Tactic = ("fault-pair", Planner::fault_pair);
+const WAITING_CLIENTS: Tactic = ("waiting-clients", GuidedPlanner::waiting_clients);
+const BUSY_CLIENTS: Tactic = ("busy-clients", GuidedPlanner::busy_clients);
+const LATE_MESSAGES: Tactic = ("late-messages", GuidedPlanner::late_messages);
+const FAULT_PAIR: Tactic = ("fault-pair", GuidedPlanner::fault_pair);
 /// The tactics of successive runs.
 pub(super) const ROTATION: &[Tactic] = &[
     WAITING_CLIENTS,
     LATE_MESSAGES,
     BUSY_CLIENTS,
-    ("crash-of-all", Planner::crash_of_all),
+    ("crash-of-all", GuidedPlanner::crash_of_all),
     FAULT_PAIR,
     WAITING_CLIENTS,
     LATE_MESSAGES,
     BUSY_CLIENTS,
-    ("rare-situation", Planner::rare_situation),
+    ("rare-situation", GuidedPlanner::rare_situation),
     FAULT_PAIR,
 ];
 
-impl Planner {
+impl GuidedPlanner {
     /// Clients wait until a cut-off leader returns. So they see what it does with requests that it could not commit,
     /// and counters show whether it executes them twice.
-    fn waiting_clients(&self, _: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn waiting_clients(&self, _: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let mut config = self.cut_off(&["unguarded-counter", "unguarded-append", "counter", "set"], rng)?;
         config.operation_timeout_ms = (10 * self.election_ms()).max(10_000);
         Some(config)
     }
 
     /// Many clients time out early, so that new requests reach the old leader while it is cut off and when it returns.
-    fn busy_clients(&self, _: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn busy_clients(&self, _: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         self.cut_off(&["register", "set"], rng).map(|config| busy(config, rng))
     }
 
     /// Messages outlive their term. TCP must not mistake the delay for congestion.
-    fn late_messages(&self, _: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn late_messages(&self, _: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let mut config =
             self.with_steps(self.config(&["register"], rng), leader::slow_down(self.election_ms(), rng))?;
         config.tcp = Tcp { initial_window: 400, ..Tcp::default() };
@@ -60,24 +60,24 @@ impl Planner {
     }
 
     /// All nodes crash at once, so that no replica can repair what another has lost.
-    fn crash_of_all(&self, coverage: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn crash_of_all(&self, coverage: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let crashes = self
             .faults()
             .filter_map(|name| faults::find(name).ok())
             .filter(|fault| fault.takes_down && fault.targets.contains(&Target::All));
         let fault = least(
             crashes.collect(),
-            |fault| (coverage.times(Kind::Faults, fault.name), !fault.loses_unsynced),
+            |fault| (coverage.times(Dimension::Faults, fault.name), !fault.loses_unsynced),
             rng,
         )?;
         Some(self.with_faults(vec![Choice { target: Some(Target::All), ..Choice::any(fault) }], rng))
     }
 
     /// Only the two faults that have overlapped least often, so that they are likely to overlap now.
-    fn fault_pair(&self, coverage: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn fault_pair(&self, coverage: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let runs = |[one, other]: &[&str; 2]| {
-            let [first, second] = [one, other].map(|name| coverage.times(Kind::Faults, name) > 0);
-            (coverage.times(Kind::Pairs, &pair(one, other)), first && second)
+            let [first, second] = [one, other].map(|name| coverage.times(Dimension::Faults, name) > 0);
+            (coverage.times(Dimension::Pairs, &pair(one, other)), first && second)
         };
         let names = least(self.pairs(), runs, rng)?;
         let faults = self.base.faults.iter().filter(|choice| names.contains(&choice.fault.as_str()));
@@ -86,7 +86,7 @@ impl Planner {
 
     /// The steps of a built-in scenario for a situation that was rarely reached. Earlier attempts count too, so that an
     /// unreachable situation does not use up the budget.
-    fn rare_situation(&self, coverage: &Coverage, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
+    fn rare_situation(&self, coverage: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let of_finds = FINDS.iter().filter_map(|find| find.run.scenario.clone()).collect::<Vec<_>>();
         let scenarios = SCENARIOS.iter().filter_map(|built_in| scenario::find(built_in.name).ok());
         let candidates = scenarios
@@ -94,8 +94,8 @@ impl Planner {
             .filter_map(|known| {
                 let aims = known.situations(&self.base.settings);
                 let visible = aims.iter().filter(|aim| self.situations.contains(&aim.as_str()));
-                let reached = visible.map(|aim| coverage.times(Kind::Situations, aim)).min()?;
-                Some((reached.saturating_add(coverage.times(Kind::Scenarios, &known.name)), known))
+                let reached = visible.map(|aim| coverage.times(Dimension::Situations, aim)).min()?;
+                Some((reached.saturating_add(coverage.times(Dimension::Scenarios, &known.name)), known))
             });
         let (_, scenario) = least(candidates.collect(), |(runs, _)| *runs, rng)?;
         let mut config = self.config(&[], rng);

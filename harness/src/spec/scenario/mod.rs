@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use systems::{Settings, file, names};
 
 use crate::error::{Error, Result};
-use crate::spec::left_out::{Kind, LeftOut};
+use crate::spec::left_out::{LeftOut, Omitted};
 
 /// A built-in scenario.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ pub struct Scenario {
     /// description.
     pub must_not: String,
     /// A change of the system with which the scenario fails. Every built-in scenario has one.
-    pub fails: Option<Failure>,
+    pub fails: Option<ProofOfFailure>,
     /// Default number of nodes (`--nodes`).
     pub nodes: u16,
     /// Default duration of the drive phase, in which clients send requests and the nemesis injects faults
@@ -136,7 +136,7 @@ pub struct Scenario {
     /// The situations that the run must reach. If the run does not reach one of these situations, the verdict is
     /// unknown.
     #[serde(default)]
-    pub situations: Vec<Goal>,
+    pub situations: Vec<RequiredSituation>,
     /// Lower and upper bounds for measures of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<ScenarioBound>,
@@ -147,7 +147,7 @@ pub struct Scenario {
 /// The proof that a scenario can fail: a planted bug, a setting or a released system that breaks its `must_not`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Failure {
+pub struct ProofOfFailure {
     /// The options of `harness test` that make the run invalid, such as `--bug stale-read`.
     pub with: String,
     /// Further options that the failure needs. A run with only these options is not invalid.
@@ -161,7 +161,7 @@ pub struct Failure {
 /// `{ reach = "two-leaders", when = ["check-quorum"] }`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-pub enum Goal {
+pub enum RequiredSituation {
     /// The run must reach the situation, whatever the settings are.
     Always(String),
     /// The run must reach the situation only with some settings.
@@ -249,7 +249,7 @@ fn read(text: &str, name: &str, file_name: &str) -> Result<Scenario> {
         faults::find(&step.fault).map_err(|error| Error::usage(format!("{file_name}: {error}")))?;
     }
     for goal in &scenario.situations {
-        let (Goal::Always(name) | Goal::Under { reach: name, .. }) = goal;
+        let (RequiredSituation::Always(name) | RequiredSituation::Under { reach: name, .. }) = goal;
         names::find("situation", name, SITUATIONS.iter().copied(), |situation| situation.name)
             .map_err(|error| Error::usage(format!("{file_name}: {}", error.message)))?;
     }
@@ -262,7 +262,7 @@ fn read(text: &str, name: &str, file_name: &str) -> Result<Scenario> {
         };
         return Err(Error::usage(format!("{file_name}: {problem}")));
     }
-    if let Some(Failure { checker, .. }) = &scenario.fails {
+    if let Some(ProofOfFailure { checker, .. }) = &scenario.fails {
         names::find("checker", checker, CHECKERS.iter().copied(), |checker| checker.name())
             .map_err(|error| Error::usage(format!("{file_name}: {}", error.message)))?;
     }
@@ -308,8 +308,8 @@ impl Scenario {
         let mut reach: Vec<String> = Vec::new();
         for goal in &self.situations {
             let (name, when) = match goal {
-                Goal::Always(name) => (name, &[][..]),
-                Goal::Under { reach, when } => (reach, &when[..]),
+                RequiredSituation::Always(name) => (name, &[][..]),
+                RequiredSituation::Under { reach, when } => (reach, &when[..]),
             };
             if when.iter().all(|when| when.holds(settings)) && !reach.contains(name) {
                 reach.push(name.clone());
@@ -327,10 +327,10 @@ impl Scenario {
     /// Records the situations and bounds that depend on a setting which the description of the system does not state.
     pub(crate) fn leave_out_unstated(&self, settings: &Settings, left_out: &mut LeftOut) {
         let situations = self.situations.iter().filter_map(|goal| match goal {
-            Goal::Always(_) => None,
-            Goal::Under { reach, when } => Some((Kind::Situation, reach, when)),
+            RequiredSituation::Always(_) => None,
+            RequiredSituation::Under { reach, when } => Some((Omitted::Situation, reach, when)),
         });
-        let bounds = self.bounds.iter().map(|bound| (Kind::Bound, &bound.bound.measure, &bound.when));
+        let bounds = self.bounds.iter().map(|bound| (Omitted::Bound, &bound.bound.measure, &bound.when));
         for (kind, name, when) in situations.chain(bounds) {
             for (field, _) in
                 when.iter().map(|when| when.setting(settings)).filter(|(_, value)| value.is_none())

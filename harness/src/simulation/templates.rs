@@ -1,6 +1,6 @@
-//! Openings: the first steps of some dense schedules.
+//! Templates for the first steps of some dense schedules.
 //!
-//! Independent faults almost never hit a short-lived state, such as a snapshot transfer. An opening creates such a state
+//! Independent faults almost never hit a short-lived state, such as a snapshot transfer. A template creates such a state
 //! on three nodes, and then hits it with a random fault. Unlike a scenario, it requires nothing, and varies with the seed.
 
 use std::ops::RangeInclusive;
@@ -12,19 +12,19 @@ use super::dense::{Draft, after_event};
 use super::planner::pick;
 use crate::plan::RunConfig;
 
-/// One in this number of seeds has an opening.
-const SEEDS_PER_OPENING: u64 = 4;
+/// One in this number of seeds has a template.
+const SEEDS_PER_TEMPLATE: u64 = 4;
 
-pub(super) struct Opening {
+pub(super) struct Template {
     /// Operations per second.
     rate: u32,
     concurrency: u32,
     snapshot_entries: u64,
-    moves: &'static [Move],
+    steps: &'static [TemplateStep],
 }
 
 /// The choices for one step. Times are in tenths of the election timeout.
-struct Move {
+struct TemplateStep {
     at: RangeInclusive<u64>,
     lasts: RangeInclusive<u64>,
     /// Names of faults, each with the parameters that are not drawn.
@@ -39,8 +39,8 @@ const fn step(
     lasts: RangeInclusive<u64>,
     faults: &'static [&'static str],
     targets: &'static [&'static str],
-) -> Move {
-    Move { at, lasts, faults, targets, event: None }
+) -> TemplateStep {
+    TemplateStep { at, lasts, faults, targets, event: None }
 }
 
 const OUTAGES: &[&str] = &["partition", "partition", "kill", "power-loss", "pause"];
@@ -52,36 +52,36 @@ const CRASHES: &[&str] = &[
 ];
 const TRANSFER: &[&str] = &["transfer-leadership"];
 
-const OPENINGS: &[Opening] = &[
+const TEMPLATES: &[Template] = &[
     // A voter fails while the third node is a learner.
-    Opening {
+    Template {
         rate: 8,
         concurrency: 18,
         snapshot_entries: 20,
-        moves: &[
+        steps: &[
             step(1..=1, 80..=80, &["remove-member stay=learner"], &["follower"]),
             step(20..=30, 20..=45, OUTAGES, &["beside-step-1", "beside-step-1", "leader"]),
         ],
     },
     // A snapshot transfer is interrupted.
-    Opening {
+    Template {
         rate: 8,
         concurrency: 6,
         snapshot_entries: 3,
-        moves: &[
+        steps: &[
             step(1..=1, 40..=40, &["kill"], &["follower"]),
-            Move {
+            TemplateStep {
                 event: Some("snapshot_chunk"),
                 ..step(41..=41, 1..=25, OUTAGES, &["step-1", "step-1", "leader"])
             },
         ],
     },
     // An old leader crashes while its long tail is replaced, and later recovers once more.
-    Opening {
+    Template {
         rate: 20,
         concurrency: 48,
         snapshot_entries: 2,
-        moves: &[
+        steps: &[
             step(1..=1, 25..=45, &["partition-clients"], &["followers"]),
             step(2..=2, 45..=45, &["partition"], &["leader"]),
             step(46..=46, 15..=15, CRASHES, &["step-2"]),
@@ -89,96 +89,96 @@ const OPENINGS: &[Opening] = &[
         ],
     },
     // The leadership moves while a follower is slow or away.
-    Opening {
+    Template {
         rate: 8,
         concurrency: 9,
         snapshot_entries: 20,
-        moves: &[
+        steps: &[
             step(5..=5, 20..=40, &["delay delay_ms=900 direction=both", "partition", "pause"], &["follower"]),
             step(5..=12, 3..=3, TRANSFER, &["leader"]),
             step(12..=16, 3..=3, TRANSFER, &["leader"]),
         ],
     },
     // A leader is lost while replies to it are on their way.
-    Opening {
+    Template {
         rate: 16,
         concurrency: 18,
         snapshot_entries: 20,
-        moves: &[
+        steps: &[
             step(1..=1, 70..=70, &["delay delay_ms=200 direction=in", "slow-fsync"], &["leader"]),
             step(15..=15, 25..=45, &["pause", "pause", "kill", "power-loss"], &["step-1"]),
             step(16..=19, 20..=55, &["partition"], &["step-1"]),
         ],
     },
     // A change of the members cannot be committed.
-    Opening {
+    Template {
         rate: 5,
         concurrency: 6,
         snapshot_entries: 3,
-        moves: &[
+        steps: &[
             step(10..=10, 25..=45, &["partition", "partition-deaf"], &["leader"]),
             step(10..=12, 5..=50, &["remove-member"], &["follower", "leader"]),
             step(15..=60, 1..=20, OUTAGES, &["step-1", "one"]),
         ],
     },
     // The leader of two voters removes itself while it is cut off.
-    Opening {
+    Template {
         rate: 2,
         concurrency: 3,
         snapshot_entries: 20,
-        moves: &[
+        steps: &[
             step(1..=1, 70..=70, &["remove-member"], &["follower"]),
             step(15..=15, 5..=35, OUTAGES, &["beside-step-1"]),
             step(15..=18, 5..=40, &["remove-member"], &["leader"]),
         ],
     },
     // A follower restarts again and again while its log is far ahead of the commit index.
-    Opening {
+    Template {
         rate: 16,
         concurrency: 36,
         snapshot_entries: 4,
-        moves: &[
+        steps: &[
             step(1..=1, 70..=70, &["slow-fsync delay_ms=600"], &["leader+1"]),
             step(10..=10, 60..=60, &["restart-storm"], &["beside-step-1"]),
         ],
     },
     // A node loses power soon after it has recovered from an error of its disk.
-    Opening {
+    Template {
         rate: 8,
         concurrency: 6,
         snapshot_entries: 1000,
-        moves: &[
+        steps: &[
             step(10..=10, 10..=15, &["fsync-error", "disk-full", "crash-at nth=1"], &["one", "leader"]),
             step(26..=40, 1..=10, &["power-loss"], &["step-1", "all"]),
         ],
     },
     // A batch of several writes is torn.
-    Opening {
+    Template {
         rate: 12,
         concurrency: 24,
         snapshot_entries: 1000,
-        moves: &[
+        steps: &[
             step(1..=1, 40..=40, &["slow-fsync delay_ms=400"], &["all"]),
             step(15..=25, 15..=15, &["torn-write nth=1"], &["majority"]),
         ],
     },
     // A member is replaced by an empty node with the same id. This is safe only while no other fault is in force.
-    Opening {
+    Template {
         rate: 3,
         concurrency: 3,
         snapshot_entries: 1000,
-        moves: &[step(5..=20, 10..=20, &["wipe"], &["follower"])],
+        steps: &[step(5..=20, 10..=20, &["wipe"], &["follower"])],
     },
 ];
 
-impl Opening {
-    /// Returns the opening of a seed, if it has one.
+impl Template {
+    /// Returns the template of a seed, if it has one.
     pub(super) fn of(seed: u64) -> Option<&'static Self> {
-        seed.is_multiple_of(SEEDS_PER_OPENING)
-            .then(|| &OPENINGS[(seed / SEEDS_PER_OPENING) as usize % OPENINGS.len()])
+        seed.is_multiple_of(SEEDS_PER_TEMPLATE)
+            .then(|| &TEMPLATES[(seed / SEEDS_PER_TEMPLATE) as usize % TEMPLATES.len()])
     }
 
-    /// Sets the cluster and the load that the opening needs.
+    /// Sets the cluster and the load that the template needs.
     pub(super) fn prepare(&self, config: &mut RunConfig) {
         (config.nodes, config.rate, config.concurrency) = (3, self.rate, self.concurrency);
         config.settings.snapshot_entries = self.snapshot_entries;
@@ -187,9 +187,9 @@ impl Opening {
     }
 
     /// Adds the steps to a schedule, up to the first fault that the settings do not tolerate.
-    pub(super) fn play(&self, draft: &mut Draft<'_>, rng: &mut Pcg64Mcg) {
+    pub(super) fn add_steps(&self, draft: &mut Draft<'_>, rng: &mut Pcg64Mcg) {
         let election_ms = draft.plan.settings.election_ms;
-        for Move { at, lasts, faults, targets, event } in self.moves {
+        for TemplateStep { at, lasts, faults, targets, event } in self.steps {
             let [at_ms, duration_ms] =
                 [at, lasts].map(|tenths| rng.random_range(tenths.clone()) * election_ms / 10);
             let mut words = pick(faults, rng).split(' ');

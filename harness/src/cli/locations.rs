@@ -12,7 +12,7 @@ use crate::plan::Plan;
 use crate::results::run_dir::{Purpose, RunDir};
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Place {
+pub(super) struct Locations {
     /// Directory for results
     #[arg(long, default_value = "results", value_name = "DIR", value_parser = super::directory)]
     pub(super) results: PathBuf,
@@ -21,7 +21,7 @@ pub(super) struct Place {
     pub(super) tun: PathBuf,
 }
 
-impl Place {
+impl Locations {
     /// Enters the sandbox and creates the run directory, which also gets the log of the harness.
     pub(super) fn enter(
         &self,
