@@ -15,9 +15,6 @@ use crate::net::doctor;
 pub use crate::os::{DEFECT_HELP, Defect, MissingCapability, TrialError};
 use crate::os::{may_fork, proc};
 
-/// The result of testing a capability: how the machine provides it, or why it is missing.
-pub(crate) type Found = Result<String, MissingCapability>;
-
 /// A function that tests one capability. The argument is the result of the sandbox test.
 type Trial = fn(&doctor::Report) -> Result<String, TrialError>;
 
@@ -31,7 +28,7 @@ const TRIALS: &[(Needs, Trial)] =
 pub struct Capabilities {
     /// The result of the sandbox test, with one line per check.
     pub sandbox: doctor::Report,
-    found: Vec<(Needs, Found)>,
+    found: Vec<(Needs, Result<String, MissingCapability>)>,
 }
 
 impl Capabilities {
@@ -52,7 +49,7 @@ impl Capabilities {
     }
 
     /// Each capability with the result of its test.
-    pub fn all(&self) -> impl Iterator<Item = (Needs, &Found)> {
+    pub fn all(&self) -> impl Iterator<Item = (Needs, &Result<String, MissingCapability>)> {
         self.found.iter().map(|(needs, found)| (*needs, found))
     }
 

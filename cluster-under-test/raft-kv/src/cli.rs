@@ -34,12 +34,8 @@ const EXIT_DISK: u8 = 74;
 #[derive(Debug, Parser)]
 #[command(name = "raft-kv", version)]
 struct Cli {
-    /// This node's number
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    id: NodeId,
-    /// All nodes, including this one, with the addresses at which they listen for each other
-    #[arg(long, value_name = "N=ADDRESS,…", value_delimiter = ',', value_parser = parse_peer, required = true)]
-    peers: Vec<(NodeId, SocketAddr)>,
+    #[command(flatten)]
+    node: NodeArgs,
     /// The initial members of the cluster, if not all of --peers. Other nodes wait until they are added. Use the same
     /// value for all nodes
     #[arg(long, value_name = "N,…", value_delimiter = ',')]
@@ -48,15 +44,11 @@ struct Cli {
     /// has an effect only while the data directory is empty
     #[arg(long)]
     join: bool,
-    /// The address at which to listen for clients
-    #[arg(long, value_name = "ADDRESS")]
-    listen_client: SocketAddr,
+
     /// The directory for the log and the snapshots
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// File to which Raft events are written, one JSON line per event. Do not put it in the data directory
-    #[arg(long, value_name = "FILE")]
-    trace: Option<PathBuf>,
+
     /// File that lists the points at which this node crashes (see the documentation of `failpoint`)
     #[arg(long, value_name = "FILE", hide = true)]
     failpoints: Option<PathBuf>,
@@ -93,6 +85,23 @@ struct Cli {
     tuning: Tuning,
 }
 
+/// The options that nodes of raft-kv and Bully nodes share.
+#[derive(Debug, clap::Args)]
+pub(crate) struct NodeArgs {
+    /// This node's number
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) id: NodeId,
+    /// All nodes, including this one, with the addresses at which they listen for each other
+    #[arg(long, value_name = "N=ADDRESS,…", value_delimiter = ',', value_parser = parse_peer, required = true)]
+    pub(crate) peers: Vec<(NodeId, SocketAddr)>,
+    /// The address at which to listen for clients
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) listen_client: SocketAddr,
+    /// File to which events are written, one JSON line per event. Do not put it in the data directory
+    #[arg(long, value_name = "FILE")]
+    pub(crate) trace: Option<PathBuf>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Switch {
     On,
@@ -115,15 +124,7 @@ struct CliError {
 /// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has stopped. A
 /// panic of any thread ends the process.
 pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let cli = match Cli::try_parse_from(args) {
-        Ok(cli) => cli,
-        Err(error) => {
-            // Ignore a failure to print, for example to a closed terminal: the program has no other way to report an
-            // error.
-            let _ = error.print();
-            return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
-        }
-    };
+    let cli = Cli::parse_from(args);
     let settings = match settings(&cli) {
         Ok(settings) => settings,
         Err(cli_error) => return print_error(&cli_error, 2),
@@ -136,8 +137,8 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
         .with_ansi(false)
         .with_target(false)
         .init();
-    let paths = Paths { data_dir: cli.data_dir, trace: cli.trace, failpoints: cli.failpoints };
-    match run(settings, paths, cli.listen_client) {
+    let paths = Paths { data_dir: cli.data_dir, trace: cli.node.trace, failpoints: cli.failpoints };
+    match run(settings, paths, cli.node.listen_client) {
         Ok(()) => ExitCode::SUCCESS,
         Err((cli_error, status)) => print_error(&cli_error, status),
     }
@@ -233,61 +234,40 @@ fn help(error: &NodeError) -> (&'static str, u8) {
 }
 
 fn settings(cli: &Cli) -> Result<Settings, CliError> {
-    let cli_error = |what: String, help: &str| CliError { what, help: help.into() };
+    let require = |holds: bool, what: String, help: &str| {
+        holds.then_some(()).ok_or(CliError { what, help: help.into() })
+    };
+    let NodeArgs { id, .. } = cli.node;
     let mut peers = BTreeMap::new();
-    for (id, address) in &cli.peers {
-        if peers.values().any(|other| other == address) {
-            return Err(cli_error(
-                format!("--peers: {address} is listed twice"),
-                "give each node its own address",
-            ));
-        }
-        if peers.insert(*id, *address).is_some() {
-            return Err(cli_error(
-                format!("--peers: node {id} is listed twice"),
-                "give each node its own number",
-            ));
-        }
+    for (id, address) in &cli.node.peers {
+        let is_new = peers.values().all(|other| other != address);
+        require(is_new, format!("--peers: {address} is listed twice"), "give each node its own address")?;
+        let is_new = peers.insert(*id, *address).is_none();
+        require(is_new, format!("--peers: node {id} is listed twice"), "give each node its own number")?;
     }
-    if !peers.contains_key(&cli.id) {
-        let what = format!("--id {}: no such node in --peers", cli.id);
-        return Err(cli_error(what, "list all nodes in --peers, including this one"));
-    }
-    if let Some(unknown) = cli.founders.iter().find(|founder| !peers.contains_key(founder)) {
-        let what = format!("--founders: there is no node {unknown} in --peers");
-        return Err(cli_error(what, "add it to --peers, with its address"));
+    let what = format!("--id {id}: no such node in --peers");
+    require(peers.contains_key(&id), what, "list all nodes in --peers, including this one")?;
+    for founder in &cli.founders {
+        let what = format!("--founders: there is no node {founder} in --peers");
+        require(peers.contains_key(founder), what, "add it to --peers, with its address")?;
     }
     let founders: BTreeSet<NodeId> = match cli.founders.as_slice() {
         [] => peers.keys().copied().collect(),
         founders => founders.iter().copied().collect(),
     };
-    let tick_ms = TICK.subsec_millis();
-    if cli.heartbeat_ms < tick_ms {
-        let what = format!("--heartbeat-ms {}: shorter than a tick of {tick_ms} ms", cli.heartbeat_ms);
-        return Err(cli_error(what, "choose 10 or more"));
+    let (tick_ms, Cli { heartbeat_ms, election_ms, lease_margin, .. }) = (TICK.subsec_millis(), cli);
+    let what = format!("--heartbeat-ms {heartbeat_ms}: shorter than a tick of {tick_ms} ms");
+    require(*heartbeat_ms >= tick_ms, what, "choose 10 or more")?;
+    let what = format!("--election-ms {election_ms}: less than two heartbeats of {heartbeat_ms} ms");
+    let help = "otherwise one lost heartbeat starts an election; ten heartbeats are usual";
+    require(election_ms / 2 >= *heartbeat_ms, what, help)?;
+    let lease_margin = (cli.reads == Reads::Lease).then_some(*lease_margin);
+    if let Some(margin) = lease_margin {
+        let what = "--reads lease: leases need CheckQuorum, which prevents votes against a working leader";
+        require(cli.check_quorum == Switch::On, what.into(), "leave --check-quorum on")?;
+        let what = format!("--lease-margin {margin}: not a valid fraction");
+        require(margin > 0.0 && margin <= 1.0, what, "choose a value above 0 and up to 1")?;
     }
-    if cli.election_ms / 2 < cli.heartbeat_ms {
-        let what =
-            format!("--election-ms {}: less than two heartbeats of {} ms", cli.election_ms, cli.heartbeat_ms);
-        return Err(cli_error(
-            what,
-            "otherwise one lost heartbeat starts an election; ten heartbeats are usual",
-        ));
-    }
-    let lease_margin = match cli.reads {
-        Reads::ReadIndex => None,
-        Reads::Lease if cli.check_quorum == Switch::Off => {
-            let what =
-                "--reads lease: leases need CheckQuorum, which prevents votes against a working leader"
-                    .into();
-            return Err(cli_error(what, "leave --check-quorum on"));
-        }
-        Reads::Lease if !(cli.lease_margin > 0.0 && cli.lease_margin <= 1.0) => {
-            let what = format!("--lease-margin {}: not a valid fraction", cli.lease_margin);
-            return Err(cli_error(what, "choose a value above 0 and up to 1"));
-        }
-        Reads::Lease => Some(cli.lease_margin),
-    };
     Ok(Settings {
         joins: cli.join,
         pre_vote: cli.pre_vote == Switch::On,
@@ -299,7 +279,7 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
         seed: cli.seed,
         tuning: cli.tuning,
         bug: cli.bug.as_deref().map(find_bug).transpose()?,
-        membership: Membership { id: cli.id, cluster: cluster_id(&peers, &founders), peers, founders },
+        membership: Membership { id, cluster: cluster_id(&peers, &founders), peers, founders },
     })
 }
 
@@ -329,7 +309,7 @@ fn find_bug(name: &str) -> Result<&'static Bug, CliError> {
     })
 }
 
-pub(crate) fn parse_peer(text: &str) -> Result<(NodeId, SocketAddr), String> {
+fn parse_peer(text: &str) -> Result<(NodeId, SocketAddr), String> {
     let (id, address) = text.split_once('=').ok_or("expected N=ADDRESS, such as 1=10.0.0.1:2380")?;
     let id: NodeId = id.parse().map_err(|error| format!("node id {id:?}: {error}"))?;
     if id == 0 {

@@ -116,7 +116,6 @@ pub const USUAL: &[&Failpoint] =
     &[BEFORE_APPEND_SYNC, AFTER_APPEND_SYNC, BEFORE_APPEND_REPLY, BEFORE_APPLY, BEFORE_CLIENT_REPLY];
 
 /// Returns the failpoint with this name.
-#[must_use]
 pub fn find(name: &str) -> Option<&'static Failpoint> {
     FAILPOINTS.iter().copied().find(|point| point.name == name)
 }
@@ -157,7 +156,6 @@ struct Armed {
 impl Failpoints {
     /// Arms the failpoints that the file at `path` lists. `trace` is a separate handle of the trace file, because the
     /// thread that reaches a failpoint may not own the node's main handle.
-    #[must_use]
     pub fn watch(path: &Path, trace: TraceWriter) -> Self {
         let failpoints = Self::new(Some(path.to_owned()), trace);
         failpoints.refresh();
@@ -165,7 +163,6 @@ impl Failpoints {
     }
 
     /// Returns failpoints for a simulated node. An armed failpoint unwinds with [`Crashed`] and does not end the process.
-    #[must_use]
     pub fn unwinding() -> Self {
         Self::new(None, TraceWriter::none(0))
     }

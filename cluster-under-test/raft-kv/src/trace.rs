@@ -18,7 +18,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::raft::NodeId;
 use crate::raft::events::node_name;
@@ -28,12 +28,12 @@ pub use crate::raft::events::{Digest, MemberIds, PreVoteAnswer, SnapshotOrigin, 
 pub const FORMAT: u32 = 1;
 
 /// A line of the trace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Line {
     /// The version of the format, [`FORMAT`].
     pub format: u32,
     /// The node that recorded the event.
-    #[serde(with = "node_name")]
+    #[serde(serialize_with = "node_name")]
     pub node: NodeId,
     /// The time in nanoseconds of `CLOCK_MONOTONIC`.
     pub at: u64,
@@ -63,7 +63,6 @@ impl TraceWriter {
     }
 
     /// Returns a writer that discards all events.
-    #[must_use]
     pub fn none(node: NodeId) -> Self {
         Self { node, file: None, lines: Vec::new() }
     }
@@ -108,7 +107,6 @@ fn end_of_last_line(file: &mut File) -> io::Result<u64> {
 
 /// Reads `CLOCK_MONOTONIC` in nanoseconds with the raw system call. Libraries use `clock_gettime` of the vDSO, which
 /// the harness can replace to skew a node's clock. The timestamps of the trace must not be skewed.
-#[must_use]
 pub fn monotonic_ns() -> u64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a valid, writable timespec for the whole call, and the kernel writes nothing else.
@@ -141,16 +139,16 @@ mod tests {
         let line = Line { format: FORMAT, node: 1, at: 5, event: TraceEvent::Vote { term: 2, candidate: 3 } };
         let text = serde_json::to_string(&line).unwrap();
         assert_eq!(text, r#"{"format":1,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#);
-        assert_eq!(serde_json::from_str::<Line>(&text).unwrap(), line);
+
         assert_eq!(serde_json::to_string(&Digest(0xab)).unwrap(), r#""00000000000000ab""#);
     }
 
     #[test]
-    fn every_vote_at_boot_is_read_back() {
-        for vote in [None, Some(2)] {
+    fn the_vote_at_boot_is_a_name_or_null() {
+        for (vote, written) in [(None, r#""vote":null"#), (Some(2), r#""vote":"n2""#)] {
             let line = Line { format: FORMAT, node: 1, at: 5, event: boot(vote) };
             let text = serde_json::to_string(&line).unwrap();
-            assert_eq!(serde_json::from_str::<Line>(&text).unwrap(), line, "{text}");
+            assert!(text.contains(written), "{text}");
         }
     }
 

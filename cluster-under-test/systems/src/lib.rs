@@ -33,8 +33,8 @@ pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
-pub use protocol::http::RequestError;
-pub use protocol::{Client, ClientOptions, Guard, Lease, SESSION};
+
+pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, RequestError, SESSION};
 pub use system::{
     AskSettings, AskStates, Backups, Change, ClientEndpoint, Compaction, Facts, Members, Points, Removed,
     System, VersionOf,

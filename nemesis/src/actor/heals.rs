@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use checkers::history::Source;
+use checkers::history::{FaultPhase, Source};
 
 use super::injector::{Ended, Injector, TaskState};
-use super::record::{FaultAction, waited_for};
+use super::record::{FaultRecord, waited_for};
 use super::{Heal, Injection, Nemesis, NemesisError, TRIGGER_POLL, Work};
 use crate::faults::{FaultError, heal};
 use crate::schedule::trigger::View;
@@ -94,9 +94,9 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         if let (Ok(receipt), Some(reason)) = (&mut result, heal.reason) {
             receipt.evidence.insert(0, Source::Until.saw(reason));
         }
-        let action =
-            FaultAction::heal(Some(injection.index), injection.fault.name, &injection.nodes, heal.began);
-        let error = self.records.add(action, result, None);
+        let record =
+            FaultRecord::new(FaultPhase::Heal, Some(injection.index), injection.fault.name, &injection.nodes);
+        let error = self.records.add(record, heal.began, result, None);
         let signals = self.injector.signals();
         self.progress[injection.index] = Progress::Healed(injection.nodes, Box::new(signals));
         match error.filter(FaultError::is_fatal) {
@@ -130,7 +130,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let (began, removed) = (self.pace.now(), std::mem::take(&mut self.removed));
         let state = self.injector.heal_everything(removed);
         let (healed, _) = self.finish(state, true);
-        match self.records.add(FaultAction::heal(None, heal::FINAL_HEAL, &nodes, began), healed, None) {
+        let record = FaultRecord::new(FaultPhase::Heal, None, heal::FINAL_HEAL, &nodes);
+        match self.records.add(record, began, healed, None) {
             Some(source) => Err(NemesisError::Heal { fault: heal::FINAL_HEAL, source }),
             None => Ok(()),
         }

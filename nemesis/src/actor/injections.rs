@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome, Source};
+use checkers::history::{FaultPhase, NodeId, Outcome, Source};
 
 use super::injector::{Changes, Ended, Injector, TaskState};
-use super::record::{FaultAction, delayed_by, skipped};
+use super::record::{FaultRecord, delayed_by, skipped};
 use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, Work};
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs};
@@ -121,8 +121,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let began = active.began().unwrap_or(attempt.began);
         let effect = active.effect();
         self.removed.extend(&effect.removed);
-        let action = FaultAction::inject(index, fault.name, &injection.nodes, began, effect);
-        let error = self.records.add(action, result, Some(step));
+        let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, &injection.nodes);
+        let error = self.records.add(FaultRecord { effect, ..record }, began, result, Some(step));
         self.progress[index] = Progress::Skipped;
         if !is_skipped || !active.is_empty() {
             self.progress[index] = Progress::InForce(injection.nodes.clone());

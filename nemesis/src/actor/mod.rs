@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Receipt};
+use checkers::history::{FaultPhase, NodeId, Receipt};
 
 use crate::cluster::{Cluster, Signals};
 use crate::faults::{Fault, FaultError, Params};
@@ -30,7 +30,7 @@ use crate::schedule::{Schedule, ScheduleError, Step};
 use crate::target::roles::Assigned;
 use crate::target::{Progress, Roles};
 use pace::RealTime;
-use record::{FaultAction, Records, skipped, waited_for};
+use record::{Records, skipped, waited_for};
 use task::TaskRunner;
 
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
@@ -490,8 +490,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
 
     fn skip(&mut self, index: usize, nodes: &[NodeId], receipt: Receipt) {
         let (step, fault) = self.steps[index];
-        let action = FaultAction::inject(index, fault.name, nodes, self.pace.now(), FaultEffect::default());
+        let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, nodes);
         // `add` returns an error only if the given result is an error.
-        let _none = self.records.add(action, Ok(receipt), Some(step));
+        let _none = self.records.add(record, self.pace.now(), Ok(receipt), Some(step));
     }
 }

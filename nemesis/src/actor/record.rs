@@ -33,44 +33,18 @@ pub struct FaultRecord {
 }
 
 impl FaultRecord {
+    /// Returns the record of an injection or a heal that has no result yet.
+    pub(crate) fn new(phase: FaultPhase, injection: Option<usize>, fault: &str, nodes: &[NodeId]) -> Self {
+        let receipt = Receipt { outcome: Outcome::Indeterminate, evidence: Vec::new() };
+        let (fault, nodes, effect) = (fault.to_owned(), nodes.to_vec(), FaultEffect::default());
+        Self { injection, fault, phase, nodes, receipt, took: Duration::ZERO, effect }
+    }
+
     /// The event of the history for a record that is complete at this time.
     pub fn into_event(self, time: Time) -> Event {
         let Self { injection, fault, phase, nodes, receipt, took, effect } = self;
         let began = time.saturating_sub(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
         Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect: Box::new(effect) }
-    }
-}
-
-/// An injection or a heal, without its receipt.
-pub(crate) struct FaultAction<'a> {
-    /// The index of the step in the schedule.
-    injection: Option<usize>,
-    fault: &'a str,
-    phase: FaultPhase,
-    nodes: &'a [NodeId],
-    /// When the fault began to act, or when the heal began.
-    began: Duration,
-    effect: FaultEffect,
-}
-
-impl<'a> FaultAction<'a> {
-    pub(crate) fn inject(
-        injection: usize,
-        fault: &'a str,
-        nodes: &'a [NodeId],
-        began: Duration,
-        effect: FaultEffect,
-    ) -> Self {
-        Self { injection: Some(injection), fault, phase: FaultPhase::Inject, nodes, began, effect }
-    }
-
-    pub(crate) fn heal(
-        injection: Option<usize>,
-        fault: &'a str,
-        nodes: &'a [NodeId],
-        began: Duration,
-    ) -> Self {
-        Self { injection, fault, phase: FaultPhase::Heal, nodes, began, effect: FaultEffect::default() }
     }
 }
 
@@ -85,21 +59,17 @@ impl Records<'_> {
     /// heal may have been partly executed. Returns the error in `result`, if there is one.
     pub(crate) fn add(
         &mut self,
-        action: FaultAction<'_>,
+        mut record: FaultRecord,
+        began: Duration,
         result: Result<Receipt, FaultError>,
         step: Option<&Step>,
     ) -> Option<FaultError> {
-        let FaultAction { injection, fault, phase, nodes, began, effect } = action;
-        let (mut receipt, error) = match result {
-            Ok(receipt) => (receipt, None),
-            Err(error) => {
-                let evidence = vec![Source::Error.saw(error.to_string())];
-                (Receipt { outcome: Outcome::Indeterminate, evidence }, Some(error))
-            }
-        };
+        let (receipt, nodes) = (&mut record.receipt, &record.nodes);
+        let error = result.map(|result| *receipt = result).err();
+        receipt.evidence.extend(error.as_ref().map(|error| Source::Error.saw(error.to_string())));
         let is_observed =
             receipt.evidence.iter().any(|seen| !matches!(seen.source, Source::Params | Source::Trigger));
-        if phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
+        if record.phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
@@ -107,9 +77,7 @@ impl Records<'_> {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
             receipt.evidence.insert(0, Source::Target.saw(seen).of(&step.target));
         }
-        let took = self.pace.now().saturating_sub(began);
-        let (fault, nodes) = (fault.to_owned(), nodes.to_vec());
-        (self.write)(FaultRecord { injection, fault, phase, nodes, receipt, took, effect });
+        (self.write)(FaultRecord { took: self.pace.now().saturating_sub(began), ..record });
         error
     }
 }

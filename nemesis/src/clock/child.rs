@@ -6,7 +6,7 @@
 
 use std::io;
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -104,7 +104,7 @@ impl Child {
     pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
         match &mut self.reaper {
             Reaper::Direct(child) => child.try_wait(),
-            Reaper::Tracer { exit_status, .. } => Ok(exit_status.get()),
+            Reaper::Tracer { exit_status, .. } => Ok(exit_status.get().copied()),
         }
     }
 
@@ -119,7 +119,7 @@ impl Child {
         self.stdin.take();
         match &mut self.reaper {
             Reaper::Direct(child) => child.wait(),
-            Reaper::Tracer { exit_status, .. } => Ok(exit_status.wait()),
+            Reaper::Tracer { exit_status, .. } => Ok(*exit_status.wait()),
         }
     }
 
@@ -172,30 +172,7 @@ impl Nudger {
 }
 
 /// The exit status of a process, shared between the tracer and the threads that wait for the status.
-#[derive(Debug, Default)]
-pub(super) struct SharedExitStatus {
-    status: Mutex<Option<ExitStatus>>,
-    changed: Condvar,
-}
-
-impl SharedExitStatus {
-    fn get(&self) -> Option<ExitStatus> {
-        *self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn wait(&self) -> ExitStatus {
-        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
-        let status = self.changed.wait_while(status, |status| status.is_none());
-        status.unwrap_or_else(PoisonError::into_inner).expect("the wait ends when it is set")
-    }
-
-    /// Sets the exit status. Only the first call has an effect.
-    #[cfg(target_arch = "x86_64")]
-    pub(super) fn set(&self, status: ExitStatus) {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(status);
-        self.changed.notify_all();
-    }
-}
+pub(super) type SharedExitStatus = OnceLock<ExitStatus>;
 
 pub(super) fn pid_of(child: &std::process::Child) -> Pid {
     Pid::from_raw(child.id().cast_signed())

@@ -36,27 +36,16 @@ const WAIT: Duration = Duration::from_millis(400);
 /// The maximum number of waits in a self-test. On a busy machine a wait may end late, but rarely in every attempt.
 const ATTEMPTS: usize = 3;
 
-/// The output of a successful self-test.
-const SUCCESS: &str = "works";
-/// The exit status of a self-test that has shown a defect of the harness.
-const DEFECT_STATUS: u8 = 3;
-
 /// Runs the probe, which responds to requests until the standard input ends. Alternatively, runs the self-test that
 /// [`test()`] requests.
 pub fn main() -> ExitCode {
     if let Some(argument) = std::env::args().nth(2) {
-        let result = match argument.as_str() {
-            "reads" => self_test(Level::Reads),
-            "waits" => self_test(Level::Waits),
-            _ => Err(io::Error::other("unknown self-test")),
-        };
-        let is_defect = result
-            .as_ref()
-            .err()
-            .and_then(io::Error::get_ref)
-            .is_some_and(<dyn std::error::Error + Send + Sync>::is::<Defect>);
-        println!("{}", result.map_or_else(|error| error.to_string(), |()| SUCCESS.to_owned()));
-        return ExitCode::from(if is_defect { DEFECT_STATUS } else { 0 });
+        let level = if argument == "waits" { Level::Waits } else { Level::Reads };
+        let result = self_test(level).map_err(|error| {
+            error.downcast().map_or_else(|error| missing(level, &error), TrialError::Defect)
+        });
+        let result = postcard::to_stdvec(&result).expect("a result encodes into memory");
+        return ExitCode::from(u8::from(io::stdout().write_all(&result).is_err()));
     }
     match respond(io::stdin().lock(), io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -228,29 +217,20 @@ impl ClockReading {
 /// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
 pub fn test(level: Level) -> Result<(), TrialError> {
     if !cfg!(target_arch = "x86_64") {
-        return Err(MissingCapability::new(
-            &UNSUPPORTED,
-            "use an x86-64 machine, or run without clock faults",
-        )
-        .into());
+        let help = "use an x86-64 machine, or run without clock faults";
+        return Err(MissingCapability::new(&UNSUPPORTED, help).into());
     }
+    let mut command = Probe::command();
+    command.arg(if level == Level::Waits { "waits" } else { "reads" });
+    let output = command.stdin(Stdio::null()).output().map_err(|error| missing(level, &error))?;
+    let no_result = format!("the self-test ended without a result: {}", output.status);
+    postcard::from_bytes(&output.stdout).map_err(|_| missing(level, &no_result))?
+}
+
+fn missing(level: Level, what: &dyn std::fmt::Display) -> TrialError {
     let help = "clock faults need ptrace of child processes and a seccomp filter; a container may forbid either, and \
                 kernel.yama.ptrace_scope must be below 3";
-    let missing = |what: &str| {
-        TrialError::from(MissingCapability::new(&format!("failed to skew {level}: {what}"), help))
-    };
-    let mut command = Probe::command();
-    command.arg(match level {
-        Level::Reads => "reads",
-        Level::Waits => "waits",
-    });
-    let output = command.stdin(Stdio::null()).output().map_err(|error| missing(&error.to_string()))?;
-    match String::from_utf8_lossy(&output.stdout).trim() {
-        SUCCESS => Ok(()),
-        "" => Err(missing(&format!("the self-test ended without output: {}", output.status))),
-        what if output.status.code() == Some(DEFECT_STATUS.into()) => Err(Defect(what.to_owned()).into()),
-        what => Err(missing(what)),
-    }
+    MissingCapability::new(&format!("failed to skew {level}: {what}"), help).into()
 }
 
 fn self_test(level: Level) -> io::Result<()> {

@@ -64,6 +64,7 @@ pub(super) struct Journal {
     files: BTreeMap<Arc<str>, Counts>,
     /// The counts of all files that have no counts of their own, summed up.
     others: Counts,
+    total: Counts,
     recent: VecDeque<Entry>,
 }
 
@@ -73,6 +74,7 @@ impl Journal {
             began: Instant::now(),
             files: BTreeMap::new(),
             others: Counts::default(),
+            total: Counts::default(),
             recent: VecDeque::new(),
         }
     }
@@ -89,6 +91,7 @@ impl Journal {
             self.files.insert(Arc::clone(path), Counts::default());
         }
         self.files.get_mut(path).unwrap_or(&mut self.others).add(operation, bytes, result);
+        self.total.add(operation, bytes, result);
         if self.recent.len() == RECENT_MAX {
             self.recent.pop_front();
         }
@@ -97,14 +100,7 @@ impl Journal {
     }
 
     pub(super) fn total(&self) -> Counts {
-        self.files.values().fold(self.others, |sum, counts| Counts {
-            writes: sum.writes + counts.writes,
-            written_bytes: sum.written_bytes + counts.written_bytes,
-            syncs: sum.syncs + counts.syncs,
-            failed: sum.failed + counts.failed,
-            dropped_pages: sum.dropped_pages + counts.dropped_pages,
-            delayed: sum.delayed + counts.delayed,
-        })
+        self.total
     }
 
     /// The journal as human-readable text: a line for each file, followed by the latest operations.

@@ -4,20 +4,14 @@
 //! The test uses the same code as a run, in a child process with its own mount namespace. The child process has a time
 //! limit. If the FUSE server does not work, the mount blocks every process that accesses the disk.
 
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::{Read, Write};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, fork, geteuid, mkdtemp, pipe2};
+use nix::unistd::{geteuid, mkdtemp};
 
 use super::mount::Disk;
 use super::rules::Pattern;
@@ -25,12 +19,10 @@ use super::state::DATA;
 use super::{FaultyDisk, Mode, Unsynced, probe};
 use crate::Rng;
 use crate::net::become_root_of;
-use crate::os::{Defect, MissingCapability, TrialError, may_fork};
+use crate::os::{Defect, MissingCapability, TrialError, in_child, may_fork};
 
 /// The path of the FUSE device.
 pub const DEVICE: &str = "/dev/fuse";
-/// The time limit for the test, in milliseconds. Even on a busy machine, the test ends within this limit.
-const LIMIT_MS: u16 = 20_000;
 const CAPACITY_BYTES: u64 = 1 << 20;
 
 /// Runs the complete test of the faulty disk. This function forks, so call it before the process starts a thread.
@@ -45,54 +37,12 @@ pub fn self_test() -> Result<(), TrialError> {
     let outcome = in_child(|| try_in_own_namespace(&directory));
     // The kernel removed the mount when the child process ended.
     let _ = fs::remove_dir(&directory);
-    outcome
+    let outcome = outcome.map_err(|error| missing(format!("failed to test the disk: {error}")))?;
+    outcome.ok_or_else(|| Defect("the test of the disk ended without a result".to_owned()))?
 }
 
 fn missing(what: impl Into<String>) -> TrialError {
     MissingCapability { reason: what.into(), help: "run without disk faults".to_owned() }.into()
-}
-
-fn in_child(work: impl FnOnce() -> Result<(), TrialError>) -> Result<(), TrialError> {
-    let failed = |errno: Errno| missing(format!("failed to fork: {errno}"));
-    let (from_child, to_parent) = pipe2(OFlag::O_CLOEXEC).map_err(failed)?;
-    // SAFETY: the process has only one thread, so the child may run any code.
-    match unsafe { fork() }.map_err(failed)? {
-        ForkResult::Child => {
-            drop(from_child);
-            let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-            let report = match outcome {
-                Ok(Ok(())) => "works".to_owned(),
-                Ok(Err(TrialError::Missing(MissingCapability { reason, help }))) => {
-                    format!("missing\n{reason}\n{help}")
-                }
-                Ok(Err(TrialError::Defect(defect))) => format!("defect\n{defect}"),
-                Err(_) => "defect\nthe test of the disk panicked".to_owned(),
-            };
-            let _ = File::from(to_parent).write_all(report.as_bytes());
-            // SAFETY: `_exit` ends the child without running the exit handlers of the parent.
-            unsafe { libc::_exit(0) }
-        }
-        ForkResult::Parent { child } => {
-            drop(to_parent);
-            let mut fds = [PollFd::new(from_child.as_fd(), PollFlags::POLLIN)];
-            let answered = poll(&mut fds, PollTimeout::from(LIMIT_MS)).is_ok_and(|ready| ready > 0);
-            let mut report = String::new();
-            if answered {
-                let _ = File::from(from_child).read_to_string(&mut report);
-            }
-            // When the child is killed, its FUSE connection is closed, and all requests that wait for this connection
-            // end.
-            let _ = kill(child, Signal::SIGKILL);
-            let _ = waitpid(child, None);
-            match report.splitn(3, '\n').collect::<Vec<_>>()[..] {
-                ["works"] => Ok(()),
-                ["missing", reason, help] => Err(MissingCapability::new(&reason, help).into()),
-                ["defect", what] => Err(Defect(what.to_owned()).into()),
-                _ if answered => Err(Defect("the test of the disk ended without a result".to_owned()).into()),
-                _ => Err(missing("the disk did not respond in time")),
-            }
-        }
-    }
 }
 
 fn try_in_own_namespace(at: &Path) -> Result<(), TrialError> {

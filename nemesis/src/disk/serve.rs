@@ -14,18 +14,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
-use nix::errno;
+use nix::errno::Errno;
 use nix::unistd::{Gid, Uid, getegid, geteuid};
 
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
 use super::delay::End;
 use super::journal::OperationResult;
 use super::rules::{Action, Operation};
-use super::state::{Admission, Shared, State};
+use super::state::{NotExecuted, Shared, State};
 use super::tree::{Inode, InodeType, Kind, Tree};
 
 const NO_CACHING: Duration = Duration::ZERO;
@@ -69,52 +69,46 @@ impl Server {
 
     /// Returns the attributes of an inode for a reply. Also increments the reference count of the inode, because the
     /// kernel gets a reference with this reply.
-    fn entry(&self, tree: &mut Tree, number: u64) -> Result<FileAttr, errno::Errno> {
-        let inode = tree.inodes.get_mut(&number).ok_or(errno::Errno::ENOENT)?;
+    fn entry(&self, tree: &mut Tree, number: u64) -> Result<FileAttr, Errno> {
+        let inode = tree.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
         inode.lookups += 1;
         Ok(self.attributes(number, inode))
     }
 
-    /// Executes an operation that changes the disk, if the rules permit it.
-    fn change<T>(
+    /// Executes a request with the locked state, and passes its result to `answer`.
+    fn handle<T>(
         &self,
-        state: &mut State,
-        operation: Operation,
-        path: &Arc<str>,
-        range: (u64, u64),
-        work: impl FnOnce(&mut Tree) -> Result<T, errno::Errno>,
-    ) -> Outcome<T> {
-        let admission = self.shared.admit(state, operation, path);
-        execute(admission, state, operation, path, range, work)
+        answer: impl FnOnce(Result<T, Errno>) + Send + 'static,
+        work: impl FnOnce(&mut State) -> Result<T, NotExecuted>,
+    ) {
+        let mut state = self.shared.lock();
+        let result = work(&mut state);
+        state.answer(result, answer);
     }
 
-    /// Changes the names in a directory: creates, removes or renames an entry.
+    /// Changes the names in a directory, if the rules permit it: creates, removes or renames an entry.
     fn change_name<T>(
         &self,
         operation: Operation,
-        parent: INodeNo,
-        name: &OsStr,
-        work: impl FnOnce(&mut Tree) -> Result<T, errno::Errno>,
+        (parent, name): (INodeNo, &OsStr),
+        work: impl FnOnce(&mut Tree) -> Result<T, Errno>,
         answer: impl FnOnce(Result<T, Errno>) + Send + 'static,
     ) {
-        let mut state = self.shared.lock();
-        let outcome = match state.tree.path_in(parent.0, name) {
-            Ok(path) => self.change(&mut state, operation, &path, (0, 0), work),
-            Err(errno) => Outcome::Failed(errno),
-        };
-        outcome.answer(&mut state, answer);
+        self.handle(answer, |state| {
+            let path = state.tree.path_in(parent.0, name)?;
+            self.shared.admit(state, operation, &path)?;
+            Ok(execute(state, operation, &path, (0, 0), work)?)
+        });
     }
 
     fn sync(&self, operation: Operation, number: INodeNo, reply: ReplyEmpty) {
-        let mut state = self.shared.lock();
-        let path = match state.tree.get(number.0) {
-            Ok(inode) => Arc::clone(&inode.path),
-            Err(errno) => return reply.error(to_fuse(errno)),
+        let (mut state, answer) = (self.shared.lock(), empty(reply));
+        let Ok(path) = state.tree.get(number.0).map(|inode| Arc::clone(&inode.path)) else {
+            return answer(Err(Errno::ENOENT));
         };
         let action = match self.shared.admit(&mut state, operation, &path) {
-            Admission::Held => return state.hold(move |errno| reply.error(to_fuse(errno))),
-            Admission::Fail(errno) => return reply.error(to_fuse(errno)),
-            Admission::Proceed(action) => action,
+            Ok(action) => action,
+            Err(refusal) => return state.answer(Err(refusal), answer),
         };
         match action {
             Some(Action::Delay(time)) => {
@@ -122,12 +116,12 @@ impl Server {
                 // The state is still locked, so the rule cannot be disarmed before this delay is in the queue. So
                 // disarming the rule can also end this delay.
                 self.shared.delays.run_at(Instant::now() + time, move |end| match end {
-                    End::Abandoned => reply.error(Errno::EIO),
+                    End::Abandoned => answer(Err(Errno::EIO)),
                     End::Due => {
                         let mut state = shared.lock();
                         let done = sync(&mut state.tree, operation, number.0);
                         state.journal.record(operation, &path, 0, 0, OperationResult::Delayed);
-                        answer_empty(done, reply);
+                        answer(done);
                     }
                 });
             }
@@ -135,93 +129,63 @@ impl Server {
                 // If the sync is for a directory, no pages are dropped, and the names in the directory stay unsynced.
                 let dropped = state.tree.forget_dirty(number.0).unwrap_or(0) as u64;
                 state.journal.record(operation, &path, 0, dropped, OperationResult::Failed);
-                reply.error(to_fuse(errno));
+                answer(Err(errno));
             }
             Some(Action::Lie) => {
                 let dropped = state.tree.forget_dirty(number.0).unwrap_or(0);
                 state.journal.record(operation, &path, 0, 0, OperationResult::Lied(dropped));
-                reply.ok();
+                answer(Ok(()));
             }
             None | Some(Action::Fail(_) | Action::Freeze) => {
-                let done = sync(&mut state.tree, operation, number.0);
-                let result = if done.is_ok() { OperationResult::Done } else { OperationResult::Refused };
-                state.journal.record(operation, &path, 0, 0, result);
-                answer_empty(done, reply);
+                answer(execute(&mut state, operation, &path, (0, 0), |tree| sync(tree, operation, number.0)));
             }
         }
     }
 }
 
-/// Executes an operation if it was admitted, and records it in the journal.
+/// Executes an operation that was admitted, and records it in the journal.
 fn execute<T>(
-    admission: Admission,
     state: &mut State,
     operation: Operation,
     path: &Arc<str>,
     (offset, bytes): (u64, u64),
-    work: impl FnOnce(&mut Tree) -> Result<T, errno::Errno>,
-) -> Outcome<T> {
-    match admission {
-        Admission::Held => Outcome::Held,
-        Admission::Fail(errno) => Outcome::Failed(errno),
-        Admission::Proceed(_) => {
-            let done = work(&mut state.tree);
-            let result = if done.is_ok() { OperationResult::Done } else { OperationResult::Refused };
-            state.journal.record(operation, path, offset, bytes, result);
-            done.map_or_else(Outcome::Failed, Outcome::Done)
-        }
-    }
+    work: impl FnOnce(&mut Tree) -> Result<T, Errno>,
+) -> Result<T, Errno> {
+    let done = work(&mut state.tree);
+    let result = if done.is_ok() { OperationResult::Done } else { OperationResult::Refused };
+    state.journal.record(operation, path, offset, bytes, result);
+    done
 }
 
-enum Outcome<T> {
-    Done(T),
-    Failed(errno::Errno),
-    Held,
-}
-
-impl<T> Outcome<T> {
-    fn answer(self, state: &mut State, answer: impl FnOnce(Result<T, Errno>) + Send + 'static) {
-        match self {
-            Self::Done(value) => answer(Ok(value)),
-            Self::Failed(errno) => answer(Err(to_fuse(errno))),
-            Self::Held => state.hold(move |errno| answer(Err(to_fuse(errno)))),
-        }
-    }
-}
-
-fn sync(tree: &mut Tree, operation: Operation, number: u64) -> Result<(), errno::Errno> {
+fn sync(tree: &mut Tree, operation: Operation, number: u64) -> Result<(), Errno> {
     match operation {
         Operation::FsyncDirectory => tree.sync_directory(number),
         _ => tree.sync(number),
     }
 }
 
-fn to_fuse(errno: errno::Errno) -> Errno {
-    Errno::from_i32(errno as i32)
-}
-
-fn answer_empty(result: Result<(), errno::Errno>, reply: ReplyEmpty) {
-    empty(reply)(result.map_err(to_fuse));
+fn to_fuse(errno: Errno) -> fuser::Errno {
+    fuser::Errno::from_i32(errno as i32)
 }
 
 fn empty(reply: ReplyEmpty) -> impl FnOnce(Result<(), Errno>) + Send + 'static {
     move |result| match result {
         Ok(()) => reply.ok(),
-        Err(errno) => reply.error(errno),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
 fn entry(reply: ReplyEntry) -> impl FnOnce(Result<FileAttr, Errno>) + Send + 'static {
     move |result| match result {
         Ok(attributes) => reply.entry(&NO_CACHING, &attributes, GENERATION),
-        Err(errno) => reply.error(errno),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
 fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send + 'static {
     move |result| match result {
         Ok(attributes) => reply.attr(&NO_CACHING, &attributes),
-        Err(errno) => reply.error(errno),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
@@ -229,7 +193,7 @@ impl Filesystem for Server {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.shared.lock();
         let found = state.tree.lookup(parent.0, name).and_then(|number| self.entry(&mut state.tree, number));
-        entry(reply)(found.map_err(to_fuse));
+        entry(reply)(found);
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
@@ -239,7 +203,7 @@ impl Filesystem for Server {
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let state = self.shared.lock();
         let found = state.tree.get(number.0).map(|inode| self.attributes(number.0, inode));
-        attributes(reply)(found.map_err(to_fuse));
+        attributes(reply)(found);
     }
 
     fn setattr(
@@ -260,32 +224,23 @@ impl Filesystem for Server {
         _: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
-        let mut state = self.shared.lock();
-        let Some(inode) = state.tree.inodes.get_mut(&number.0) else { return reply.error(Errno::ENOENT) };
-        if let Some(mode) = mode {
-            inode.mode = (mode & 0o7777) as u16;
-        }
-        match modified {
-            Some(TimeOrNow::SpecificTime(time)) => inode.modified = time,
-            Some(TimeOrNow::Now) => inode.modified = SystemTime::now(),
-            None => (),
-        }
-        let path = Arc::clone(&inode.path);
-        let outcome = match size {
-            None => Outcome::Done(()),
-            Some(size) => self.change(&mut state, Operation::Truncate, &path, (size, 0), |tree| {
-                tree.resize(number.0, size)
-            }),
-        };
-        let outcome = match outcome {
-            Outcome::Done(()) => match state.tree.get(number.0) {
-                Ok(inode) => Outcome::Done(self.attributes(number.0, inode)),
-                Err(errno) => Outcome::Failed(errno),
-            },
-            Outcome::Failed(errno) => Outcome::Failed(errno),
-            Outcome::Held => Outcome::Held,
-        };
-        outcome.answer(&mut state, attributes(reply));
+        self.handle(attributes(reply), |state| {
+            let inode = state.tree.inodes.get_mut(&number.0).ok_or(Errno::ENOENT)?;
+            if let Some(mode) = mode {
+                inode.mode = (mode & 0o7777) as u16;
+            }
+            match modified {
+                Some(TimeOrNow::SpecificTime(time)) => inode.modified = time,
+                Some(TimeOrNow::Now) => inode.modified = SystemTime::now(),
+                None => (),
+            }
+            if let Some(size) = size {
+                let path = Arc::clone(&inode.path);
+                self.shared.admit(state, Operation::Truncate, &path)?;
+                execute(state, Operation::Truncate, &path, (size, 0), |tree| tree.resize(number.0, size))?;
+            }
+            Ok(self.attributes(number.0, state.tree.get(number.0)?))
+        });
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
@@ -293,7 +248,7 @@ impl Filesystem for Server {
             let number = tree.create(parent.0, name, InodeType::Directory, mode & !umask)?;
             self.entry(tree, number)
         };
-        self.change_name(Operation::Create, parent, name, make, entry(reply));
+        self.change_name(Operation::Create, (parent, name), make, entry(reply));
     }
 
     fn create(
@@ -310,22 +265,22 @@ impl Filesystem for Server {
             let number = tree.create(parent.0, name, InodeType::File, mode & !umask)?;
             self.entry(tree, number)
         };
-        self.change_name(Operation::Create, parent, name, make, |result| match result {
+        self.change_name(Operation::Create, (parent, name), make, |result| match result {
             Ok(attributes) => {
                 reply.created(&NO_CACHING, &attributes, GENERATION, FileHandle(0), FopenFlags::empty());
             }
-            Err(errno) => reply.error(errno),
+            Err(errno) => reply.error(to_fuse(errno)),
         });
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let remove = |tree: &mut Tree| tree.unlink(parent.0, name);
-        self.change_name(Operation::Unlink, parent, name, remove, empty(reply));
+        self.change_name(Operation::Unlink, (parent, name), remove, empty(reply));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let remove = |tree: &mut Tree| tree.rmdir(parent.0, name);
-        self.change_name(Operation::Unlink, parent, name, remove, empty(reply));
+        self.change_name(Operation::Unlink, (parent, name), remove, empty(reply));
     }
 
     fn rename(
@@ -339,11 +294,11 @@ impl Filesystem for Server {
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
-            return reply.error(Errno::EINVAL);
+            return reply.error(fuser::Errno::EINVAL);
         }
         let may_replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
         let rename = |tree: &mut Tree| tree.rename((parent.0, name), (new_parent.0, new_name), may_replace);
-        self.change_name(Operation::Rename, parent, name, rename, empty(reply));
+        self.change_name(Operation::Rename, (parent, name), rename, empty(reply));
     }
 
     fn read(
@@ -357,21 +312,17 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut state = self.shared.lock();
-        let path = match state.tree.get(number.0) {
-            Ok(inode) => Arc::clone(&inode.path),
-            Err(errno) => return reply.error(to_fuse(errno)),
+        let answer = move |result: Result<Vec<u8>, Errno>| match result {
+            Ok(bytes) => reply.data(&bytes),
+            Err(errno) => reply.error(to_fuse(errno)),
         };
         // The journal does not record reads, because they would displace writes and syncs from the journal. The
         // recorded writes and syncs show whether missing data was lost by the disk or by a bug.
-        match self.shared.admit(&mut state, Operation::Read, &path) {
-            Admission::Fail(errno) => reply.error(to_fuse(errno)),
-            Admission::Held => state.hold(move |errno| reply.error(to_fuse(errno))),
-            Admission::Proceed(_) => match state.tree.read(number.0, offset, size as usize) {
-                Ok(bytes) => reply.data(&bytes),
-                Err(errno) => reply.error(to_fuse(errno)),
-            },
-        }
+        self.handle(answer, |state| {
+            let path = Arc::clone(&state.tree.get(number.0)?.path);
+            self.shared.admit(state, Operation::Read, &path)?;
+            Ok(state.tree.read(number.0, offset, size as usize)?)
+        });
     }
 
     fn write(
@@ -386,21 +337,19 @@ impl Filesystem for Server {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let mut state = self.shared.lock();
-        let path = match state.tree.get(number.0) {
-            Ok(inode) => Arc::clone(&inode.path),
-            Err(errno) => return reply.error(to_fuse(errno)),
-        };
         let length = bytes.len() as u32;
-        let write = |tree: &mut Tree| tree.write(number.0, offset, bytes);
-        let admission = match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            true => self.shared.admit_writeback(&mut state, &path),
-            false => self.shared.admit(&mut state, Operation::Write, &path),
-        };
-        let outcome = execute(admission, &mut state, Operation::Write, &path, (offset, length.into()), write);
-        outcome.answer(&mut state, move |result| match result {
+        let answer = move |result| match result {
             Ok(()) => reply.written(length),
-            Err(errno) => reply.error(errno),
+            Err(errno) => reply.error(to_fuse(errno)),
+        };
+        self.handle(answer, |state| {
+            let path = Arc::clone(&state.tree.get(number.0)?.path);
+            match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+                true => self.shared.admit_writeback(state, &path)?,
+                false => self.shared.admit(state, Operation::Write, &path)?,
+            };
+            let write = |tree: &mut Tree| tree.write(number.0, offset, bytes);
+            Ok(execute(state, Operation::Write, &path, (offset, length.into()), write)?)
         });
     }
 
@@ -415,19 +364,19 @@ impl Filesystem for Server {
         reply: ReplyEmpty,
     ) {
         if mode & !libc::FALLOC_FL_KEEP_SIZE != 0 {
-            return reply.error(Errno::EOPNOTSUPP);
+            return reply.error(fuser::Errno::EOPNOTSUPP);
         }
-        let mut state = self.shared.lock();
-        let (path, size) = match state.tree.get(number.0) {
-            Ok(Inode { path, kind: Kind::File { volatile, .. }, .. }) => (Arc::clone(path), volatile.size()),
-            Ok(_) => return reply.error(Errno::EISDIR),
-            Err(errno) => return reply.error(to_fuse(errno)),
-        };
-        let outcome = self.change(&mut state, Operation::Write, &path, (offset, 0), |tree| {
+        self.handle(empty(reply), |state| {
+            let Inode { path, kind: Kind::File { volatile, .. }, .. } = state.tree.get(number.0)? else {
+                return Err(Errno::EISDIR.into());
+            };
             // Pages that were never written use no memory, so no space has to be reserved.
-            if mode == 0 && offset + length > size { tree.resize(number.0, offset + length) } else { Ok(()) }
+            let (path, grows) = (Arc::clone(path), mode == 0 && offset + length > volatile.size());
+            self.shared.admit(state, Operation::Write, &path)?;
+            let allocate =
+                |tree: &mut Tree| if grows { tree.resize(number.0, offset + length) } else { Ok(()) };
+            Ok(execute(state, Operation::Write, &path, (offset, 0), allocate)?)
         });
-        outcome.answer(&mut state, empty(reply));
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {

@@ -35,15 +35,20 @@ pub(super) struct State {
 /// A function that makes a waiting operation fail with an error.
 pub(super) type FailReply = Box<dyn FnOnce(Errno) + Send>;
 
-/// Whether an operation is executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
-    /// The operation is executed. The value is the action with which a rule affects the operation. Only a sync can have
-    /// an action.
-    Proceed(Option<Action>),
-    Fail(Errno),
+/// `Ok` if an operation is executed, with the action by which a rule affects it. Only a sync can have an action.
+pub(super) type Admission = Result<Option<Action>, NotExecuted>;
+
+/// Why an operation is not executed.
+pub(super) enum NotExecuted {
+    Failed(Errno),
     /// The operation waits until the disk is thawed.
     Held,
+}
+
+impl From<Errno> for NotExecuted {
+    fn from(errno: Errno) -> Self {
+        Self::Failed(errno)
+    }
 }
 
 impl Shared {
@@ -92,21 +97,21 @@ impl Shared {
         let by_probe = path.starts_with(PROBES);
         let changes = operation != Operation::Read;
         if state.frozen_at.is_some() && changes && !by_probe {
-            return Admission::Held;
+            return Err(NotExecuted::Held);
         }
         let within = path.strip_prefix(DATA).and_then(|path| path.strip_prefix('/')).unwrap_or(path);
         let is_sync = matches!(operation, Operation::Fsync | Operation::FsyncDirectory);
         let (admission, result) = match decide(&mut state.rules, within) {
-            None => return Admission::Proceed(None),
-            Some(Action::Fail(errno)) => (Admission::Fail(errno), OperationResult::Failed),
+            None => return Ok(None),
+            Some(Action::Fail(errno)) => (Err(errno.into()), OperationResult::Failed),
             Some(action @ (Action::FailAndForget(_) | Action::Lie | Action::Delay(_))) => {
                 // `FailAndForget`, `Lie` and `Delay` affect only syncs. Other operations are executed normally.
-                return Admission::Proceed(is_sync.then_some(action));
+                return Ok(is_sync.then_some(action));
             }
             Some(Action::Freeze) => {
                 state.frozen_at = Some((operation, within.to_owned()));
                 self.frozen.notify_all();
-                (Admission::Held, OperationResult::Frozen)
+                (Err(NotExecuted::Held), OperationResult::Frozen)
             }
         };
         state.journal.record(operation, path, 0, 0, result);
@@ -115,9 +120,17 @@ impl Shared {
 }
 
 impl State {
-    /// Makes an operation wait until the disk is thawed. After the thaw, `fail` makes the operation fail.
-    pub(super) fn hold(&mut self, fail: impl FnOnce(Errno) + Send + 'static) {
-        self.held.push(Box::new(fail));
+    /// Passes the result of an operation to `answer`. An operation that is held fails when the disk is thawed.
+    pub(super) fn answer<T>(
+        &mut self,
+        result: Result<T, NotExecuted>,
+        answer: impl FnOnce(Result<T, Errno>) + Send + 'static,
+    ) {
+        match result {
+            Ok(value) => answer(Ok(value)),
+            Err(NotExecuted::Failed(errno)) => answer(Err(errno)),
+            Err(NotExecuted::Held) => self.held.push(Box::new(move |errno| answer(Err(errno)))),
+        }
     }
 }
 

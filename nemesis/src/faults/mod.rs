@@ -317,19 +317,6 @@ impl Needs {
             Self::Compaction | Self::Versions | Self::Backups => "maintenance",
         }
     }
-
-    /// Whether the cluster provides the part that a fault needs.
-    pub fn are_met_by(self, cluster: &mut dyn Cluster) -> bool {
-        match self {
-            Self::Processes => true,
-            Self::Links => cluster.links().is_some(),
-            Self::Clocks => cluster.clocks().is_some(),
-            Self::Failpoints => cluster.failpoints().is_some(),
-            Self::Membership => cluster.membership().is_some(),
-            Self::Disks => cluster.disks().is_some(),
-            Self::Compaction | Self::Versions | Self::Backups => cluster.maintenance().is_some(),
-        }
-    }
 }
 
 impl std::fmt::Display for Needs {

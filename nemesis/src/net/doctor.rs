@@ -6,20 +6,20 @@
 //! code as a run. The child process sends a packet that the switch must deliver and a packet that a rule must block. If
 //! a step fails, the child process reports this step.
 
-use std::io::{self, Read, Write};
-use std::path::Path;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use checkers::history::NodeId;
 use nix::sys::utsname::uname;
-use nix::sys::wait::waitpid;
-use nix::unistd::{ForkResult, fork, geteuid, mkdtemp};
+use nix::unistd::{geteuid, mkdtemp};
+use serde::{Deserialize, Serialize};
 
 use super::network::NetworkOptions;
 use super::rule::Rule;
 use super::sandbox::{self, Privileges, Request, Sandbox};
 use super::{NetworkError, interface};
-use crate::os::MissingCapability;
+use crate::os::{MissingCapability, in_child};
 
 /// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
 /// short delays.
@@ -105,49 +105,26 @@ pub fn probe(tun: &Path) -> Report {
 }
 
 /// The restrictions of a sandbox that works.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Serialize, Deserialize)]
 struct Found {
-    /// Why the switch cannot capture packets. The text is empty if the switch can capture packets.
-    no_capture: String,
+    /// Why the switch cannot capture packets. `None` if the switch can capture packets.
+    no_capture: Option<String>,
     warnings: Vec<String>,
 }
 
 type Outcome = Result<Found, MissingCapability>;
 
-/// Creates and uses a sandbox in a child process. The child process sends the result through a pipe.
+/// Creates and uses a sandbox in a child process.
 fn trial(privileges: Privileges, tun: &Path) -> Outcome {
-    in_child(privileges, tun).unwrap_or_else(|error| {
+    sandbox::single_threaded().map_err(|error| MissingCapability::new(&error, error.help()))?;
+    // To enter the sandbox, `use_sandbox` forks twice. It returns in only one of the resulting three processes.
+    let result = in_child(|| use_sandbox(privileges, tun)).map_err(|error| {
         let detail = format!("failed to test it in a child process: {error}");
-        Err(MissingCapability::new(&detail, "try again when the machine is less busy"))
-    })
-}
-
-fn in_child(privileges: Privileges, tun: &Path) -> io::Result<Outcome> {
-    if let Err(error) = sandbox::single_threaded() {
-        return Ok(Err(MissingCapability::new(&error, error.help())));
-    }
-    let (mut reader, mut writer) = io::pipe()?;
-    io::stdout().flush()?;
-    // SAFETY: the process has only one thread, so the child may run any code.
-    match unsafe { fork() }? {
-        ForkResult::Child => {
-            drop(reader);
-            // To enter the sandbox, `use_sandbox` forks twice. `use_sandbox` returns in only one of the resulting three
-            // processes.
-            let written = writer.write_all(encode(&use_sandbox(privileges, tun)).as_bytes());
-            std::process::exit(i32::from(written.is_err()))
-        }
-        ForkResult::Parent { child } => {
-            drop(writer);
-            let mut text = String::new();
-            reader.read_to_string(&mut text)?;
-            let status = waitpid(child, None)?;
-            Ok(decode(&text).unwrap_or_else(|| {
-                let detail = format!("the sandbox process ended without a result: {status:?}");
-                Err(MissingCapability::new(&detail, "see the kernel log"))
-            }))
-        }
-    }
+        MissingCapability::new(&detail, "try again when the machine is less busy")
+    })?;
+    result.ok_or_else(|| {
+        MissingCapability::new(&"the sandbox process ended without a result", "see the kernel log")
+    })?
 }
 
 fn use_sandbox(privileges: Privileges, tun: &Path) -> Outcome {
@@ -157,90 +134,34 @@ fn use_sandbox(privileges: Privileges, tun: &Path) -> Outcome {
     // The capture is written to a private directory. In the shared temporary directory, another user could have created
     // a symbolic link with the same name.
     let own = mkdtemp(&std::env::temp_dir().join("harness-doctor-XXXXXX"));
-    let captured = match &own {
-        Ok(own) => exchange(&sandbox, Some(&own.join("network.pcap"))),
-        Err(errno) => Err(ProbeFailure::Capture(format!("failed to create a temporary directory: {errno}"))),
-    };
-    // An error is ignored here. If the directory could not be created, `no_capture` contains the reason.
-    let _ = own.map(std::fs::remove_dir_all);
-    let no_capture = match captured {
-        Ok(()) => String::new(),
-        Err(ProbeFailure::Capture(error)) => {
-            exchange(&sandbox, None).map_err(ProbeFailure::refused)?;
-            error
-        }
-        Err(error) => return Err(error.refused()),
-    };
+    let no_capture = exchange(&sandbox, own.as_ref().ok().map(|own| own.join("network.pcap")));
+    let no_directory = own.map(std::fs::remove_dir_all).err();
+    let no_capture =
+        no_capture?.or(no_directory.map(|errno| format!("failed to create a temporary directory: {errno}")));
     Ok(Found { no_capture, warnings: sandbox.warnings })
 }
 
-enum ProbeFailure {
-    Network(NetworkError),
-    Capture(String),
-    Switch(String),
-}
-
-impl ProbeFailure {
-    fn refused(self) -> MissingCapability {
-        match self {
-            Self::Network(error) => MissingCapability::new(&error, error.help()),
-            Self::Capture(detail) | Self::Switch(detail) => {
-                MissingCapability::new(&detail, "check the load of the machine and the kernel log")
-            }
-        }
-    }
-}
-
-/// Sends one packet that must arrive and one packet that a rule must block.
-fn exchange(sandbox: &Sandbox, pcap: Option<&Path>) -> Result<(), ProbeFailure> {
+/// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not captured.
+fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, MissingCapability> {
     let (n1, n2) = (NodeId(1), NodeId(2));
-    let options = NetworkOptions { pcap: pcap.map(Path::to_owned), ..NetworkOptions::default() };
-    let network = sandbox.network(&[n1, n2], options).map_err(|error| match error {
-        NetworkError::Capture { .. } => ProbeFailure::Capture(error.to_string()),
-        NetworkError::Node(_) | NetworkError::Mtu(_) | NetworkError::Step { .. } => {
-            ProbeFailure::Network(error)
+    let network = match sandbox.network(&[n1, n2], NetworkOptions { pcap, ..NetworkOptions::default() }) {
+        Err(error @ NetworkError::Capture { .. }) => {
+            return exchange(sandbox, None).map(|_| Some(error.to_string()));
         }
-    })?;
-    let probe = |wait| {
-        let sent = network.probe(n1, n2, wait);
-        sent.map_err(|error| ProbeFailure::Switch(format!("failed to send a packet from n1 to n2: {error}")))
+        network => network.map_err(|error| MissingCapability::new(&error, error.help()))?,
     };
-    if !probe(ARRIVAL)? {
-        return Err(ProbeFailure::Switch(format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
+    let failed =
+        |what: &str| MissingCapability::new(&what, "check the load of the machine and the kernel log");
+    let unsent = |error| failed(&format!("failed to send a packet from n1 to n2: {error}"));
+    if !network.probe(n1, n2, ARRIVAL).map_err(unsent)? {
+        return Err(failed(&format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
     }
     network.set(n1, n2, Rule::BLOCK);
-    if probe(SILENCE)? || network.counters(n1, n2).blocked == 0 {
-        return Err(ProbeFailure::Switch(
-            "a blocked packet from n1 to n2 was not stopped by the switch".to_owned(),
-        ));
+    if network.probe(n1, n2, SILENCE).map_err(unsent)? || network.counters(n1, n2).blocked == 0 {
+        return Err(failed("a blocked packet from n1 to n2 was not stopped by the switch"));
     }
-    match network.capture() {
-        Some(state) if state.packets == 0 => Err(ProbeFailure::Capture(
-            state.error.unwrap_or_else(|| "no packet reached the capture".to_owned()),
-        )),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Encodes an outcome as lines of text. The first line is `works` or `refused`.
-fn encode(outcome: &Outcome) -> String {
-    match outcome {
-        Ok(found) => {
-            let mut lines = vec!["works", found.no_capture.as_str()];
-            lines.extend(found.warnings.iter().map(String::as_str));
-            lines.join("\n")
-        }
-        Err(missing) => ["refused", &missing.reason, &missing.help].join("\n"),
-    }
-}
-
-fn decode(text: &str) -> Option<Outcome> {
-    let mut lines = text.split('\n').map(str::to_owned);
-    match lines.next()?.as_str() {
-        "works" => Some(Ok(Found { no_capture: lines.next()?, warnings: lines.collect() })),
-        "refused" => Some(Err(MissingCapability { reason: lines.next()?, help: lines.next()? })),
-        _ => None,
-    }
+    let empty = network.capture().filter(|state| state.packets == 0);
+    Ok(empty.map(|state| state.error.unwrap_or_else(|| "no packet reached the capture".to_owned())))
 }
 
 fn kernel() -> Check {
@@ -292,32 +213,15 @@ fn proc_check(found: &Found) -> Check {
 
 fn capture_check(found: &Found) -> Check {
     const NAME: &str = "pcap";
-    if found.no_capture.is_empty() {
+    let Some(reason) = &found.no_capture else {
         return Check::good(NAME, "the switch writes a packet capture, which Wireshark and tcpdump can read");
-    }
-    Check::bad(
-        NAME,
-        &found.no_capture,
-        "runs work, but write no packet capture; check that the disk has free space",
-    )
+    };
+    Check::bad(NAME, reason, "runs work, but write no packet capture; check that the disk has free space")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn outcomes_are_decoded_as_they_were_encoded() {
-        let outcomes = [
-            Ok(Found::default()),
-            Ok(Found { no_capture: "no space".into(), warnings: vec!["one".into(), "two".into()] }),
-            Err(MissingCapability::new(&"failed to fork", "wait")),
-        ];
-        for outcome in outcomes {
-            assert_eq!(decode(&encode(&outcome)), Some(outcome));
-        }
-        assert_eq!(decode(""), None);
-    }
 
     #[test]
     fn versions_are_compared_as_numbers() {

@@ -225,12 +225,12 @@ impl Network {
 
     /// The switch counters of the link `from` → `to`.
     pub fn counters(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>) -> LinkCounters {
-        self.inner.table.counters(self.link(from.into(), to.into()))
+        *self.inner.table.counted(self.link(from.into(), to.into()))
     }
 
     /// The counters of packets that belong to no link.
     pub fn strays(&self) -> UnroutedPackets {
-        self.inner.table.strays()
+        *self.inner.table.unrouted()
     }
 
     /// Sets all links to the default rule at the same time.

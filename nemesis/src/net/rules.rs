@@ -5,8 +5,7 @@
 //! [`Table::set`] returns, and the counters include every packet that has arrived.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use checkers::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -65,56 +64,39 @@ impl fmt::Display for Link {
     }
 }
 
-/// Declares two structs with the same counters. The switch increments the counters in `Counted`. Readers get a copy as
-/// plain numbers in `LinkCounters`.
-macro_rules! counters {
-    ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// The counters of one directed link since the network was created, in packets unless another unit is
-        /// specified.
-        ///
-        /// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`, `write_errors`
-        /// and the number of packets that are currently delayed.
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        pub struct LinkCounters { $($(#[$doc])* pub $name: u64,)* }
-
-        #[derive(Default)]
-        pub(super) struct Counted { $(pub(super) $name: Counter,)* }
-
-        impl Counted {
-            fn read(&self) -> LinkCounters {
-                LinkCounters { $($name: self.$name.get(),)* }
-            }
-        }
-    };
-}
-
-counters! {
+/// The counters of one directed link since the network was created, in packets unless another unit is
+/// specified.
+///
+/// `seen + duplicated + redelivered` is the sum of `delivered`, `blocked`, `lost`, `overflowed`, `write_errors`
+/// and the number of packets that are currently delayed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinkCounters {
     /// Packets that the switch received from the source.
-    seen,
+    pub seen: u64,
     /// Packets that the switch wrote to the network device of the receiver.
-    delivered,
+    pub delivered: u64,
     /// The size of all delivered packets in bytes, including IP headers.
-    delivered_bytes,
+    pub delivered_bytes: u64,
     /// Packets that were dropped because of `block`, or because `flap` had taken the link down.
-    blocked,
+    pub blocked: u64,
     /// Packets that were dropped because of `loss`.
-    lost,
+    pub lost: u64,
     /// Copies that were created because of `duplicate`.
-    duplicated,
+    pub duplicated: u64,
     /// Packets that were held back because of `reorder`.
-    reordered,
+    pub reordered: u64,
     /// Packets in which a bit was flipped without correcting the checksum.
-    corrupted,
+    pub corrupted: u64,
     /// Packets in which a bit was flipped and the checksum was corrected.
-    altered,
+    pub altered: u64,
     /// Packets that were delayed for any reason.
-    delayed,
+    pub delayed: u64,
     /// Packets that were dropped because the queue for `bandwidth` or the memory for delayed packets was full.
-    overflowed,
+    pub overflowed: u64,
     /// Packets that the network device of the receiver did not accept.
-    write_errors,
+    pub write_errors: u64,
     /// TCP segments that were dropped, and sent again by the switch when the link was healed.
-    redelivered,
+    pub redelivered: u64,
 }
 
 /// The numbers of packets that belong to no link, since the network was created. The switch drops all of these packets.
@@ -128,24 +110,6 @@ pub struct UnroutedPackets {
     pub malformed: u64,
 }
 
-/// A counter that only the switch increments.
-#[derive(Default)]
-pub(super) struct Counter(AtomicU64);
-
-impl Counter {
-    pub(super) fn add(&self) {
-        self.add_many(1);
-    }
-
-    pub(super) fn add_many(&self, count: u64) {
-        self.0.fetch_add(count, Ordering::Relaxed);
-    }
-
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// The rules and counters of all directed links between the ports of the switch.
 pub(super) struct Table {
     ports: usize,
@@ -155,10 +119,8 @@ pub(super) struct Table {
     eased: Mutex<Vec<usize>>,
     /// Wakes the switch when links are added to `eased`.
     pub(super) wake: EventFd,
-    counted: Vec<Counted>,
-    pub(super) unknown: Counter,
-    pub(super) spoofed: Counter,
-    pub(super) malformed: Counter,
+    counted: Vec<Mutex<LinkCounters>>,
+    unrouted: Mutex<UnroutedPackets>,
 }
 
 impl Table {
@@ -169,10 +131,8 @@ impl Table {
             rules: RwLock::new(vec![Rule::OPEN; links]),
             eased: Mutex::default(),
             wake: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
-            counted: (0..links).map(|_| Counted::default()).collect(),
-            unknown: Counter::default(),
-            spoofed: Counter::default(),
-            malformed: Counter::default(),
+            counted: (0..links).map(|_| Mutex::default()).collect(),
+            unrouted: Mutex::default(),
         })
     }
 
@@ -206,11 +166,11 @@ impl Table {
     }
 
     pub(super) fn take_eased(&self) -> Vec<usize> {
-        std::mem::take(&mut *self.eased.lock().expect("no thread panics while it holds this lock"))
+        std::mem::take(&mut *self.eased.lock().expect(UNPOISONED))
     }
 
     fn ease(&self, links: impl IntoIterator<Item = usize>) {
-        self.eased.lock().expect("no thread panics while it holds this lock").extend(links);
+        self.eased.lock().expect(UNPOISONED).extend(links);
         if let Err(errno) = self.wake.write(1) {
             tracing::warn!(%errno, "failed to wake the switch; connections recover only with the next TCP retransmission");
         }
@@ -218,28 +178,21 @@ impl Table {
 
     /// Locks the rules for reading. The switch holds this lock while it handles a packet.
     pub(super) fn rules(&self) -> RwLockReadGuard<'_, Vec<Rule>> {
-        self.rules.read().expect("no thread panics while it holds this lock")
+        self.rules.read().expect(UNPOISONED)
     }
 
-    pub(super) fn counted(&self, link: usize) -> &Counted {
-        &self.counted[link]
+    /// Locks the counters of a link. The switch holds this lock while it handles a packet of the link.
+    pub(super) fn counted(&self, link: usize) -> MutexGuard<'_, LinkCounters> {
+        self.counted[link].lock().expect(UNPOISONED)
     }
 
-    pub(super) fn counters(&self, link: usize) -> LinkCounters {
-        // Wait until the switch has handled its current packet. So the counters include every packet that has arrived.
-        let _between_packets = self.write();
-        self.counted[link].read()
-    }
-
-    pub(super) fn strays(&self) -> UnroutedPackets {
-        UnroutedPackets {
-            unknown: self.unknown.get(),
-            spoofed: self.spoofed.get(),
-            malformed: self.malformed.get(),
-        }
+    pub(super) fn unrouted(&self) -> MutexGuard<'_, UnroutedPackets> {
+        self.unrouted.lock().expect(UNPOISONED)
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Vec<Rule>> {
-        self.rules.write().expect("no thread panics while it holds this lock")
+        self.rules.write().expect(UNPOISONED)
     }
 }
+
+const UNPOISONED: &str = "no thread panics while it holds this lock";

@@ -4,57 +4,49 @@
 //! Ubuntu permits new namespaces, but refuses the next steps. An image without udev has no TUN device. So each error
 //! contains the step and the errno.
 
-use std::fmt;
 use std::io;
 
 use nix::errno::Errno;
 
 /// A step in the creation of a sandbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Step {
     /// Creating namespaces without a user namespace, as root.
+    #[error("unshare namespaces")]
     Namespaces,
     /// Creating a user namespace and the other namespaces.
+    #[error("unshare a user namespace")]
     UserNamespaces,
     /// Writing `setgroups`, `uid_map` and `gid_map`.
+    #[error("map user and group ids")]
     MapIds,
     /// Starting the processes of the sandbox.
+    #[error("fork")]
     Fork,
     /// Making mounts private.
+    #[error("make mounts private")]
     MountPrivate,
     /// Creating a network namespace for a node.
+    #[error("unshare a network namespace for a node")]
     NodeNamespace,
     /// Opening the TUN device.
+    #[error("open the TUN device")]
     OpenTun,
     /// Attaching `tun0` to the TUN device.
+    #[error("attach tun0 to the TUN device")]
     AttachTun,
     /// Setting the addresses and flags of `lo` and `tun0`.
+    #[error("configure lo and tun0")]
     ConfigureInterface,
     /// Setting the length of the transmit queue with netlink.
+    #[error("set the queue length of tun0")]
     QueueLength,
     /// Setting the TCP parameters.
+    #[error("set the TCP parameters")]
     Tcp,
     /// Starting the thread of the switch.
+    #[error("start the switch")]
     StartSwitch,
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Namespaces => "unshare namespaces",
-            Self::UserNamespaces => "unshare a user namespace",
-            Self::MapIds => "map user and group ids",
-            Self::Fork => "fork",
-            Self::MountPrivate => "make mounts private",
-            Self::NodeNamespace => "unshare a network namespace for a node",
-            Self::OpenTun => "open the TUN device",
-            Self::AttachTun => "attach tun0 to the TUN device",
-            Self::ConfigureInterface => "configure lo and tun0",
-            Self::QueueLength => "set the queue length of tun0",
-            Self::Tcp => "set the TCP parameters",
-            Self::StartSwitch => "start the switch",
-        })
-    }
 }
 
 /// A step that the kernel refused.
@@ -112,19 +104,7 @@ impl StepError {
                 "--tcp-slow-start-after-idle off needs a writable /proc/sys"
             }
             Step::AttachTun => "the file is not a TUN device: it should be the character device 10:200",
-            Step::Namespaces
-            | Step::UserNamespaces
-            | Step::MapIds
-            | Step::Fork
-            | Step::MountPrivate
-            | Step::NodeNamespace
-            | Step::OpenTun
-            | Step::ConfigureInterface
-            | Step::QueueLength
-            | Step::Tcp
-            | Step::StartSwitch => {
-                "run `harness doctor`, which tests every step and shows which one this machine refuses"
-            }
+            _ => "run `harness doctor`, which tests every step and shows which one this machine refuses",
         }
     }
 }

@@ -4,8 +4,7 @@
 //! of an async runtime have a resolution of only 1 ms. The module [`link`](super::link) decides what happens to a
 //! packet. The switch executes this decision, reads and writes the packets, and keeps the delayed packets.
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
@@ -24,7 +23,7 @@ use super::capture::{Capture, CaptureState};
 use super::kept::KeptSegments;
 use super::link::{Fate, Link, Passage};
 use super::packet;
-use super::rules::{Counted, Table};
+use super::rules::{LinkCounters, Table};
 
 /// The maximum number of packets that are read from one port before the next port is served.
 const TURN_PACKETS: usize = 64;
@@ -46,35 +45,6 @@ pub(super) struct Port {
     pub(super) tun: OwnedFd,
 }
 
-/// A delayed packet.
-struct Waiting {
-    due: Duration,
-    /// A sequence number, which keeps the order of packets that are due at the same time.
-    sequence: u64,
-    link: usize,
-    packet: Box<[u8]>,
-}
-
-impl Ord for Waiting {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (self.due, self.sequence).cmp(&(other.due, other.sequence))
-    }
-}
-
-impl PartialOrd for Waiting {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Waiting {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Waiting {}
-
 struct LinkState {
     link: Link,
     waiting_bytes: usize,
@@ -85,7 +55,8 @@ pub(super) struct Switch {
     ports: Vec<Port>,
     links: Vec<LinkState>,
     table: Arc<Table>,
-    waiting: BinaryHeap<Reverse<Waiting>>,
+    /// The delayed packets with their links, by due time. A sequence number orders packets with the same time.
+    waiting: BTreeMap<(Duration, u64), (usize, Vec<u8>)>,
     sequence: u64,
     started: Instant,
     capture: Option<Capture<File>>,
@@ -111,7 +82,7 @@ impl Switch {
             ports,
             links,
             table,
-            waiting: BinaryHeap::new(),
+            waiting: BTreeMap::new(),
             sequence: 0,
             started: Instant::now(),
             capture,
@@ -164,8 +135,8 @@ impl Switch {
 
     /// The time until the next delayed packet is due; `None` if no packet is delayed.
     fn next_due(&self) -> Option<Duration> {
-        let Reverse(next) = self.waiting.peek()?;
-        Some(next.due.saturating_sub(self.now()))
+        let ((due, _), _) = self.waiting.first_key_value()?;
+        Some(due.saturating_sub(self.now()))
     }
 
     /// Reads at most [`TURN_PACKETS`] packets from a port and forwards them.
@@ -186,15 +157,15 @@ impl Switch {
             capture.record(packet, &self.captured);
         }
         let Some((source, destination)) = packet::addresses(packet) else {
-            self.table.malformed.add();
+            self.table.unrouted().malformed += 1;
             return;
         };
         if source != self.ports[from].address {
-            self.table.spoofed.add();
+            self.table.unrouted().spoofed += 1;
             return;
         }
         let Some(to) = self.ports.iter().position(|port| port.address == destination) else {
-            self.table.unknown.add();
+            self.table.unrouted().unknown += 1;
             return;
         };
         let number = self.table.link(from, to);
@@ -202,20 +173,20 @@ impl Switch {
         let table = Arc::clone(&self.table);
         // The switch holds this lock until the packet has been handled. So the rules cannot change in the meantime.
         let rules = table.rules();
-        let counted = table.counted(number);
-        counted.seen.add();
+        let counted = &mut *table.counted(number);
+        counted.seen += 1;
         if self.links[number].kept.is_provoked_reset(packet, now) {
-            counted.blocked.add();
+            counted.blocked += 1;
             return;
         }
         let fate = self.links[number].link.decide(&rules[number], now, packet.len());
         match fate {
-            Fate::Blocked => counted.blocked.add(),
-            Fate::Lost => counted.lost.add(),
+            Fate::Blocked => counted.blocked += 1,
+            Fate::Lost => counted.lost += 1,
             Fate::Sent(first, second) => {
                 self.links[number].kept.passed(packet);
                 if let Some(second) = second {
-                    counted.duplicated.add();
+                    counted.duplicated += 1;
                     self.send(counted, number, &mut packet.to_vec(), second, now);
                 }
                 self.send(counted, number, packet, first, now);
@@ -236,9 +207,9 @@ impl Switch {
             if self.links[number].link.is_down(rule, now) {
                 continue;
             }
-            let counted = table.counted(number);
+            let counted = &mut *table.counted(number);
             for mut packet in self.links[number].kept.take(now) {
-                counted.redelivered.add();
+                counted.redelivered += 1;
                 let passage = self.links[number].link.travel_late(rule, now, packet.len());
                 self.send(counted, number, &mut packet, passage, now);
             }
@@ -246,65 +217,63 @@ impl Switch {
     }
 
     /// Delivers one copy of a packet, or queues it if it is delayed.
-    fn send(&mut self, counted: &Counted, link: usize, packet: &mut [u8], passage: Passage, now: Duration) {
+    fn send(
+        &mut self,
+        counted: &mut LinkCounters,
+        link: usize,
+        packet: &mut [u8],
+        passage: Passage,
+        now: Duration,
+    ) {
         let Passage::Due { at, corrupt, alter, reordered } = passage else {
-            counted.overflowed.add();
+            counted.overflowed += 1;
             return;
         };
-        if reordered {
-            counted.reordered.add();
-        }
-        if corrupt.is_some_and(|draw| packet::flip_bit(packet, draw)) {
-            counted.corrupted.add();
-        }
-        if alter.is_some_and(|draw| packet::alter_bit(packet, draw)) {
-            counted.altered.add();
-        }
+        counted.reordered += u64::from(reordered);
+        counted.corrupted += u64::from(corrupt.is_some_and(|draw| packet::flip_bit(packet, draw)));
+        counted.altered += u64::from(alter.is_some_and(|draw| packet::alter_bit(packet, draw)));
         if at <= now {
             deliver(&self.ports[self.table.end(link)], counted, packet);
             return;
         }
         let waiting_bytes = &mut self.links[link].waiting_bytes;
         if *waiting_bytes + packet.len() > WAITING_BYTES_MAX {
-            counted.overflowed.add();
+            counted.overflowed += 1;
             return;
         }
         *waiting_bytes += packet.len();
-        counted.delayed.add();
+        counted.delayed += 1;
         self.sequence += 1;
-        let waiting = Waiting { due: at, sequence: self.sequence, link, packet: (&*packet).into() };
-        self.waiting.push(Reverse(waiting));
+        self.waiting.insert((at, self.sequence), (link, packet.to_vec()));
     }
 
     /// Delivers the delayed packets that are due, unless their link has been cut in the meantime.
     fn deliver_due(&mut self) {
-        while let Some(Reverse(next)) = self.waiting.peek() {
-            if next.due > self.now() {
-                return;
-            }
-            let Some(Reverse(next)) = self.waiting.pop() else { return };
+        while self.next_due() == Some(Duration::ZERO)
+            && let Some((_, (link, packet))) = self.waiting.pop_first()
+        {
             let now = self.now();
-            let state = &mut self.links[next.link];
-            state.waiting_bytes -= next.packet.len();
+            let state = &mut self.links[link];
+            state.waiting_bytes -= packet.len();
             let rules = self.table.rules();
-            let counted = self.table.counted(next.link);
-            if state.link.is_down(&rules[next.link], now) {
-                counted.blocked.add();
-                state.kept.dropped(&next.packet);
+            let counted = &mut *self.table.counted(link);
+            if state.link.is_down(&rules[link], now) {
+                counted.blocked += 1;
+                state.kept.dropped(&packet);
             } else {
-                deliver(&self.ports[self.table.end(next.link)], counted, &next.packet);
+                deliver(&self.ports[self.table.end(link)], counted, &packet);
             }
         }
     }
 }
 
-fn deliver(to: &Port, counted: &Counted, packet: &[u8]) {
+fn deliver(to: &Port, counted: &mut LinkCounters, packet: &[u8]) {
     match write(&to.tun, packet) {
         Ok(bytes) => {
-            counted.delivered_bytes.add_many(bytes as u64);
-            counted.delivered.add();
+            counted.delivered_bytes += bytes as u64;
+            counted.delivered += 1;
         }
-        Err(_) => counted.write_errors.add(),
+        Err(_) => counted.write_errors += 1,
     }
 }
 

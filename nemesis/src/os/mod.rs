@@ -10,4 +10,4 @@ pub use node_processes::{NodeProcess, NodeProcesses};
 pub(crate) use pidfd::Pidfd;
 pub use throttle::{ListPids, Throttle};
 pub use trial::{DEFECT_HELP, Defect, MissingCapability, TrialError};
-pub(crate) use trial::{may_fork, thread_count};
+pub(crate) use trial::{in_child, may_fork, read_to_end, thread_count};

@@ -102,13 +102,7 @@ pub fn threads(pid: Pid) -> io::Result<Vec<Stat>> {
 ///
 /// The file cannot be read.
 pub fn text(pid: Pid, name: &str) -> io::Result<Option<String>> {
-    let Some(number) = in_proc(pid)? else { return Ok(None) };
-    let path = PathBuf::from(format!("/proc/{number}/{name}"));
-    match fs::read(&path) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if is_not_found(&error) => Ok(None),
-        Err(error) => Err(within(&path, &error)),
-    }
+    in_proc(pid)?.map_or(Ok(None), |number| read_text(Path::new(&format!("/proc/{number}/{name}"))))
 }
 
 /// The pids of all processes in the mounted `/proc`. These pids may belong to an outer pid namespace, so [`pid_of`]
@@ -135,15 +129,9 @@ pub(crate) fn pid_of(number: i32) -> io::Result<Option<Pid>> {
     // `NSpid` lists one pid of the process for each nested pid namespace, beginning with the namespace of the mounted
     // `/proc`. The last pid of the harness itself shows which position in `NSpid` belongs to the harness's namespace.
     let pids = |process: &str| -> io::Result<Vec<i32>> {
-        let path = PathBuf::from(format!("/proc/{process}/status"));
-        match fs::read_to_string(&path) {
-            Ok(text) => {
-                let pids = text.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
-                Ok(pids.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
-            }
-            Err(error) if is_not_found(&error) => Ok(Vec::new()),
-            Err(error) => Err(within(&path, &error)),
-        }
+        let text = read_text(Path::new(&format!("/proc/{process}/status")))?.unwrap_or_default();
+        let pids = text.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+        Ok(pids.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
     };
     let our_level = pids("self")?.len().saturating_sub(1);
     Ok(pids(&number.to_string())?.get(our_level).copied().map(Pid::from_raw))
@@ -166,16 +154,14 @@ fn in_proc(pid: Pid) -> io::Result<Option<Pid>> {
 }
 
 fn read(path: &Path) -> io::Result<Option<Stat>> {
+    let invalid = || within(path, &io::Error::other("the line does not have the format of proc_pid_stat(5)"));
+    read_text(path)?.map(|line| parse(line.as_bytes()).ok_or_else(invalid)).transpose()
+}
+
+/// Reads a file; `None` if its process has ended.
+fn read_text(path: &Path) -> io::Result<Option<String>> {
     match fs::read(path) {
-        Ok(line) => parse(&line).map(Some).ok_or_else(|| {
-            within(
-                path,
-                &io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "the line does not have the format of proc_pid_stat(5)",
-                ),
-            )
-        }),
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if is_not_found(&error) => Ok(None),
         Err(error) => Err(within(path, &error)),
     }

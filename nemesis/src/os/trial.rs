@@ -1,13 +1,25 @@
-//! The errors of the tests that determine whether this machine supports a kind of fault.
+//! Runs the tests that determine whether this machine supports a kind of fault, and defines their errors.
 
 use std::fs;
+use std::io::{self, PipeReader, Read, Write};
+use std::os::fd::AsFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, fork};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// The advice for the user if the harness has detected a defect in itself.
 pub const DEFECT_HELP: &str =
     "this is a defect of the harness and says nothing about the system under test; please report it";
 
 /// Why the machine does not support a kind of fault.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason}")]
 pub struct MissingCapability {
     /// What failed.
@@ -24,12 +36,12 @@ impl MissingCapability {
 
 /// A test of a capability has shown a defect of the harness. This says nothing about the machine, so it is never a reason
 /// to run without a fault.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{0}")]
 pub struct Defect(pub String);
 
 /// Why the test of a capability has failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TrialError {
     /// The machine lacks the capability.
     #[error(transparent)]
@@ -61,4 +73,47 @@ pub(crate) fn may_fork() -> Result<(), Defect> {
 /// create a user namespace for a process with several threads.
 pub(crate) fn thread_count() -> usize {
     fs::read_dir("/proc/self/task").map_or(1, Iterator::count)
+}
+
+/// Runs a test in a child process, which may change its namespaces. Returns `None` if the child ends without a result.
+/// The caller must have only one thread.
+pub(crate) fn in_child<T: Serialize + DeserializeOwned>(test: impl FnOnce() -> T) -> io::Result<Option<T>> {
+    // Even on a busy machine, a test ends within this limit.
+    const LIMIT: Duration = Duration::from_secs(20);
+    let (reader, mut writer) = io::pipe()?;
+    io::stdout().flush()?;
+    // SAFETY: the process has only one thread, so the child may run any code.
+    let ForkResult::Parent { child } = unsafe { fork() }? else {
+        drop(reader);
+        if let Ok(Ok(result)) = catch_unwind(AssertUnwindSafe(|| postcard::to_stdvec(&test()))) {
+            let _ = writer.write_all(&result);
+        }
+        // SAFETY: `_exit` ends the child without running the exit handlers of the parent.
+        unsafe { libc::_exit(0) }
+    };
+    drop(writer);
+    let result = read_to_end(reader, LIMIT);
+    // When the child is killed, its FUSE connections are closed, and all requests that wait for them end.
+    let _ = kill(child, Signal::SIGKILL);
+    let _ = waitpid(child, None);
+    Ok(postcard::from_bytes(&result?).ok())
+}
+
+/// Reads the output of a child process until its end. `limit` is the maximum time between two outputs.
+pub(crate) fn read_to_end(mut pipe: PipeReader, limit: Duration) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+    let timeout = PollTimeout::try_from(limit).unwrap_or(PollTimeout::MAX);
+    loop {
+        match poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], timeout) {
+            Ok(0) => {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "no response within the time limit"));
+            }
+            Ok(_) => match pipe.read(&mut buffer)? {
+                0 => return Ok(bytes),
+                length => bytes.extend_from_slice(&buffer[..length]),
+            },
+            Err(Errno::EINTR) => (),
+            Err(errno) => return Err(errno.into()),
+        }
+    }
 }

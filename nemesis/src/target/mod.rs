@@ -119,62 +119,53 @@ impl Target {
     /// The reason why the target cannot be resolved, as text that can follow "skipped: ".
     pub(crate) fn resolve(
         &self,
-        all: Vec<NodeId>,
+        all: &[NodeId],
         leader: Option<NodeId>,
         steps: &[Progress],
         affected: &BTreeSet<NodeId>,
         rng: &mut Rng,
     ) -> Result<Vec<NodeId>, String> {
         let leader = || leader.ok_or_else(|| "no leader is known".to_owned());
-        self.check(all.len()).and_then(|()| match self {
-            Self::One => Ok(sample(&all, 1, affected, rng)),
+        let followers =
+            || leader().map(|leader| all.iter().copied().filter(|&node| node != leader).collect::<Vec<_>>());
+        let hit = |number: usize| {
+            steps
+                .get(number - 1)
+                .and_then(Progress::hit)
+                .ok_or_else(|| format!("step {number} affected no node"))
+        };
+        self.check(all.len())?;
+        match self {
+            Self::One | Self::Minority | Self::Majority => {
+                Ok(sample(all, self.count(all.len()), affected, rng))
+            }
+            Self::Follower | Self::SomeFollowers(_) => {
+                Ok(sample(&followers()?, self.count(all.len()), affected, rng))
+            }
             Self::Leader => Ok(vec![leader()?]),
-            Self::Follower => {
-                let leader = leader()?;
-                let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
-                Ok(sample(&others, 1, affected, rng))
-            }
-            Self::Followers => {
-                let leader = leader()?;
-                Ok(all.into_iter().filter(|&node| node != leader).collect())
-            }
+            Self::Followers => followers(),
             Self::LeaderAnd(more) => {
-                let leader = leader()?;
-                let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
-                let mut nodes = sample(&others, *more, affected, rng);
-                nodes.push(leader);
+                let mut nodes = sample(&followers()?, *more, affected, rng);
+                nodes.push(leader()?);
                 nodes.sort_unstable();
                 Ok(nodes)
             }
-            Self::SomeFollowers(many) => {
-                let leader = leader()?;
-                let others = all.into_iter().filter(|&node| node != leader).collect::<Vec<_>>();
-                Ok(sample(&others, *many, affected, rng))
-            }
-            Self::Minority => Ok(sample(&all, (all.len() - 1) / 2, affected, rng)),
-            Self::Majority => Ok(sample(&all, all.len() / 2 + 1, affected, rng)),
-            Self::All => Ok(all),
+            Self::All => Ok(all.to_vec()),
             Self::Role(_) | Self::Links(_) => unreachable!("`Resolver` resolves roles and links"),
             Self::Nodes(nodes) => match nodes.iter().find(|node| !all.contains(node)) {
                 Some(unknown) => Err(format!("there is no node {unknown} in this cluster")),
                 None => Ok(nodes.iter().copied().collect()),
             },
-            Self::Step(number) => {
-                let hit = steps.get(number - 1).and_then(Progress::hit);
-                hit.map(<[_]>::to_vec).ok_or_else(|| format!("step {number} affected no node"))
-            }
+            Self::Step(number) => hit(*number).map(<[_]>::to_vec),
             Self::Beside(number) => {
-                let hit = steps.get(number - 1).and_then(Progress::hit);
-                let hit = hit.ok_or_else(|| format!("step {number} affected no node"))?;
-                let leader = leader()?;
-                let others =
-                    all.into_iter().filter(|node| *node != leader && !hit.contains(node)).collect::<Vec<_>>();
+                let (hit, mut others) = (hit(*number)?, followers()?);
+                others.retain(|node| !hit.contains(node));
                 if others.is_empty() {
                     return Err(format!("there is no node except the leader and the nodes of step {number}"));
                 }
                 Ok(sample(&others, 1, affected, rng))
             }
-        })
+        }
     }
 
     /// Checks that the target is possible in a cluster of `size` nodes.
@@ -261,11 +252,8 @@ fn sample(nodes: &[NodeId], count: usize, affected: &BTreeSet<NodeId>, rng: &mut
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Self::Nodes(nodes) = self {
-            let names = nodes.iter().map(ToString::to_string).collect::<Vec<_>>();
-            return f.pad(&names.join("+"));
-        }
         match self {
+            Self::Nodes(nodes) => f.pad(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("+")),
             Self::Role(name) => f.pad(&format!("@{name}")),
             Self::Links(links) => {
                 f.pad(&links.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
@@ -373,7 +361,7 @@ mod tests {
     ) -> Result<Vec<u16>, String> {
         let target = text.parse::<Target>()?;
         let affected = affected.iter().copied().map(NodeId).collect();
-        let nodes = target.resolve(five(), leader.map(NodeId), &[], &affected, &mut Rng::new(seed, 0))?;
+        let nodes = target.resolve(&five(), leader.map(NodeId), &[], &affected, &mut Rng::new(seed, 0))?;
         Ok(nodes.into_iter().map(|node| node.0).collect())
     }
 
@@ -458,7 +446,7 @@ mod tests {
         let resolve = |text: &str, leader: Option<u16>, seed: u64| {
             let steps = [Progress::Skipped, Progress::InForce(vec![NodeId(2), NodeId(4)])];
             let target = text.parse::<Target>().expect("a target");
-            target.resolve(five(), leader.map(NodeId), &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
+            target.resolve(&five(), leader.map(NodeId), &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
         };
         assert_eq!(resolve("step-2", None, 1), Ok(vec![NodeId(2), NodeId(4)]));
         assert_eq!(resolve("step-1", None, 1), Err("step 1 affected no node".to_owned()));

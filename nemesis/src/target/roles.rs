@@ -56,7 +56,7 @@ impl Resolver<'_> {
 
     fn nodes(&mut self, target: &Target, rng: &mut Rng) -> Result<Vec<NodeId>, String> {
         let mut resolve = |target: &Target, avoided: &BTreeSet<NodeId>| {
-            target.resolve(self.all.clone(), self.leader, self.steps, avoided, rng)
+            target.resolve(&self.all, self.leader, self.steps, avoided, rng)
         };
         let nodes = match target {
             Target::Role(name) => {

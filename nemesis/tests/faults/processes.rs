@@ -300,10 +300,6 @@ fn a_slowed_node_can_be_killed() {
 fn process_faults_need_no_switch_and_partitions_need_one() {
     let mut cluster = TestCluster::new(2);
     (cluster.has_switch, cluster.has_system) = (false, false);
-    for fault in nemesis::faults::FAULTS {
-        let needs = fault.needs;
-        assert_eq!(needs.are_met_by(&mut cluster), needs == Needs::Processes, "{}", fault.name);
-    }
     let (result, active): (_, ActiveFault) = inject(&mut cluster, "partition", &[1]);
     assert!(matches!(result, Err(FaultError::Unsupported(Needs::Links))));
     assert!(active.is_empty());

@@ -1,9 +1,9 @@
 //! Replies in the JSON format of etcd's gateway. 64-bit numbers are strings, and zero, false and empty values are
 //! omitted.
 
-use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::fields::Invalid;
@@ -174,37 +174,32 @@ impl From<Invalid> for Failure {
 
 impl From<Failure> for Response {
     fn from(failure: Failure) -> Self {
-        // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 12 unimplemented, 14 unavailable.
-        let effect = |may_write| Some(if may_write { "unknown" } else { "none" });
-        let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-        let (status, code, effect, message) = match failure {
-            Failure::Invalid(Invalid(message)) => (StatusCode::BAD_REQUEST, 3, Some("none"), message),
+        // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 9 failed precondition, 12 unimplemented, 14 unavailable.
+        let (code, may_write, message) = match failure {
+            Failure::Invalid(Invalid(message)) => (3, false, message),
             Failure::Rejected(reason) => rejected(reason),
-            Failure::NotLeader => etcd_rejection(9, "not leader"),
-            Failure::TimedOut { may_write } => {
-                (unavailable, 14, effect(may_write), "etcdserver: request timed out".into())
-            }
-            Failure::Stopping { may_write } => {
-                (unavailable, 14, effect(may_write), "etcdserver: server stopped".into())
-            }
-            Failure::UnknownPath => (StatusCode::NOT_FOUND, 5, Some("none"), "Not Found".into()),
-            Failure::WrongMethod => {
-                (StatusCode::METHOD_NOT_ALLOWED, 12, Some("none"), "Method Not Allowed".into())
-            }
+            Failure::NotLeader => (9, false, "etcdserver: not leader".into()),
+            Failure::TimedOut { may_write } => (14, may_write, "etcdserver: request timed out".into()),
+            Failure::Stopping { may_write } => (14, may_write, "etcdserver: server stopped".into()),
+            Failure::UnknownPath => (5, false, "Not Found".into()),
+            Failure::WrongMethod => (12, false, "Method Not Allowed".into()),
         };
-        let body = json!({ "error": message, "message": message, "code": code, "effect": effect });
-        Self { status, body }
+        let status = match code {
+            5 => StatusCode::NOT_FOUND,
+            12 => StatusCode::METHOD_NOT_ALLOWED,
+            14 => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        let effect = if may_write { "unknown" } else { "none" };
+        Self { status, body: json!({ "error": message, "message": message, "code": code, "effect": effect }) }
     }
 }
 
-/// HTTP status, gRPC status code, effect and message.
-type Rejection = (StatusCode, u8, Option<&'static str>, String);
-
-fn rejected(reason: RejectReason) -> Rejection {
-    let temporary = |reason: &str| {
-        let message = format!("raft-kv: request rejected: {reason}");
-        (StatusCode::SERVICE_UNAVAILABLE, 14, Some("none"), message)
-    };
+/// Returns the gRPC status code, whether the request may have an effect, and the message.
+fn rejected(reason: RejectReason) -> (u8, bool, String) {
+    let temporary = |reason: &str| (14, false, format!("raft-kv: request rejected: {reason}"));
+    // A request with one of etcd's errors would fail again if the client repeated it.
+    let as_etcd = |code, words: &str| (code, false, format!("etcdserver: {words}"));
     match reason {
         RejectReason::NoLeader => temporary("no leader"),
         RejectReason::NotLeader => temporary("leader changed"),
@@ -212,27 +207,18 @@ fn rejected(reason: RejectReason) -> Rejection {
         RejectReason::Busy => temporary("too many requests are waiting"),
         RejectReason::ChangePending => temporary("the previous membership change is not committed yet"),
         RejectReason::Transferring => temporary("a leadership transfer is in progress"),
-        RejectReason::MemberExists => etcd_rejection(9, "member ID already exist"),
-        RejectReason::MemberNotFound => etcd_rejection(5, "member not found"),
-        RejectReason::NotLearner => etcd_rejection(9, "can only promote a learner member"),
+        RejectReason::MemberExists => as_etcd(9, "member ID already exist"),
+        RejectReason::MemberNotFound => as_etcd(5, "member not found"),
+        RejectReason::NotLearner => as_etcd(9, "can only promote a learner member"),
         RejectReason::NotInSync => {
-            etcd_rejection(9, "can only promote a learner member which is in sync with leader")
+            as_etcd(9, "can only promote a learner member which is in sync with leader")
         }
-        RejectReason::TooFewActive => {
-            etcd_rejection(9, "re-configuration failed due to not enough started members")
-        }
-        RejectReason::BadTransferee => etcd_rejection(9, "bad leader transferee"),
+        RejectReason::TooFewActive => as_etcd(9, "re-configuration failed due to not enough started members"),
+        RejectReason::BadTransferee => as_etcd(9, "bad leader transferee"),
         RejectReason::TransferTimedOut => {
-            let message = "etcdserver: request timed out, leader transfer took too long".to_owned();
-            (StatusCode::SERVICE_UNAVAILABLE, 14, Some("unknown"), message)
+            (14, true, "etcdserver: request timed out, leader transfer took too long".into())
         }
     }
-}
-
-/// Returns an error with etcd's message, for a request that would fail again if the client repeated it.
-fn etcd_rejection(code: u8, words: &str) -> Rejection {
-    let status = if code == 5 { StatusCode::NOT_FOUND } else { StatusCode::BAD_REQUEST };
-    (status, code, Some("none"), format!("etcdserver: {words}"))
 }
 
 #[cfg(test)]

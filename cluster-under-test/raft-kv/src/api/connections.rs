@@ -6,15 +6,17 @@
 //! been idle for the longest time. A connection whose request is being answered is never replaced.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::io;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
@@ -36,6 +38,10 @@ impl Limits {
 /// The delay after a failed attempt to accept a connection.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// A function that answers requests.
+pub(super) type Handler = Arc<dyn Fn(Request<Incoming>) -> Answering + Send + Sync>;
+type Answering = Pin<Box<dyn Future<Output = hyper::Response<String>> + Send>>;
+
 struct Connection {
     task: AbortHandle,
     /// The time at which the connection became idle, or `None` while a request is being answered.
@@ -43,7 +49,7 @@ struct Connection {
 }
 
 /// Serves clients until the returned future is dropped.
-pub(super) async fn serve(listener: TcpListener, router: Router, limits: Limits) -> io::Result<()> {
+pub(super) async fn serve(listener: TcpListener, handler: Handler, limits: Limits) -> io::Result<()> {
     let mut connections: VecDeque<Connection> = VecDeque::new();
     loop {
         let stream = match listener.accept().await {
@@ -61,7 +67,7 @@ pub(super) async fn serve(listener: TcpListener, router: Router, limits: Limits)
             tracing::debug!("rejected a client: {} connections are busy", connections.len());
             continue;
         }
-        connections.push_back(open(stream, &router, limits));
+        connections.push_back(open(stream, Arc::clone(&handler), limits));
     }
 }
 
@@ -75,20 +81,20 @@ fn close_idle(connections: &mut VecDeque<Connection>) -> bool {
     true
 }
 
-fn open(stream: TcpStream, router: &Router, limits: Limits) -> Connection {
+fn open(stream: TcpStream, handler: Handler, limits: Limits) -> Connection {
     // Without TCP_NODELAY, Nagle's algorithm and delayed acknowledgements would add 40 ms to each small reply.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!("set TCP_NODELAY for a client: {error}");
     }
     let idle_since = Arc::new(Mutex::new(Some(Instant::now())));
-    let (request_state, router) = (Arc::clone(&idle_since), TowerToHyperService::new(router.clone()));
+    let request_state = Arc::clone(&idle_since);
     let service = service_fn(move |request| {
-        let (request_state, answer) = (Arc::clone(&request_state), router.call(request));
+        let (request_state, answer) = (Arc::clone(&request_state), handler(request));
         *request_state.lock().expect(UNPOISONED) = None;
         async move {
             let answer = answer.await;
             *request_state.lock().expect(UNPOISONED) = Some(Instant::now());
-            answer
+            Ok::<_, Infallible>(answer)
         }
     });
     let connection = http1::Builder::new()
@@ -107,7 +113,6 @@ const UNPOISONED: &str = "no thread panics while it holds the lock";
 
 #[cfg(test)]
 mod tests {
-    use axum::routing::get;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::timeout;
 
@@ -118,8 +123,8 @@ mod tests {
     async fn server(limits: Limits) -> std::net::SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
         let address = listener.local_addr().expect("it is bound");
-        let router = Router::new().route("/health", get(async || "well"));
-        tokio::spawn(serve(listener, router, limits));
+        let handler: Handler = Arc::new(|_| Box::pin(async { hyper::Response::new("well".to_owned()) }));
+        tokio::spawn(serve(listener, handler, limits));
         address
     }
 

@@ -3,19 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, FromRequest, Request, State};
-use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use axum::routing::{get, post};
+use http_body_util::{BodyExt, Collected, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Request};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::timeout;
 
 use super::answer::Failure;
-use super::connections::{self, Limits};
+use super::connections::{self, Handler, Limits};
 use super::fields::Invalid;
 use super::gateway::{ENDPOINTS, HEALTH};
 use super::{ApiRequest, Gateway, Response};
@@ -39,20 +36,27 @@ pub async fn serve(
     requests: mpsc::Sender<ApiRequest>,
     request_timeout: Duration,
 ) -> std::io::Result<()> {
-    let routes = ENDPOINTS.iter().fold(Router::new(), |router, &(path, _)| {
-        let handler = move |State(server), request| respond(server, path, request);
-        router.route(path, if path == HEALTH { get(handler) } else { post(handler) })
+    let server = Arc::new(Server { gateway, requests, request_timeout });
+    let handler: Handler = Arc::new(move |request| {
+        let server = Arc::clone(&server);
+        Box::pin(async move {
+            let (Ok(Response { status, body }) | Err(Response { status, body })) =
+                respond(&server, request).await;
+            let response =
+                hyper::Response::builder().status(status).header("content-type", "application/json");
+            response.body(body.to_string()).expect("the header is valid")
+        })
     });
-    let router = routes
-        .fallback(async || Response::from(Failure::UnknownPath))
-        .method_not_allowed_fallback(async || Response::from(Failure::WrongMethod))
-        .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
-        .with_state(Arc::new(Server { gateway, requests, request_timeout }));
-    connections::serve(listener, router, Limits::USUAL).await
+    connections::serve(listener, handler, Limits::USUAL).await
 }
 
-async fn respond(server: Arc<Server>, path: &str, request: Request) -> Result<Response, Response> {
-    let body = body(request).await.map_err(Failure::from)?;
+async fn respond(server: &Server, request: Request<Incoming>) -> Result<Response, Response> {
+    let (path, _) =
+        ENDPOINTS.iter().find(|(path, _)| *path == request.uri().path()).ok_or(Failure::UnknownPath)?;
+    if request.method() != if *path == HEALTH { Method::GET } else { Method::POST } {
+        return Err(Failure::WrongMethod.into());
+    }
+    let body = body(request.into_body()).await.map_err(Failure::from)?;
     let (request, mut call) = server.gateway.begin(path, body)?;
     server.requests.try_send(request).map_err(|error| match error {
         TrySendError::Full(_) => Failure::Rejected(RejectReason::Busy),
@@ -62,20 +66,15 @@ async fn respond(server: Arc<Server>, path: &str, request: Request) -> Result<Re
 }
 
 /// Reads the body of a request. An empty body counts as an empty object.
-async fn body(request: Request) -> Result<Value, Invalid> {
-    let read = timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await;
-    match read.map_err(|_| Invalid(format!("the body did not arrive within {BODY_TIMEOUT:?}")))? {
+async fn body(body: Incoming) -> Result<Value, Invalid> {
+    let read = timeout(BODY_TIMEOUT, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
+    let read = read.map_err(|_| Invalid(format!("the body did not arrive within {BODY_TIMEOUT:?}")))?;
+    match read.map(Collected::to_bytes) {
         Ok(bytes) if bytes.iter().all(u8::is_ascii_whitespace) => Ok(json!({})),
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| Invalid(format!("not JSON: {error}"))),
-        Err(rejection) if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE => {
+        Err(error) if error.is::<LengthLimitError>() => {
             Err(Invalid("etcdserver: request is too large".into()))
         }
-        Err(rejection) => Err(Invalid(rejection.body_text())),
-    }
-}
-
-impl IntoResponse for Response {
-    fn into_response(self) -> axum::response::Response {
-        (self.status, axum::Json(self.body)).into_response()
+        Err(error) => Err(Invalid(format!("failed to read the body: {error}"))),
     }
 }

@@ -172,7 +172,7 @@ mod tests {
         let txn = txn(fields(body)).unwrap();
         assert_eq!(txn.compares[0].target, Target::Value(b"1".to_vec()));
         assert_eq!(txn.success, [Op::Put { key: b"a".into(), value: b"2".into(), prev_kv: false }]);
-        assert!(matches!(&txn.failure[0], Op::Range { keys, .. } if keys.is_single()));
+        assert!(matches!(&txn.failure[0], Op::Range { keys, .. } if keys.range_end.is_empty()));
     }
 
     #[test]

@@ -52,7 +52,6 @@ pub static BUGS: LazyLock<Vec<&'static Bug>> = LazyLock::new(|| {
 const BASE: Rules = Rules { enforces_invariants: false, ..PAPER };
 
 /// Returns the bug with this name.
-#[must_use]
 pub fn find(name: &str) -> Option<&'static Bug> {
     BUGS.iter().copied().find(|bug| bug.name == name)
 }

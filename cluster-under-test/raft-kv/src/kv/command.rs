@@ -142,13 +142,11 @@ pub enum OpResult {
 
 impl Txn {
     /// Returns a transaction without conditions and with one operation.
-    #[must_use]
     pub fn only(op: Op) -> Self {
         Self { success: vec![op], ..Self::default() }
     }
 
     /// Whether the transaction only reads keys, so that it needs no log entry.
-    #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
             Op::Range { .. } => true,
@@ -157,7 +155,6 @@ impl Txn {
     }
 
     /// Encodes the transaction as the command of a log entry.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         postcard::to_stdvec(self).expect("a transaction encodes into memory")
     }
@@ -170,19 +167,11 @@ impl Txn {
 
 impl KeyRange {
     /// Returns a range that consists of a single key.
-    #[must_use]
     pub fn one(key: impl Into<Vec<u8>>) -> Self {
         Self { key: key.into(), range_end: Vec::new() }
     }
 
-    /// Whether the range is a single key. The key need not exist.
-    #[must_use]
-    pub fn is_single(&self) -> bool {
-        self.range_end.is_empty()
-    }
-
     /// Whether the range contains `key`.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match self.range_end.as_slice() {
             [] => key == self.key,

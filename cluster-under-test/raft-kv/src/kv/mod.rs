@@ -79,13 +79,11 @@ pub enum DecodeError {
 
 impl Kv {
     /// Returns the revision of the store, which starts at 1.
-    #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
     /// Returns the total size of all keys and values, in bytes.
-    #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -130,7 +128,6 @@ impl Kv {
     }
 
     /// Executes a read-only transaction.
-    #[must_use]
     pub fn read(&self, txn: &Txn) -> Outcome {
         assert!(txn.is_read_only(), "a transaction that may write must go through the log");
         let succeeded = self.holds(&txn.compares);
@@ -140,7 +137,6 @@ impl Kv {
     }
 
     /// Returns the digest of the whole state.
-    #[must_use]
     pub fn digest(&self) -> Digest {
         Digest(
             Hasher::default()
@@ -151,7 +147,6 @@ impl Kv {
     }
 
     /// Encodes the state for a snapshot. Equal states give equal bytes.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let state = (FORMAT, self.revision, &self.keys);
         // Only nodes that retry writes have a session table.

@@ -188,7 +188,6 @@ impl Node {
     }
 
     /// Returns the state of the protocol.
-    #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.raft
     }

@@ -3,8 +3,6 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::TICK;
 use crate::api::{Gateway, Identity};
 use crate::bugs::Bug;
@@ -40,72 +38,47 @@ pub struct Settings {
     pub tuning: Tuning,
 }
 
-const HEADING: &str = "Tuning of raft-kv";
-
 /// The settings that only raft-kv has. With small sizes, rare events such as a new segment happen often.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "Tuning of raft-kv")]
 pub struct Tuning {
     /// Size at which the write-ahead log starts a new segment [default: 8388608]
-    #[arg(long, value_name = "BYTES", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "BYTES")]
     pub segment_bytes: Option<NonZeroU32>,
     /// Size of the chunks in which a leader sends a snapshot [default: 65536]
-    #[arg(long, value_name = "BYTES", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "BYTES")]
     pub snapshot_chunk_bytes: Option<NonZeroU32>,
     /// Maximum number of entries in one message to a follower [default: 128]
-    #[arg(long, value_name = "N", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
     pub append_entries_max: Option<NonZeroU32>,
     /// Maximum number of unanswered messages with entries to one follower [default: 16]
-    #[arg(long, value_name = "N", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "N")]
     pub pipeline_max: Option<NonZeroU32>,
     /// Time after which a node answers a request with a timeout, in milliseconds [default: 5000]
-    #[arg(long, value_name = "MS", help_heading = HEADING)]
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "MS")]
     pub request_timeout_ms: Option<NonZeroU32>,
     /// Nodes propose unanswered writes again, and skip duplicates. Use this on all nodes or on none
-    #[arg(long, help_heading = HEADING)]
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[arg(long)]
     pub retry_writes: bool,
-}
-
-impl Tuning {
-    /// Returns the values that are set, as command-line options.
-    #[must_use]
-    pub fn options(&self) -> Vec<String> {
-        let fields = serde_json::json!(self);
-        let option = |(name, value): (&String, &serde_json::Value)| match value.as_u64() {
-            Some(number) => format!("--{name}={number}"),
-            None => format!("--{name}"),
-        };
-        fields.as_object().into_iter().flatten().map(option).collect()
-    }
 }
 
 impl Settings {
     /// Returns the rules of the planted bug, or of the paper.
-    #[must_use]
     pub fn rules(&self) -> &'static Rules {
         self.bug.map_or(&PAPER, |bug| &bug.rules)
     }
 
     /// Returns the size in bytes at which a new segment is started.
-    #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.tuning.segment_bytes.map_or(SEGMENT_BYTES, |bytes| bytes.get().into())
     }
 
     /// Returns the time after which a client's request times out.
-    #[must_use]
     pub fn request_timeout(&self) -> Duration {
         Duration::from_millis(self.tuning.request_timeout_ms.map_or(5000, NonZeroU32::get).into())
     }
 
     /// Returns the gateway for the clients of this node.
-    #[must_use]
     pub fn gateway(&self) -> Gateway {
         let identity = Identity { cluster: self.membership.cluster, member: self.membership.id };
         Gateway { identity, addresses: self.membership.peers.clone(), rules: self.rules() }

@@ -1,6 +1,6 @@
 //! The events that a node reports in its [trace](crate::trace).
 
-use serde::{Deserialize, Serialize};
+use serde::{Serialize, Serializer};
 
 use super::{Entry, Index, Member, NodeId, Payload, RequestId, Role, Suffrage, Term};
 use crate::hash::Hasher;
@@ -11,42 +11,25 @@ pub struct Digest(pub u64);
 
 impl Digest {
     /// Returns the digest of bytes, such as an encoded state.
-    #[must_use]
     pub fn of_bytes(bytes: &[u8]) -> Self {
         Self(Hasher::default().field(bytes).finish())
     }
 
     /// Returns the digest of the id of a request.
-    #[must_use]
     pub fn of_request(request: RequestId) -> Self {
-        Self(
-            Hasher::default()
-                .number(request.node)
-                .number(request.incarnation)
-                .number(request.sequence)
-                .finish(),
-        )
+        Self(with_request(Hasher::default(), request).finish())
     }
 
     /// Returns the digest of an entry: its index, term and payload.
-    #[must_use]
     pub fn of_entry(entry: &Entry) -> Self {
         let hasher = Hasher::default().number(entry.index).number(entry.term);
         Self(match &entry.payload {
             Payload::Noop => hasher.number(0).finish(),
-            Payload::Command { request, command } => hasher
-                .number(1)
-                .number(request.node)
-                .number(request.incarnation)
-                .number(request.sequence)
-                .field(command)
-                .finish(),
+            Payload::Command { request, command } => {
+                with_request(hasher.number(1), *request).field(command).finish()
+            }
             Payload::Members { request, members } => {
-                let hasher = hasher
-                    .number(2)
-                    .number(request.node)
-                    .number(request.incarnation)
-                    .number(request.sequence);
+                let hasher = with_request(hasher.number(2), *request);
                 let add = |hasher: Hasher, (node, member): (&NodeId, &Member)| {
                     let voter = u64::from(member.suffrage == Suffrage::Voter);
                     hasher.number(*node).number(voter).field(member.address.as_bytes())
@@ -63,15 +46,8 @@ impl Serialize for Digest {
     }
 }
 
-impl<'de> Deserialize<'de> for Digest {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        u64::from_str_radix(&text, 16).map(Digest).map_err(serde::de::Error::custom)
-    }
-}
-
 /// An event in the trace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum TraceEvent {
     /// The node has started and recovered its state from disk.
@@ -85,7 +61,7 @@ pub enum TraceEvent {
         /// The term found on disk.
         term: Term,
         /// The vote found on disk.
-        #[serde(with = "node_name::optional")]
+        #[serde(serialize_with = "optional_node_name")]
         vote: Option<NodeId>,
         /// Index of the snapshot found on disk, or 0 if there is none.
         snapshot_index: Index,
@@ -113,7 +89,7 @@ pub enum TraceEvent {
         /// The term of the vote.
         term: Term,
         /// The candidate that receives the vote.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         candidate: NodeId,
     },
     /// Entries were added to the end of the log in memory.
@@ -159,7 +135,7 @@ pub enum TraceEvent {
         /// Digest of the whole state after applying the entry.
         state: Digest,
         /// Digest of the id of the request that was executed. Missing if the entry contains no command, or a duplicate.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[serde(skip_serializing_if = "Option::is_none")]
         request: Option<Digest>,
     },
     /// A snapshot is durable.
@@ -193,7 +169,7 @@ pub enum TraceEvent {
         /// The term in which the sender would campaign.
         term: Term,
         /// The sender of the request.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         candidate: NodeId,
         /// The answer.
         answer: PreVoteAnswer,
@@ -221,10 +197,10 @@ pub enum TraceEvent {
         /// The index of the entry that contains the configuration, or 0 for the initial configuration.
         index: Index,
         /// The members with a vote.
-        #[serde(with = "node_name::list")]
+        #[serde(serialize_with = "node_names")]
         voters: Vec<NodeId>,
         /// The members without a vote, which only receive entries.
-        #[serde(with = "node_name::list")]
+        #[serde(serialize_with = "node_names")]
         learners: Vec<NodeId>,
     },
     /// A membership configuration is committed.
@@ -237,7 +213,7 @@ pub enum TraceEvent {
         /// The term of the leader.
         term: Term,
         /// The sender of the acknowledgement.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         follower: NodeId,
     },
     /// A leader starts to send a snapshot to a follower that needs compacted entries.
@@ -245,7 +221,7 @@ pub enum TraceEvent {
         /// The last index that the snapshot includes.
         index: Index,
         /// The follower.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         to: NodeId,
     },
     /// A follower has received the next chunk of a snapshot.
@@ -260,7 +236,7 @@ pub enum TraceEvent {
         /// The term of the transferring leader.
         term: Term,
         /// The target of the transfer.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         to: NodeId,
         /// The phase.
         phase: TransferPhase,
@@ -268,7 +244,7 @@ pub enum TraceEvent {
     /// The node has sent more messages to a peer.
     Messages {
         /// The peer.
-        #[serde(with = "node_name")]
+        #[serde(serialize_with = "node_name")]
         to: NodeId,
         /// The number of messages since the last such event for this peer, or since the node started.
         count: u64,
@@ -286,18 +262,18 @@ pub enum TraceEvent {
 }
 
 /// The members of a membership configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemberIds {
     /// The members with a vote.
-    #[serde(with = "node_name::list")]
+    #[serde(serialize_with = "node_names")]
     pub voters: Vec<NodeId>,
     /// The members without a vote.
-    #[serde(with = "node_name::list")]
+    #[serde(serialize_with = "node_names")]
     pub learners: Vec<NodeId>,
 }
 
 /// The answer to a `PreVote` request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PreVoteAnswer {
     /// The node would vote for the sender.
@@ -311,7 +287,7 @@ pub enum PreVoteAnswer {
 }
 
 /// The phases of a leadership transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferPhase {
     /// A client has requested the transfer. During the transfer, the leader accepts no new entries and uses no lease.
@@ -326,7 +302,7 @@ pub enum TransferPhase {
 }
 
 /// The origin of a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotOrigin {
     /// The node has taken the snapshot from its own state machine.
@@ -335,61 +311,19 @@ pub enum SnapshotOrigin {
     Installed,
 }
 
-/// Serializes node ids as names (`"n1"`).
-pub(crate) mod node_name {
-    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+/// Serializes the id of a node as its name (`"n1"`).
+pub(crate) fn node_name<S: Serializer>(node: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("n{node}"))
+}
 
-    use crate::raft::NodeId;
+fn node_names<S: Serializer>(nodes: &[NodeId], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(nodes.iter().map(|node| format!("n{node}")))
+}
 
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature that serde asks for")]
-    pub(crate) fn serialize<S: Serializer>(node: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&format_args!("n{node}"))
-    }
+fn optional_node_name<S: Serializer>(node: &Option<NodeId>, serializer: S) -> Result<S::Ok, S::Error> {
+    node.map(|node| format!("n{node}")).serialize(serializer)
+}
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeId, D::Error> {
-        parse(&String::deserialize(deserializer)?)
-    }
-
-    fn parse<E: Error>(name: &str) -> Result<NodeId, E> {
-        name.strip_prefix('n')
-            .and_then(|id| id.parse().ok())
-            .ok_or_else(|| E::custom(format_args!("not the name of a node: {name:?}")))
-    }
-
-    pub(super) mod list {
-        use super::*;
-
-        pub(in super::super) fn serialize<S: Serializer>(
-            nodes: &[NodeId],
-            serializer: S,
-        ) -> Result<S::Ok, S::Error> {
-            serializer.collect_seq(nodes.iter().map(|node| format!("n{node}")))
-        }
-
-        pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
-            deserializer: D,
-        ) -> Result<Vec<NodeId>, D::Error> {
-            Vec::<String>::deserialize(deserializer)?.iter().map(|name| parse(name)).collect()
-        }
-    }
-
-    pub(super) mod optional {
-        use super::*;
-
-        pub(in super::super) fn serialize<S: Serializer>(
-            node: &Option<NodeId>,
-            serializer: S,
-        ) -> Result<S::Ok, S::Error> {
-            match node {
-                Some(node) => super::serialize(node, serializer),
-                None => serializer.serialize_none(),
-            }
-        }
-
-        pub(in super::super) fn deserialize<'de, D: Deserializer<'de>>(
-            deserializer: D,
-        ) -> Result<Option<NodeId>, D::Error> {
-            Option::<String>::deserialize(deserializer)?.map(|name| parse(&name)).transpose()
-        }
-    }
+fn with_request(hasher: Hasher, request: RequestId) -> Hasher {
+    hasher.number(request.node).number(request.incarnation).number(request.sequence)
 }

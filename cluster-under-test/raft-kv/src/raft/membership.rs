@@ -74,26 +74,22 @@ pub enum Change {
 
 impl Members {
     /// Returns the initial configuration, in which the nodes `voters` are voters without addresses.
-    #[must_use]
     pub fn founders(voters: &[NodeId]) -> Self {
         let member = Member { suffrage: Suffrage::Voter, address: String::new() };
         Self(voters.iter().map(|&voter| (voter, member.clone())).collect())
     }
 
     /// Returns the members with a vote.
-    #[must_use]
     pub fn voters(&self) -> Vec<NodeId> {
         self.with(Suffrage::Voter)
     }
 
     /// Returns the number of members with a vote.
-    #[must_use]
     pub fn voter_count(&self) -> usize {
         self.0.values().filter(|member| member.suffrage == Suffrage::Voter).count()
     }
 
     /// Returns the members without a vote.
-    #[must_use]
     pub fn learners(&self) -> Vec<NodeId> {
         self.with(Suffrage::Learner)
     }
@@ -103,7 +99,6 @@ impl Members {
     }
 
     /// Whether the node has a vote.
-    #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|member| member.suffrage == Suffrage::Voter)
     }
@@ -192,13 +187,11 @@ impl Configurations {
 
 impl Raft {
     /// Returns the current members, according to this node's log.
-    #[must_use]
     pub fn members(&self) -> &Members {
         self.configurations.latest()
     }
 
     /// Whether no later leader can revert the current members, or complete an earlier leader's change of them.
-    #[must_use]
     pub fn has_settled_members(&self) -> bool {
         self.has_committed_in_term() && self.configurations.latest_index() <= self.commit
     }

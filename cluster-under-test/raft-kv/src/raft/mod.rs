@@ -141,7 +141,6 @@ impl Raft {
     /// # Panics
     ///
     /// Panics if the configuration is invalid or the recovered state is inconsistent.
-    #[must_use]
     pub fn new(config: Config, rules: &'static Rules, recovered: Recovered) -> (Self, Vec<Output>) {
         check_config(&config);
         let Recovered { hard_state, snapshot, entries } = recovered;
@@ -222,7 +221,6 @@ impl Raft {
     }
 
     /// Returns how many of the next ticks cause no output, unless another input arrives first.
-    #[must_use]
     pub fn idle_ticks(&self) -> u32 {
         let timer = match &self.state {
             State::Leader(leader) => leader.ticks_until_due(&self.config),
@@ -245,13 +243,11 @@ impl Raft {
     }
 
     /// Returns the id of this node.
-    #[must_use]
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
     /// Returns the current role.
-    #[must_use]
     pub fn role(&self) -> Role {
         match self.state {
             State::Follower => Role::Follower,
@@ -262,49 +258,41 @@ impl Raft {
     }
 
     /// Returns the current term.
-    #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
     /// Returns the candidate for which this node has voted in the current term.
-    #[must_use]
     pub fn vote(&self) -> Option<NodeId> {
         self.vote
     }
 
     /// Returns the leader of the current term, which can be this node. Returns `None` if the leader is not known.
-    #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
     /// Returns the index of the last entry in the log.
-    #[must_use]
     pub fn last_index(&self) -> Index {
         self.log.last_index()
     }
 
     /// Returns the index of the last entry that this node knows to be committed.
-    #[must_use]
     pub fn commit_index(&self) -> Index {
         self.commit
     }
 
     /// Returns the index of the last entry that was passed to the state machine.
-    #[must_use]
     pub fn applied_index(&self) -> Index {
         self.applied
     }
 
     /// Returns the index of the last entry that the latest snapshot includes, or 0.
-    #[must_use]
     pub fn snapshot_index(&self) -> Index {
         self.snapshot.as_ref().map_or(0, |snapshot| snapshot.index)
     }
 
     /// Returns the entries after the compacted part of the log.
-    #[must_use]
     pub fn entries(&self) -> Vec<Entry> {
         self.log.range(self.log.base().index + 1, self.log.last_index())
     }

@@ -58,7 +58,6 @@ impl Raft {
 
     /// Whether the next snapshot should wait, because a follower still receives the last one or the entries after it. Each
     /// new snapshot restarts the transfer, so on a slow link the follower would otherwise never catch up.
-    #[must_use]
     pub fn delays_snapshot(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let catches_up = |progress: &Progress| {
@@ -73,7 +72,6 @@ impl Raft {
 
     /// Creates a snapshot from `data`, the encoded state after the entry at `index` was applied. Returns `None` if the
     /// log no longer contains the term of the entry at `index`.
-    #[must_use]
     pub fn snapshot_of(&self, index: Index, data: EncodedState) -> Option<Snapshot> {
         let term = self.log.term(index)?;
         let members =

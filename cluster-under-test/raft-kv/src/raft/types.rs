@@ -85,7 +85,6 @@ pub struct EncodedState {
 
 impl EncodedState {
     /// Returns the digest of the bytes.
-    #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest
     }

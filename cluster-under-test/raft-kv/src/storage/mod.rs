@@ -169,7 +169,6 @@ impl Storage {
     }
 
     /// Returns the files of the data directory, for [`write_taken`].
-    #[must_use]
     pub fn files(&self) -> &Files {
         &self.files
     }

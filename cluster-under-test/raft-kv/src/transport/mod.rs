@@ -84,13 +84,11 @@ struct Peer {
 
 /// Returns the time after which a connection with unacknowledged data is closed: two election timeouts, but at least 2
 /// s. On a slow link, a delay of this length causes an election anyway.
-#[must_use]
 pub fn unacknowledged_max(election_timeout: Duration) -> Duration {
     (2 * election_timeout).max(Duration::from_secs(2))
 }
 
 /// Returns the delay before the next connection attempt, if the peer has refused this number of attempts before.
-#[must_use]
 pub fn backoff(refusals: u32) -> Duration {
     BACKOFF.1.min(BACKOFF.0 * 2_u32.saturating_pow(refusals))
 }
@@ -98,7 +96,6 @@ pub fn backoff(refusals: u32) -> Duration {
 impl Transport {
     /// Starts to accept connections from other nodes and opens connections to them. Received messages arrive in the
     /// returned queue.
-    #[must_use]
     pub fn start(
         membership: &Membership,
         listener: TcpListener,

@@ -1,8 +1,9 @@
 //! Tests of membership changes and leadership transfers in clusters of real processes.
 
-use crate::support::{Cluster, Node, encode, until};
-use raft_kv::trace::TraceEvent;
+use checkers::history::trace::{DiagnosticEvent, TraceEvent};
 use serde_json::{Value, json};
+
+use crate::support::{Cluster, Node, encode, until};
 
 const ADD: &str = "/v3/cluster/member/add";
 const PROMOTE: &str = "/v3/cluster/member/promote";
@@ -147,7 +148,7 @@ fn a_lease_serves_reads_and_the_trace_contains_its_age() {
             .trace()
             .iter()
             .filter_map(|line| match line.event {
-                TraceEvent::Read { lease_age_ms, .. } => lease_age_ms,
+                TraceEvent::Diagnostic(DiagnosticEvent::Read { lease_age_ms, .. }) => lease_age_ms,
                 _ => None,
             })
             .collect();

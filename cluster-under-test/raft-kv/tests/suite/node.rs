@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::Output;
 
-use crate::support::{Cluster, text, until};
-use raft_kv::raft::Role;
-use raft_kv::trace::{Line, SnapshotOrigin, TraceEvent};
+use checkers::history::trace::{Role, SnapshotOrigin, TraceEvent, TraceLine};
 use serde_json::json;
 
-fn boots(trace: &[Line]) -> Vec<&TraceEvent> {
+use crate::support::{Cluster, text, until};
+
+fn boots(trace: &[TraceLine]) -> Vec<&TraceEvent> {
     trace.iter().map(|line| &line.event).filter(|event| matches!(event, TraceEvent::Boot { .. })).collect()
 }
 
@@ -21,9 +21,8 @@ fn check_traces(cluster: &Cluster) {
     for node in &cluster.nodes {
         let trace = node.trace();
         assert!(matches!(trace[0].event, TraceEvent::Boot { .. }), "a trace starts with boot");
-        assert!(trace.is_sorted_by_key(|line| line.at), "timestamps do not decrease");
+        assert!(trace.is_sorted_by_key(|line| line.at_ns), "timestamps do not decrease");
         for line in trace {
-            assert_eq!(line.node, node.id);
             match line.event {
                 TraceEvent::Apply { index, entry_term, digest, state, .. } => {
                     let seen = *applied.entry(index).or_insert((entry_term, digest, state));

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use raft_kv::trace::Line;
+use checkers::history::NodeId;
+use checkers::history::trace::{Trace, TraceLine};
 use serde_json::{Value, json};
 
 /// A timeout that no passing test reaches.
@@ -202,13 +203,12 @@ impl Node {
     }
 
     /// Returns all lines of the trace, except for an incomplete last line, which the node is still writing.
-    pub(crate) fn trace(&self) -> Vec<Line> {
+    pub(crate) fn trace(&self) -> Vec<TraceLine> {
         let text = std::fs::read_to_string(self.dir.join("trace.jsonl")).unwrap();
-        let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-        whole
-            .lines()
-            .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
-            .collect()
+        let whole = text.rfind('\n').map_or("", |end| &text[..=end]);
+        let (trace, warnings) = Trace::parse(whole, "trace.jsonl", NodeId(self.id as u16)).unwrap();
+        assert!(warnings.is_empty(), "{warnings:?}");
+        trace.lines().to_vec()
     }
 
     pub(crate) fn status(&self) -> Option<Value> {

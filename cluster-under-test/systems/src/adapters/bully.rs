@@ -3,20 +3,17 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use checkers::TraceCoverage;
 use checkers::history::OpKind;
 
+use super::raft_kv::{CLIENT_PORT, node_command};
 use crate::error::{Error, Result};
 use crate::node::program::Program;
 use crate::node::settings::{Reads, Settings};
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, System};
-
-const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
 
 /// The adapter for clusters that use the Bully algorithm.
 pub struct Bully;
@@ -68,16 +65,8 @@ impl System for Bully {
     }
 
     fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
-        let peers = node.members.iter().map(|(id, address)| format!("{}={address}:{PEER_PORT}", id.0));
-        // `/proc/self/exe` is the binary of the running process, even if a build has replaced the file in the meantime.
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = node_command("bully", node);
         command
-            .arg0("harness")
-            .arg("bully")
-            .args(["--id", &node.id.0.to_string(), "--peers", &peers.collect::<Vec<_>>().join(",")])
-            .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.address)])
-            .arg("--trace")
-            .arg(&node.trace)
             .args(["--period-ms", &settings.heartbeat_ms.to_string()])
             .args(["--patience-ms", &settings.election_ms.to_string()]);
         Ok(vec![command])

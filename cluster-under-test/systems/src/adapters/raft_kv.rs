@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use checkers::history::OpKind;
 use raft_kv::bugs::BUGS;
-use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, Failpoint, USUAL};
+use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, USUAL};
 use raft_kv::node::Tuning;
 use raft_kv::raft::rules::{PAPER, Rules};
 
@@ -21,7 +21,7 @@ use crate::node::settings::{Reads, Settings};
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Points, Removed, System, names};
 
-const CLIENT_PORT: u16 = 2379;
+pub(super) const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 const LEASE_PERCENT: u64 = 90;
 
@@ -59,18 +59,9 @@ fn reads(reads: Reads) -> &'static str {
     }
 }
 
-const ALL_POINTS: [&str; FAILPOINTS.len()] = point_names(FAILPOINTS);
-const USUAL_POINTS: [&str; USUAL.len()] = point_names(USUAL);
-
-const fn point_names<const N: usize>(points: &[&'static Failpoint]) -> [&'static str; N] {
-    let mut names = [""; N];
-    let mut at = 0;
-    while at < N {
-        names[at] = points[at].name;
-        at += 1;
-    }
-    names
-}
+static ALL_POINTS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| FAILPOINTS.iter().map(|point| point.name).collect());
+static USUAL_POINTS: LazyLock<Vec<&str>> = LazyLock::new(|| USUAL.iter().map(|point| point.name).collect());
 
 /// The adapter for raft-kv.
 pub struct RaftKv;
@@ -134,23 +125,10 @@ impl System for RaftKv {
 
     fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
         let on_off = |on: bool| if on { "on" } else { "off" };
-        let peers = node
-            .members
-            .iter()
-            .map(|(id, address)| format!("{}={address}:{PEER_PORT}", id.0))
-            .collect::<Vec<_>>()
-            .join(",");
-        // `/proc/self/exe` is the binary of the running process, even if a build has replaced the file in the meantime.
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = node_command("raft-kv", node);
         command
-            .arg0("harness")
-            .arg("raft-kv")
-            .args(["--id", &node.id.0.to_string(), "--peers", &peers])
-            .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.address)])
             .arg("--data-dir")
             .arg(&node.data_dir)
-            .arg("--trace")
-            .arg(&node.trace)
             .args(["--pre-vote", on_off(settings.has_pre_vote())])
             .args(["--check-quorum", on_off(settings.has_check_quorum())])
             .args(["--heartbeat-ms", &settings.heartbeat_ms.to_string()])
@@ -158,14 +136,17 @@ impl System for RaftKv {
             .args(["--snapshot-entries", &settings.snapshot_entries.to_string()])
             .args(["--reads", reads(settings.reads)])
             .args(["--lease-margin", &format!("{:.2}", Self::lease_margin(settings))])
-            .args(["--seed", &node.seed.to_string()])
-            .args(Self::tuning(settings).options());
+            .args(["--seed", &node.seed.to_string()]);
+        // The parameters that contain sizes and times are options of the node.
+        for name in PARAMETERS.keys().filter(|name| *name != "lease_margin") {
+            let number = settings.parameters.get::<u32>(name);
+            command.args(number.map(|number| format!("--{}={number}", name.replace('_', "-"))));
+        }
+        command.args(Self::tuning(settings).retry_writes.then_some("--retry-writes"));
         if let Some(path) = &node.failpoints {
             command.arg("--failpoints").arg(path);
         }
-        if node.joins {
-            command.arg("--join");
-        }
+        command.args(node.joins.then_some("--join"));
         if let Some(bug) = &settings.bug {
             command.args(["--bug", bug]);
         }
@@ -183,4 +164,19 @@ impl System for RaftKv {
     fn examples(&self, address: SocketAddr, _program: Option<&Program>) -> Vec<String> {
         gateway::examples(address)
     }
+}
+
+/// Returns the command for a node that is a hidden subcommand of the harness.
+pub(super) fn node_command(subcommand: &str, node: &NodeSpec) -> Command {
+    let peers = node.members.iter().map(|(id, address)| format!("{}={address}:{PEER_PORT}", id.0));
+    // `/proc/self/exe` is the binary of the running process, even if a build has replaced the file in the meantime.
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .arg0("harness")
+        .arg(subcommand)
+        .args(["--id", &node.id.0.to_string(), "--peers", &peers.collect::<Vec<_>>().join(",")])
+        .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.address)])
+        .arg("--trace")
+        .arg(&node.trace);
+    command
 }

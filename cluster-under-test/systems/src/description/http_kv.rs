@@ -14,9 +14,7 @@
 //! | write | anything else, or none | `info` |
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
 
 use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply};
 use checkers::log_lines::is_error;
@@ -29,69 +27,49 @@ use tokio::time::Instant;
 
 use super::{fill, pattern, unknown};
 use crate::protocol::http::Connection;
-use crate::protocol::{Client, ClientOptions};
+use crate::protocol::{BoxFuture, Client, ClientOptions};
 
 /// The operations that the client for HTTP key-value stores supports.
 pub(crate) const OPERATIONS: &[OpKind] = &[OpKind::Read, OpKind::Write];
 
 /// The requests to a store, and the patterns for its responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "the table [client.http-kv]")]
+#[serde(default, deny_unknown_fields, expecting = "the table [client.http-kv]")]
 pub struct HttpKvOptions {
     /// The client port of each node.
     pub port: u16,
     /// The request that reads a key: method and path.
-    #[serde(default = "default_read")]
     pub read: String,
     /// The request that writes a key: method and path.
-    #[serde(default = "default_write")]
     pub write: String,
     /// The body of a write request.
-    #[serde(default = "default_body")]
     pub body: String,
     /// The headers of read requests and write requests.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
     /// The pattern for the response to a read of an existing key. The first capture group is the value.
-    #[serde(default = "default_value")]
     pub value: String,
     /// The pattern for the response to a read of a key that does not exist.
-    #[serde(default = "default_absent")]
     pub absent: String,
     /// The pattern for the response to a write that succeeded.
-    #[serde(default = "default_written")]
     pub written: String,
     /// The pattern for a response that guarantees that the write had no effect and never will.
-    #[serde(default = "default_refused")]
     pub refused: String,
 }
 
-fn default_read() -> String {
-    "GET /{key}".to_owned()
-}
-
-fn default_write() -> String {
-    "PUT /{key}".to_owned()
-}
-
-fn default_body() -> String {
-    "{value}".to_owned()
-}
-
-fn default_value() -> String {
-    r"^200 (\d+)\s*$".to_owned()
-}
-
-fn default_absent() -> String {
-    "^404 ".to_owned()
-}
-
-fn default_written() -> String {
-    r"^2\d\d ".to_owned()
-}
-
-fn default_refused() -> String {
-    "^(400|404|405|413) ".to_owned()
+impl Default for HttpKvOptions {
+    fn default() -> Self {
+        Self {
+            port: 0,
+            headers: BTreeMap::new(),
+            read: "GET /{key}".to_owned(),
+            write: "PUT /{key}".to_owned(),
+            body: "{value}".to_owned(),
+            value: r"^200 (\d+)\s*$".to_owned(),
+            absent: "^404 ".to_owned(),
+            written: r"^2\d\d ".to_owned(),
+            refused: "^(400|404|405|413) ".to_owned(),
+        }
+    }
 }
 
 /// The options of the client, with parsed requests and compiled patterns.
@@ -109,6 +87,9 @@ pub(crate) struct HttpKvRequests {
 impl HttpKvOptions {
     /// Checks and compiles the options. An error message begins with the name of the invalid field.
     pub(crate) fn compile(&self) -> Result<HttpKvRequests, String> {
+        if self.port == 0 {
+            return Err("client.http-kv: missing field `port`".to_owned());
+        }
         let value = pattern("client.http-kv.value", &self.value)?;
         if value.captures_len() < 2 {
             return Err(format!(
@@ -271,7 +252,7 @@ impl HttpKv {
 }
 
 impl Client for HttpKv {
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(self.perform(op))
     }
 }

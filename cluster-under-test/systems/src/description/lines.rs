@@ -16,12 +16,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::future::Future;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -36,7 +34,7 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::timeout;
 
 use super::Argument;
-use crate::protocol::{Client, ClientOptions};
+use crate::protocol::{BoxFuture, Client, ClientOptions};
 use serde_json::Value as Json;
 
 /// The time within which a client program must report that it is ready.
@@ -246,7 +244,7 @@ impl Client for LinesClient {
         std::mem::take(&mut self.second_responses)
     }
 
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(self.perform(op))
     }
 }

@@ -6,8 +6,8 @@
 //! uses them.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::Write;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,8 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::protocol::http::ask_blocking;
 
 /// The status endpoint of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,8 +32,6 @@ pub struct Status {
 const PERIOD: Duration = Duration::from_millis(100);
 /// The timeout of a request. A node that needs more time to respond is probably paused or partitioned.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// The maximum size of a response in bytes. The rest of a longer response is ignored.
-const BYTES_MAX: u64 = 1 << 16;
 
 /// A thread that polls a node until this value is dropped.
 pub(crate) struct StatusPoller {
@@ -47,7 +47,7 @@ impl StatusPoller {
             while !stopped.load(Ordering::Relaxed) {
                 // Ignore a failed request, because the node may be down. The thread sends the next request after
                 // `PERIOD`.
-                if let Ok(response) = request_status(address, &path) {
+                if let Ok((_, response)) = ask_blocking(address, &format!("GET {path}"), "", TIMEOUT) {
                     let line = response.split_whitespace().collect::<Vec<_>>().join(" ") + "\n";
                     let file = File::options().append(true).create(true).open(&log);
                     if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
@@ -67,17 +67,6 @@ impl Drop for StatusPoller {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
-}
-
-/// Requests the status of a node. Returns the body of the response, whatever the HTTP status is.
-fn request_status(address: SocketAddr, path: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes())?;
-    let mut response = Vec::new();
-    stream.take(BYTES_MAX).read_to_end(&mut response)?;
-    let response = String::from_utf8_lossy(&response).into_owned();
-    Ok(response.split_once("\r\n\r\n").map_or(String::new(), |(_, body)| body.to_owned()))
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! An HTTP/1 connection to a node. Each request is sent at most once and has a deadline, and redirects are not
 //! followed. If a request fails, the error states whether the request may have taken effect.
 
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
@@ -11,6 +13,8 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+use crate::protocol::RequestError;
+
 /// The HTTP statuses of requests that the server rejected without executing them. The list omits other 4xx statuses,
 /// because a gateway may return 408 or 499 for a request that it has already forwarded.
 pub(crate) const REFUSED: [u16; 4] = [400, 404, 405, 413];
@@ -19,15 +23,6 @@ pub(crate) const REFUSED: [u16; 4] = [400, 404, 405, 413];
 pub(crate) struct Connection {
     address: SocketAddr,
     open: Option<SendRequest<Full<Bytes>>>,
-}
-
-/// The reason why a request failed.
-#[derive(Debug)]
-pub struct RequestError {
-    /// Whether the request may have taken effect, or may still take effect.
-    pub may_have_effect: bool,
-    /// The cause, for the history.
-    pub reason: String,
 }
 
 impl Connection {
@@ -103,4 +98,27 @@ async fn connect(address: SocketAddr) -> Result<SendRequest<Full<Bytes>>, String
     // Ignore the result of this task, because hyper also returns connection errors to the pending request.
     tokio::spawn(connection);
     Ok(sender)
+}
+
+/// Sends one request on a new connection and blocks the calling thread. `request` contains the method and the path.
+/// Returns the status and the body of the response, of which at most 1 MiB is read.
+pub(crate) fn ask_blocking(
+    address: SocketAddr,
+    request: &str,
+    body: &str,
+    timeout: Duration,
+) -> io::Result<(u16, String)> {
+    let mut stream = std::net::TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
+    // With HTTP/1.0, the server sends no chunks, and closes the connection after the response.
+    let head = format!("{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.write_all((head + body).as_bytes())?;
+    let mut response = Vec::new();
+    stream.take(1 << 20).read_to_end(&mut response)?;
+    let response = String::from_utf8_lossy(&response);
+    let parts = response
+        .split_once("\r\n\r\n")
+        .and_then(|(head, body)| Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned())));
+    parts.ok_or_else(|| io::Error::other("the response is incomplete"))
 }

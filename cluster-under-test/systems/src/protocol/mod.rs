@@ -1,10 +1,10 @@
 //! The interface of the clients that send operations to a system under test, and a client for each protocol.
 
-use std::future::Future;
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use checkers::history::{Completion, Op};
+use checkers::history::{Completion, MicroOp, Op, Value};
 use checkers::model::Object;
 use checkers::trace::SecondResponse;
 
@@ -27,14 +27,14 @@ pub const SESSION: Duration = Duration::from_secs(2);
 /// effect twice.
 pub trait Client: Send {
     /// Creates the data that the workload needs, before the first operation.
-    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = std::result::Result<(), String>> + Send + '_>> {
+    fn prepare(&mut self) -> BoxFuture<'_, std::result::Result<(), String>> {
         Box::pin(async { Ok(()) })
     }
 
     /// Does the work of the client between two operations, such as keeping a lease alive. The caller drops the future
     /// of `idle` when the next operation is due. This future completes only if the process must react immediately, for
     /// example because the client has lost its lease.
-    fn idle(&mut self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    fn idle(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
 
@@ -45,7 +45,7 @@ pub trait Client: Send {
     }
 
     /// Performs the operation and returns its completion.
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>>;
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion>;
 }
 
 /// The options of a client, in addition to the address of its node.
@@ -86,4 +86,39 @@ pub enum Lease {
     /// The client holds a lock as with `Bare`, and each write contains the fencing token of the lock. So a write takes
     /// effect only while the client still holds the lock.
     Fenced,
+}
+
+/// A future that a trait object returns.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The reply of a successful operation, or the completion of a failed operation.
+type OpResult<T> = Result<T, Completion>;
+
+fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
+    Err(Completion::Fail { reason: reason.into() })
+}
+
+fn info<T>(reason: impl Into<String>) -> OpResult<T> {
+    Err(Completion::Info { reason: reason.into() })
+}
+
+/// Applies one operation of a transaction to the lists that the transaction has read.
+fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
+    let list = lists.get_mut(op.key()).expect("every key of the transaction was read");
+    match op {
+        MicroOp::Append { value, .. } => {
+            list.push(*value);
+            op.clone()
+        }
+        MicroOp::Read { key, .. } => MicroOp::Read { key: key.clone(), values: Some(list.clone()) },
+    }
+}
+
+/// The reason why a request failed.
+#[derive(Debug)]
+pub struct RequestError {
+    /// Whether the request may have taken effect, or may still take effect.
+    pub may_have_effect: bool,
+    /// The cause, for the history.
+    pub reason: String,
 }

@@ -140,7 +140,7 @@ impl<'a> MemoryLayout<'a> {
                     thunk
                 }
             };
-            Vdso::redirect(&mut image, symbol, self.vdso.bias(), target - self.base);
+            self.vdso.redirect(&mut image, symbol, target - self.base);
         }
         if thunks.len() > 2 * PAGE_BYTES {
             return Err(io::Error::other("the kernel's vDSO has too many functions"));

@@ -18,9 +18,11 @@ mod tracer;
 mod vdso;
 mod waits;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -42,18 +44,8 @@ pub struct NodeClock {
     nudger: Mutex<Option<Nudger>>,
 }
 
-/// The current change of each clock; `None` if the clock is not skewed.
-#[derive(Debug, Default)]
-struct ActiveChanges {
-    realtime: Option<ActiveChange>,
-    monotonic: Option<ActiveChange>,
-}
-
-#[derive(Debug)]
-enum ActiveChange {
-    Static,
-    Strobe(#[expect(dead_code, reason = "dropping it stops it")] Strobe),
-}
+/// The clocks that are skewed, each with its strobe if it has one.
+type ActiveChanges = BTreeMap<Clock, Option<Strobe>>;
 
 impl NodeClock {
     /// Creates clocks that initially show the real time. `level` determines which clocks can be skewed, and whether a
@@ -75,7 +67,7 @@ impl NodeClock {
         let active = self.active();
         // Remove the offset of MONOTONIC. The new process has not read the clock yet, so it cannot observe that the
         // clock goes backward.
-        if active.monotonic.is_none() {
+        if !active.contains_key(&Clock::Monotonic) {
             self.page.clear(Clock::Monotonic);
         }
         let child = self.spawn_with_same_clocks(command)?;
@@ -111,23 +103,23 @@ impl NodeClock {
             return Err(io::Error::other(text));
         }
         let mut active = self.active();
-        let active_change = active.of(clock);
-        *active_change = None;
-        *active_change = Some(match change {
+        active.remove(&clock);
+        let strobe = match change {
             Change::Step { offset_ns } => {
                 assert!(clock == Clock::Realtime || offset_ns >= 0, "a monotonic clock never goes back");
                 self.page.change(clock, offset_ns, RATE_ONE);
-                ActiveChange::Static
+                None
             }
             Change::Rate { percent } => {
                 self.page.change(clock, 0, rate_of_percent(percent));
-                ActiveChange::Static
+                None
             }
             Change::Strobe { offset_ns, period } => {
                 assert!(clock == Clock::Realtime, "a monotonic clock never goes back");
-                ActiveChange::Strobe(Strobe::start(Arc::clone(&self.page), offset_ns, period)?)
+                Some(Strobe::start(Arc::clone(&self.page), offset_ns, period)?)
             }
-        });
+        };
+        active.insert(clock, strobe);
         self.nudge()
     }
 
@@ -139,7 +131,7 @@ impl NodeClock {
     pub fn restore(&self, clock: Clock) -> io::Result<()> {
         let mut active = self.active();
         // Stop an active strobe first. Otherwise the strobe could skew the clock again after the restore.
-        *active.of(clock) = None;
+        active.remove(&clock);
         match clock {
             Clock::Realtime => self.page.clear(clock),
             Clock::Monotonic if self.page.mapping(clock.id()).is_some() => self.page.keep_offset(clock),
@@ -159,7 +151,7 @@ impl NodeClock {
     /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since then. To
     /// check the time that programs really read, use the [probe](super::probe).
     pub fn is_skewed(&self, clock: Clock) -> bool {
-        self.active().of(clock).is_some()
+        self.active().contains_key(&clock)
     }
 
     /// Whether a process has mapped the control page, according to `/proc`. Only a process with a clock hook maps the
@@ -185,48 +177,24 @@ impl NodeClock {
     }
 }
 
-impl ActiveChanges {
-    fn of(&mut self, clock: Clock) -> &mut Option<ActiveChange> {
-        match clock {
-            Clock::Realtime => &mut self.realtime,
-            Clock::Monotonic => &mut self.monotonic,
-        }
-    }
-}
-
 /// A thread that makes REALTIME jump by an offset and back until the `Strobe` is dropped.
 #[derive(Debug)]
 struct Strobe {
-    stop: Arc<StopRequest>,
+    stop: Sender<()>,
     thread: Option<JoinHandle<()>>,
-}
-
-#[derive(Debug, Default)]
-struct StopRequest {
-    is_stopping: Mutex<bool>,
-    changed: Condvar,
 }
 
 impl Strobe {
     fn start(page: Arc<Page>, offset_ns: i64, period: Duration) -> io::Result<Self> {
-        let stop = Arc::new(StopRequest::default());
-        let thread = std::thread::Builder::new().name("clock strobe".into()).spawn({
-            let stop = Arc::clone(&stop);
-            move || {
-                let mut has_jumped = false;
-                loop {
-                    if has_jumped {
-                        page.clear(Clock::Realtime);
-                    } else {
-                        page.change(Clock::Realtime, offset_ns, RATE_ONE);
-                    }
-                    has_jumped = !has_jumped;
-                    let is_stopping = stop.is_stopping.lock().unwrap_or_else(PoisonError::into_inner);
-                    let waited =
-                        stop.changed.wait_timeout_while(is_stopping, period, |is_stopping| !*is_stopping);
-                    if *waited.unwrap_or_else(PoisonError::into_inner).0 {
-                        return;
-                    }
+        let (stop, stopped) = channel();
+        let thread = std::thread::Builder::new().name("clock strobe".into()).spawn(move || {
+            for jumps in [true, false].into_iter().cycle() {
+                match jumps {
+                    true => page.change(Clock::Realtime, offset_ns, RATE_ONE),
+                    false => page.clear(Clock::Realtime),
+                }
+                if stopped.recv_timeout(period) != Err(RecvTimeoutError::Timeout) {
+                    return;
                 }
             }
         })?;
@@ -236,8 +204,7 @@ impl Strobe {
 
 impl Drop for Strobe {
     fn drop(&mut self) {
-        *self.stop.is_stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.stop.changed.notify_all();
+        let _ = self.stop.send(());
         if let Some(thread) = self.thread.take() {
             // `join` fails only if the strobe thread panicked, and this thread does not panic.
             let _ = thread.join();

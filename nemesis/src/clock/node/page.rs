@@ -16,11 +16,15 @@
 use std::fs::File;
 use std::io;
 use std::mem::offset_of;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::num::NonZeroUsize;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering, fence};
 use std::sync::{Mutex, PoisonError};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
 use super::mapping::{RATE_ONE, TimeMapping};
 use crate::clock::{Clock, now_ns};
@@ -69,29 +73,12 @@ unsafe impl Sync for Page {}
 impl Page {
     /// Creates a page on which no clock is skewed.
     pub(super) fn new() -> io::Result<Self> {
-        // SAFETY: the name is a C string; the call accesses no other memory of this process.
-        let raw = unsafe { libc::memfd_create(c"clock".as_ptr(), libc::MFD_CLOEXEC) };
-        if raw < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the kernel has just created this descriptor, and no other code uses it.
-        let file = File::from(unsafe { <OwnedFd as std::os::fd::FromRawFd>::from_raw_fd(raw) });
+        let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
         file.set_len(PAGE_BYTES as u64)?;
+        let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
+        let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel chooses.
-        let at = unsafe {
-            libc::mmap(
-                std::ptr::null_mut(),
-                PAGE_BYTES,
-                libc::PROT_READ | libc::PROT_WRITE,
-                libc::MAP_SHARED,
-                raw,
-                0,
-            )
-        };
-        if at == libc::MAP_FAILED {
-            return Err(io::Error::last_os_error());
-        }
-        let layout = NonNull::new(at.cast()).expect("the kernel maps address zero only on request");
+        let layout = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &file, 0) }?.cast();
         Ok(Self { file, layout, writing: Mutex::default() })
     }
 
@@ -112,11 +99,7 @@ impl Page {
         loop {
             let seq = layout.seq.load(Ordering::Acquire);
             let is_skewed = layout.mask.load(Ordering::Relaxed) >> id & 1 == 1;
-            let mapping = TimeMapping {
-                base_real_ns: entry.base_real_ns.load(Ordering::Relaxed),
-                base_fake_ns: entry.base_fake_ns.load(Ordering::Relaxed),
-                rate: entry.rate.load(Ordering::Relaxed),
-            };
+            let mapping = entry.mapping();
             fence(Ordering::Acquire);
             if seq & 1 == 0 && layout.seq.load(Ordering::Relaxed) == seq {
                 return is_skewed.then_some(mapping);

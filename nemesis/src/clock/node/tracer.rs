@@ -118,13 +118,13 @@ impl Tracer {
                 // The nudger needs another process to signal if its current process has just ended.
                 self.nudger.choose(self.threads.keys().copied());
                 if pid == self.leader {
-                    self.exit_status.set(ExitStatus::from_raw(status));
+                    self.exit_status.get_or_init(|| ExitStatus::from_raw(status));
                 }
             }
         }
         // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status is
         // already set, and this call has no effect.
-        self.exit_status.set(ExitStatus::from_raw(libc::SIGKILL));
+        self.exit_status.get_or_init(|| ExitStatus::from_raw(libc::SIGKILL));
     }
 
     fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {

@@ -96,16 +96,10 @@ impl Vdso {
         self.image.windows(2).position(|bytes| bytes == [0x0f, 0x05]).map(|at| at as u64)
     }
 
-    /// Makes the symbol refer to the address `distance` bytes after the beginning of the image. `bias` is the result of
-    /// [`bias`](Self::bias).
-    pub(super) fn redirect(image: &mut [u8], symbol: &Symbol, bias: u64, distance: u64) {
-        let value = distance.wrapping_add(bias).to_le_bytes();
+    /// Makes the symbol of a copy refer to the address `distance` bytes after the beginning of this copy.
+    pub(super) fn redirect(&self, image: &mut [u8], symbol: &Symbol, distance: u64) {
+        let value = distance.wrapping_add(self.bias).to_le_bytes();
         image[symbol.value_at..symbol.value_at + 8].copy_from_slice(&value);
-    }
-
-    /// The bias that [`redirect`](Self::redirect) needs.
-    pub(super) fn bias(&self) -> u64 {
-        self.bias
     }
 }
 

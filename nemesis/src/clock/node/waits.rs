@@ -83,7 +83,7 @@ impl Wait {
             is_rewritten: false,
             timer: None,
         };
-        let Some(timeout) = Timeout::of(tracee, &original)? else { return Ok(wait) };
+        let Some(timeout) = Timeout::of(tracee, &original) else { return Ok(wait) };
         let mut registers = original;
         wait.is_rewritten = match timeout {
             Timeout::Relative { ns, write } => {
@@ -198,10 +198,8 @@ enum Timeout {
 /// The location of the timeout argument.
 #[derive(Clone, Copy)]
 enum Slot {
-    /// The timeout is in `r10`, in milliseconds.
-    MillisecondsR10,
-    /// The timeout is in `rdx`, in milliseconds.
-    MillisecondsRdx,
+    /// This register contains the timeout, in milliseconds.
+    Milliseconds(fn(&mut Registers) -> &mut u64),
     /// This register points to a `timespec`.
     Timespec(fn(&mut Registers) -> &mut u64),
     /// `r8` points to a `timeval`.
@@ -216,8 +214,7 @@ impl Slot {
         let milliseconds = || milliseconds().min(i64::from(i32::MAX)) as u64;
         let scratch = (registers.rsp - BELOW_STACK) & !15;
         match self {
-            Self::MillisecondsR10 => registers.r10 = milliseconds(),
-            Self::MillisecondsRdx => registers.rdx = milliseconds(),
+            Self::Milliseconds(register) => *register(registers) = milliseconds(),
             Self::Timespec(register) => {
                 tracee.write(scratch, &timespec(ns))?;
                 *register(registers) = scratch;
@@ -235,31 +232,27 @@ impl Slot {
 impl Timeout {
     /// Reads the timeout of the system call that a thread has begun. Returns `None` if the pointer or the time is
     /// invalid, because the kernel then reports the error to the program.
-    fn of(tracee: Tracee, registers: &Registers) -> io::Result<Option<Self>> {
-        let milliseconds = |register: u64| i64::from(register as i32) * MILLISECOND_NS;
-        let relative = |ns, write| Ok(Some(Self::Relative { ns, write }));
+    fn of(tracee: Tracee, registers: &Registers) -> Option<Self> {
         let at = |address| read_timespec(tracee, address);
-        Ok(match registers.orig_rax as i64 {
-            libc::SYS_epoll_wait | libc::SYS_epoll_pwait => {
-                return relative(milliseconds(registers.r10), Slot::MillisecondsR10);
-            }
-            libc::SYS_poll => return relative(milliseconds(registers.rdx), Slot::MillisecondsRdx),
-            libc::SYS_epoll_pwait2 => {
-                at(registers.r10).map(|ns| Self::Relative { ns, write: Slot::Timespec(|r| &mut r.r10) })
-            }
-            libc::SYS_ppoll => {
-                at(registers.rdx).map(|ns| Self::Relative { ns, write: Slot::Timespec(|r| &mut r.rdx) })
-            }
-            libc::SYS_pselect6 => {
-                at(registers.r8).map(|ns| Self::Relative { ns, write: Slot::Timespec(|r| &mut r.r8) })
-            }
+        let relative = |register: fn(&mut Registers) -> &mut u64| {
+            let ns = at(*register(&mut { *registers }))?;
+            Some(Self::Relative { ns, write: Slot::Timespec(register) })
+        };
+        let in_ms = |register: fn(&mut Registers) -> &mut u64| {
+            let ns = i64::from(*register(&mut { *registers }) as i32) * MILLISECOND_NS;
+            Some(Self::Relative { ns, write: Slot::Milliseconds(register) })
+        };
+        match registers.orig_rax as i64 {
+            libc::SYS_epoll_wait | libc::SYS_epoll_pwait => in_ms(|r| &mut r.r10),
+            libc::SYS_poll => in_ms(|r| &mut r.rdx),
+            libc::SYS_epoll_pwait2 => relative(|r| &mut r.r10),
+            libc::SYS_ppoll => relative(|r| &mut r.rdx),
+            libc::SYS_pselect6 => relative(|r| &mut r.r8),
+            libc::SYS_nanosleep => relative(|r| &mut r.rdi),
             libc::SYS_select => {
-                let [seconds, microseconds] = read_pair(tracee, registers.r8).unwrap_or([0, -1]);
-                let ns = in_ns(seconds, microseconds.saturating_mul(1_000));
-                ns.map(|ns| Self::Relative { ns, write: Slot::TimevalR8 })
-            }
-            libc::SYS_nanosleep => {
-                at(registers.rdi).map(|ns| Self::Relative { ns, write: Slot::Timespec(|r| &mut r.rdi) })
+                let [seconds, microseconds] = read_pair(tracee, registers.r8)?;
+                let ns = in_ns(seconds, microseconds.saturating_mul(1_000))?;
+                Some(Self::Relative { ns, write: Slot::TimevalR8 })
             }
             libc::SYS_clock_nanosleep => {
                 let pointer = Slot::Timespec(|r| &mut r.rdx);
@@ -288,7 +281,7 @@ impl Timeout {
                 })
             }
             _ => None,
-        })
+        }
     }
 }
 

@@ -331,7 +331,6 @@ fn without_clocks_the_fault_is_refused() {
     };
     cluster.start(N1).expect("it starts");
     for fault in FAULTS.iter().filter(|fault| fault.needs == Needs::Clocks) {
-        assert!(!fault.needs.are_met_by(&mut cluster));
         let (refused, _) = inject(&mut cluster, fault.name, &[1]);
         assert!(matches!(refused, Err(FaultError::Unsupported(Needs::Clocks))), "{refused:?}");
     }

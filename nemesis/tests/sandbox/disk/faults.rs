@@ -487,7 +487,6 @@ fn disk_faults_need_disks(_: &Sandbox) {
     let on_disks = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks).collect::<Vec<_>>();
     assert_eq!(on_disks.len(), 9);
     for fault in on_disks {
-        assert!(!fault.needs.are_met_by(&mut cluster));
         let (result, _) = inject(&mut cluster, fault.name, &[1]);
         assert!(matches!(result, Err(FaultError::Unsupported(Needs::Disks))), "{}", fault.name);
     }

@@ -3,12 +3,11 @@
 //! Each request opens its own connection and blocks the calling thread. Blocking is acceptable, because the nemesis
 //! sends each request from a separate thread.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::NodeSpec;
+use crate::protocol::http::ask_blocking;
 
 use serde_json::Value as Json;
 
@@ -17,37 +16,22 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sends a request to the gateway and returns the response. If the request fails, the error is a message for the user.
 pub(super) fn post(node: &NodeSpec, port: u16, path: &str, body: &Json) -> Result<Json, String> {
-    parse(exchange(node, port, &format!("POST {path}"), &body.to_string()))
+    ask(node, port, &format!("POST {path}"), &body.to_string())
 }
 
 /// Like [`post`], for a request without a body.
 pub(super) fn get(node: &NodeSpec, port: u16, path: &str) -> Result<Json, String> {
-    parse(exchange(node, port, &format!("GET {path}"), ""))
+    ask(node, port, &format!("GET {path}"), "")
 }
 
-fn parse(response: io::Result<String>) -> Result<Json, String> {
-    let text = response.map_err(|error| error.to_string())?;
-    let (head, body) = text.split_once("\r\n\r\n").ok_or("the response is incomplete")?;
-    let status = head.split(' ').nth(1).unwrap_or_default();
-    match serde_json::from_str::<Json>(body) {
-        Ok(response) if status == "200" => Ok(response),
-        Ok(response) => Err(response["message"].as_str().unwrap_or(body).to_owned()),
+fn ask(node: &NodeSpec, port: u16, request: &str, body: &str) -> Result<Json, String> {
+    let response = ask_blocking((node.address, port).into(), request, body, TIMEOUT);
+    let (status, body) = response.map_err(|error| error.to_string())?;
+    match serde_json::from_str::<Json>(&body) {
+        Ok(response) if status == 200 => Ok(response),
+        Ok(response) => Err(response["message"].as_str().unwrap_or(&body).to_owned()),
         Err(_) => Err(format!("status {status}: {body}")),
     }
-}
-
-fn exchange(node: &NodeSpec, port: u16, request: &str, body: &str) -> io::Result<String> {
-    let (address, length) = (node.address, body.len());
-    let mut stream = TcpStream::connect_timeout(&(address, port).into(), TIMEOUT)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    let head = format!(
-        "{request} HTTP/1.1\r\nHost: {address}:{port}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
-    );
-    stream.write_all((head + body).as_bytes())?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    Ok(response)
 }
 
 /// Returns the command for a tool such as `etcdctl`, from the directory of the node's program.

@@ -9,7 +9,8 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::protocol::http::{self, REFUSED, RequestError};
+use crate::protocol::RequestError;
+use crate::protocol::http::{self, REFUSED};
 
 /// A part of the error message with which a learner rejects a request without executing it.
 const NOT_TRIED: &str = "rpc not supported for learner";

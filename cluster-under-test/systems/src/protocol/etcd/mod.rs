@@ -35,9 +35,7 @@
 //! does. If an update reads a key before it writes, this read is always linearizable.
 
 use std::collections::{BTreeSet, HashMap};
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 
 use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind, Reply, Value};
 use checkers::model::Object;
@@ -46,7 +44,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::node::settings::Reads;
-use crate::protocol::{Client, ClientOptions, Guard, Lease, http};
+use crate::protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, OpResult, apply, fail, http, info};
 pub use connection::Posted;
 use connection::{Connection, post};
 use lease::HeldLock;
@@ -90,17 +88,6 @@ pub(crate) struct EtcdGateway {
     held_lock: Option<HeldLock>,
     /// The open watch of this client.
     stream: Option<watch::Stream>,
-}
-
-/// The reply of a successful operation, or the completion of a failed operation.
-type OpResult<T> = Result<T, Completion>;
-
-fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
-    Err(Completion::Fail { reason: reason.into() })
-}
-
-fn invalid_response(body: &Json) -> String {
-    format!("{INVALID_RESPONSE}: {body}")
 }
 
 /// Returns the client of raft-kv for the simulation. The client sends its requests to `requests`, and needs no async
@@ -151,15 +138,9 @@ impl EtcdGateway {
             Op::Append { key, value } if let Some(lease) = self.options.lease => {
                 self.append_locked(key, *value, lease == Lease::Fenced).await
             }
-            Op::Append { key, value } => {
-                self.change_list(key, |list| list.push(*value)).await?;
-                Ok(Reply::Append)
-            }
+            Op::Append { key, value } => self.push(key, *value).await.map(|()| Reply::Append),
             Op::Add { key, value } => self.add(key, *value).await,
-            Op::Enqueue { key, value } => {
-                self.change_list(key, |list| list.push(*value)).await?;
-                Ok(Reply::Enqueue)
-            }
+            Op::Enqueue { key, value } => self.push(key, *value).await.map(|()| Reply::Enqueue),
             Op::Dequeue { key } => self.dequeue(key).await,
             Op::Acquire { key } if self.options.lease.is_some() => self.acquire_leased(key).await,
             Op::Release { key } if self.options.lease.is_some() => self.release_leased(key).await,
@@ -181,12 +162,9 @@ impl EtcdGateway {
         body: Json,
         read: impl FnOnce(&Json) -> Option<T>,
     ) -> OpResult<T> {
-        match post(&mut self.connection, path, body, self.deadline).await {
-            Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
-                Some(seen) => Ok(seen),
-                None => fail(invalid_response(&answer)),
-            },
-            Err(error) => fail(error.reason),
+        match self.update(path, body, read).await {
+            Err(Completion::Info { reason }) => fail(reason),
+            result => result,
         }
     }
 
@@ -197,15 +175,14 @@ impl EtcdGateway {
         body: Json,
         read: impl FnOnce(&Json) -> Option<T>,
     ) -> OpResult<T> {
-        let reason = match post(&mut self.connection, path, body, self.deadline).await {
-            Ok(answer) => match answer.get("header").and_then(|_| read(&answer)) {
-                Some(seen) => return Ok(seen),
-                None => invalid_response(&answer),
-            },
-            Err(error) if !error.may_have_effect => return fail(error.reason),
-            Err(error) => error.reason,
-        };
-        Err(Completion::Info { reason })
+        match post(&mut self.connection, path, body, self.deadline).await {
+            Ok(answer) => answer
+                .get("header")
+                .and_then(|_| read(&answer))
+                .map_or_else(|| info(format!("{INVALID_RESPONSE}: {answer}")), Ok),
+            Err(error) if error.may_have_effect => info(error.reason),
+            Err(error) => fail(error.reason),
+        }
     }
 
     /// Sends a transaction that has an effect only if its condition is true. Returns whether the condition was true.
@@ -223,15 +200,8 @@ impl EtcdGateway {
     }
 
     async fn read_object(&mut self, key: &str) -> OpResult<Reply> {
-        let range = match self.options.object {
-            Object::Set => wire::range_of_set(key),
-            Object::Register
-            | Object::List
-            | Object::Counter
-            | Object::Queue
-            | Object::Lock
-            | Object::Election => wire::range(key),
-        };
+        let range =
+            if self.options.object == Object::Set { wire::range_of_set(key) } else { wire::range(key) };
         let (range, object) = (self.with_consistency(range), self.options.object);
         self.ask(RANGE, range, |answer| {
             Some(match object {
@@ -295,12 +265,11 @@ impl EtcdGateway {
         fail(format!("another client has changed {key} in the meantime"))
     }
 
-    async fn change_list<T>(&mut self, key: &str, change: impl FnOnce(&mut Vec<Value>) -> T) -> OpResult<T> {
+    async fn push(&mut self, key: &str, value: Value) -> OpResult<()> {
         let held = self.fetch(key).await?;
         let Some(mut list) = held.list() else { return fail(format!("{key} does not contain a list")) };
-        let changed = change(&mut list);
-        self.replace(key, &held, &wire::list(&list)).await?;
-        Ok(changed)
+        list.push(value);
+        self.replace(key, &held, &wire::list(&list)).await
     }
 
     async fn dequeue(&mut self, key: &str) -> OpResult<Reply> {
@@ -374,20 +343,8 @@ impl EtcdGateway {
     }
 }
 
-/// Applies one operation of a transaction to the lists that the transaction has read.
-pub(crate) fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
-    let list = lists.get_mut(op.key()).expect("every key of the transaction was read");
-    match op {
-        MicroOp::Append { value, .. } => {
-            list.push(*value);
-            op.clone()
-        }
-        MicroOp::Read { key, .. } => MicroOp::Read { key: key.clone(), values: Some(list.clone()) },
-    }
-}
-
 impl Client for EtcdGateway {
-    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
+    fn prepare(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             let is_guarded = self.options.guard == Guard::Range;
             for guards in wire::guards().filter(|_| is_guarded) {
@@ -399,11 +356,11 @@ impl Client for EtcdGateway {
         })
     }
 
-    fn idle(&mut self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+    fn idle(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(self.keep_alive())
     }
 
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(async move {
             let completion = self.perform(op).await.map_or_else(|completion| completion, Completion::Ok);
             if matches!(completion, Completion::Info { .. }) {

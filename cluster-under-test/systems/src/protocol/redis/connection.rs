@@ -1,14 +1,14 @@
 //! A connection to a Redis server or sentinel, with the protocol RESP 2. Each command is sent at most once and has a
 //! deadline. If a command fails, the error states whether the server may have executed the command.
 
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
+
+use crate::protocol::{BoxFuture, RequestError};
 
 /// The maximum length of a string (in bytes) or of a list (in items) in a reply.
 const LENGTH_MAX: usize = 64 << 20;
@@ -24,14 +24,6 @@ pub(super) enum Answer {
     Nil,
     /// An error such as `-READONLY You can't write …`.
     Refused(String),
-}
-
-/// The reason why a command has no reply.
-#[derive(Debug)]
-pub(super) struct RequestError {
-    /// Whether the command may have been executed, or may still be executed.
-    pub(super) may_have_effect: bool,
-    pub(super) reason: String,
 }
 
 pub(super) struct Connection {
@@ -79,9 +71,7 @@ fn encode(words: &[&str]) -> Vec<u8> {
 }
 
 /// Reads a complete reply. If the reply is a list, each item of the list is a reply itself.
-fn answer<'a, S: AsyncBufRead + Send + Unpin>(
-    stream: &'a mut S,
-) -> Pin<Box<dyn Future<Output = io::Result<Answer>> + Send + 'a>> {
+fn answer<'a, S: AsyncBufRead + Send + Unpin>(stream: &'a mut S) -> BoxFuture<'a, io::Result<Answer>> {
     Box::pin(async move {
         let (kind, rest) = line(stream).await?;
         match kind {

@@ -30,9 +30,7 @@
 //! For other systems that implement Redis's protocol, the client uses no sentinels and connects directly to the server
 //! of its node.
 
-use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
 use std::time::Duration;
 
 use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply, Value};
@@ -41,7 +39,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::node::settings::Reads;
-use crate::protocol::{Client, ClientOptions};
+use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, fail, info};
 use connection::{Answer, Connection};
 
 mod connection;
@@ -130,17 +128,6 @@ pub(crate) struct RedisClient {
     master_changes: Option<Connection>,
     /// The connection to the server of the node, for serializable reads.
     local: Option<Connection>,
-}
-
-/// The reply of a successful operation, or the completion of a failed operation.
-type OpResult<T> = Result<T, Completion>;
-
-fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
-    Err(Completion::Fail { reason: reason.into() })
-}
-
-fn info<T>(reason: impl Into<String>) -> OpResult<T> {
-    Err(Completion::Info { reason: reason.into() })
 }
 
 impl RedisClient {
@@ -363,7 +350,7 @@ fn address(answer: &Answer) -> Option<SocketAddr> {
 impl Client for RedisClient {
     /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster is not
     /// ready for operations.
-    fn prepare(&mut self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>> {
+    fn prepare(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
             if matches!(self.server, Server::Own(_)) {
                 return Ok(());
@@ -375,7 +362,7 @@ impl Client for RedisClient {
         })
     }
 
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
     }
 }

@@ -37,9 +37,7 @@
 //! first request.
 
 use std::collections::{BTreeSet, HashMap};
-use std::future::Future;
 use std::net::SocketAddr;
-use std::pin::Pin;
 
 use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, Reply, Value};
 use checkers::model::Object;
@@ -48,8 +46,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::node::settings::Reads;
-use crate::protocol::etcd::apply;
-use crate::protocol::{Client, ClientOptions, SESSION};
+use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, SESSION, apply, fail};
 use session::{RequestError, Session};
 use wire::{Answer, Node, Rejection, Request};
 
@@ -82,18 +79,11 @@ pub(crate) struct ZooKeeperClient {
     candidacies: HashMap<String, Value>,
 }
 
-/// The reply of a successful operation, or the completion of a failed operation.
-type OpResult<T> = Result<T, Completion>;
-
 /// The value and the version of a znode.
 struct NodeValue<T> {
     /// `None` if the znode does not exist.
     version: Option<i32>,
     value: Option<T>,
-}
-
-fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
-    Err(Completion::Fail { reason: reason.into() })
 }
 
 fn path(key: &str) -> String {
@@ -322,7 +312,7 @@ fn held<T: DeserializeOwned>(key: &str, node: Option<Node>) -> OpResult<NodeValu
 }
 
 impl Client for ZooKeeperClient {
-    fn invoke<'a>(&'a mut self, op: &'a Op) -> Pin<Box<dyn Future<Output = Completion> + Send + 'a>> {
+    fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
         Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
     }
 }
