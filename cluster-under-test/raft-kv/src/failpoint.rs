@@ -123,31 +123,31 @@ pub fn find(name: &str) -> Option<&'static Failpoint> {
 /// The armed failpoints of one node, shared by all clones of this value. With the default value, no failpoint can be
 /// armed.
 #[derive(Clone, Debug, Default)]
-pub struct Failpoints(Option<Arc<Shared>>);
+pub struct Failpoints(Option<Arc<FailpointFile>>);
 
 /// The payload with which a simulated node unwinds when it crashes at this failpoint.
 #[derive(Debug)]
 pub struct Crashed(pub &'static Failpoint);
 
 #[derive(Debug)]
-struct Shared {
+struct FailpointFile {
     /// The failpoint file; `None` in the simulation.
     path: Option<PathBuf>,
     /// Whether any failpoint is armed. If no failpoint is armed, reaching a failpoint costs only one atomic load.
     any: AtomicBool,
-    state: Mutex<State>,
+    state: Mutex<ArmedPoints>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ArmedPoints {
     /// The content of the file when it was last read.
     text: String,
-    armed: Vec<Armed>,
+    armed: Vec<ArmedPoint>,
     trace: TraceWriter,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Armed {
+struct ArmedPoint {
     name: &'static str,
     /// The number of hits until the node crashes, including the hit at which it crashes.
     hits_left: u64,
@@ -168,8 +168,8 @@ impl Failpoints {
     }
 
     fn new(path: Option<PathBuf>, trace: TraceWriter) -> Self {
-        let state = Mutex::new(State { text: String::new(), armed: Vec::new(), trace });
-        Self(Some(Arc::new(Shared { path, any: AtomicBool::new(false), state })))
+        let state = Mutex::new(ArmedPoints { text: String::new(), armed: Vec::new(), trace });
+        Self(Some(Arc::new(FailpointFile { path, any: AtomicBool::new(false), state })))
     }
 
     /// Reads the failpoint file again and updates the armed failpoints.
@@ -223,7 +223,7 @@ impl Failpoints {
     }
 }
 
-fn parse(text: &str) -> Vec<Armed> {
+fn parse(text: &str) -> Vec<ArmedPoint> {
     let mut names = BTreeSet::new();
     let mut armed = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -236,7 +236,7 @@ fn parse(text: &str) -> Vec<Armed> {
     armed
 }
 
-fn parse_line(line: &str) -> Result<Armed, String> {
+fn parse_line(line: &str) -> Result<ArmedPoint, String> {
     let (name, action) = line.split_once('=').ok_or("expected NAME=crash or NAME=crash@N")?;
     let name = find(name).ok_or_else(|| format!("there is no failpoint {name}"))?.name;
     let hits_left = match action.split_once('@') {
@@ -246,7 +246,7 @@ fn parse_line(line: &str) -> Result<Armed, String> {
         }
         None | Some(_) => return Err(format!("there is no action {action}, expected crash")),
     };
-    Ok(Armed { name, hits_left })
+    Ok(ArmedPoint { name, hits_left })
 }
 
 #[cfg(test)]
@@ -266,7 +266,7 @@ mod tests {
     fn invalid_lines_are_ignored() {
         let armed = parse("before-apply=crash@3\n\n nonsense\nbefore-apply=crash\nbefore-vote-reply=crash\n");
         let expected = [("before-apply", 3), ("before-vote-reply", 1)];
-        assert_eq!(armed, expected.map(|(name, hits_left)| Armed { name, hits_left }));
+        assert_eq!(armed, expected.map(|(name, hits_left)| ArmedPoint { name, hits_left }));
         for line in
             ["x=crash", "before-apply", "before-apply=sleep", "before-apply=crash@0", "before-apply=crash@x"]
         {

@@ -20,16 +20,16 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use crate::raft::NodeId;
 use crate::raft::events::node_name;
 pub use crate::raft::events::{Digest, MemberIds, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
+use crate::raft::{NodeId, Recovered};
 
 /// The version of the trace format.
 pub const FORMAT: u32 = 1;
 
 /// A line of the trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Line {
+pub struct TracedLine {
     /// The version of the format, [`FORMAT`].
     pub format: u32,
     /// The node that recorded the event.
@@ -72,7 +72,7 @@ impl TraceWriter {
         if self.file.is_none() {
             return;
         }
-        let line = Line { format: FORMAT, node: self.node, at: monotonic_ns(), event };
+        let line = TracedLine { format: FORMAT, node: self.node, at: monotonic_ns(), event };
         serde_json::to_writer(&mut self.lines, &line).expect("a trace line has only string keys");
         self.lines.push(b'\n');
     }
@@ -116,6 +116,29 @@ pub fn monotonic_ns() -> u64 {
     part(time.tv_sec) * 1_000_000_000 + part(time.tv_nsec)
 }
 
+/// Returns the event of a node that has started with this state.
+pub(crate) fn boot(
+    bug: Option<&str>,
+    pre_vote: bool,
+    check_quorum: bool,
+    recovered: &Recovered,
+    torn_bytes: u64,
+) -> TraceEvent {
+    let snapshot = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index, snapshot.term));
+    let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
+    TraceEvent::Boot {
+        bug: bug.map(str::to_owned),
+        pre_vote,
+        check_quorum,
+        term: recovered.hard_state.term,
+        vote: recovered.hard_state.vote,
+        snapshot_index: snapshot.0,
+        last_index: last.0,
+        last_term: last.1,
+        torn_bytes,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,7 +159,8 @@ mod tests {
 
     #[test]
     fn nodes_are_written_by_name_and_hashes_in_hexadecimal() {
-        let line = Line { format: FORMAT, node: 1, at: 5, event: TraceEvent::Vote { term: 2, candidate: 3 } };
+        let line =
+            TracedLine { format: FORMAT, node: 1, at: 5, event: TraceEvent::Vote { term: 2, candidate: 3 } };
         let text = serde_json::to_string(&line).unwrap();
         assert_eq!(text, r#"{"format":1,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#);
 
@@ -146,7 +170,7 @@ mod tests {
     #[test]
     fn the_vote_at_boot_is_a_name_or_null() {
         for (vote, written) in [(None, r#""vote":null"#), (Some(2), r#""vote":"n2""#)] {
-            let line = Line { format: FORMAT, node: 1, at: 5, event: boot(vote) };
+            let line = TracedLine { format: FORMAT, node: 1, at: 5, event: boot(vote) };
             let text = serde_json::to_string(&line).unwrap();
             assert!(text.contains(written), "{text}");
         }

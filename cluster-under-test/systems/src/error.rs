@@ -25,7 +25,7 @@ pub struct Error {
     pub help: Option<String>,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     pub(crate) fn usage(message: impl Display) -> Self {

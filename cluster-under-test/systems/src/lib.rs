@@ -28,7 +28,7 @@ pub use adapters::{
     Bully, Etcd, REDIS, RaftKv, Redis, SYSTEMS, VALKEY, ZooKeeper, all, find, find_version, of, rules,
 };
 pub use description::DescriptionFile;
-pub use node::observe::{LogLine, Observe, State, Translator};
+pub use node::observe::{LogLine, Observe, StateDigest, Translator};
 pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
 pub use node::{NodeSpec, parameters, program};

@@ -21,16 +21,15 @@ pub fn find<'a, T: ?Sized>(
 }
 
 /// Returns the error for an unknown name. `shown_by` is the command that lists all names.
-pub fn unknown<'a>(kind: &str, wanted: &str, names: impl Iterator<Item = &'a str>, shown_by: &str) -> Error {
+pub fn unknown<'a>(
+    kind: &str,
+    wanted: &str,
+    mut names: impl Iterator<Item = &'a str>,
+    shown_by: &str,
+) -> Error {
     let error = Error::usage(format!("there is no {kind} `{wanted}`"));
-    // The Jaro-Winkler similarity gives more weight to the first letters, in which typing errors are rare. Names with a
-    // similarity of 0.7 or less are treated as unrelated.
-    let nearest = names
-        .map(|name| (strsim::jaro_winkler(wanted, name), name))
-        .max_by(|a, b| a.0.total_cmp(&b.0))
-        .filter(|(similarity, _)| *similarity > 0.7);
-    match nearest {
-        Some((_, name)) => error.help(format!("did you mean `{name}`? `{shown_by}` shows all")),
+    match nemesis::faults::nearest(wanted, &mut names) {
+        Some(name) => error.help(format!("did you mean `{name}`? `{shown_by}` shows all")),
         None => error.help(format!("`{shown_by}` shows all")),
     }
 }

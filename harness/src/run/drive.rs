@@ -125,7 +125,14 @@ impl Driver {
             let schedule =
                 if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
             let mut record = |record: actor::FaultRecord| recorder.fault(&record);
-            actor::run(schedule, limit, &mut cluster.clone(), plan.streams.targets, &ended, &mut record)
+            actor::run(
+                &actor::RealTime::new(&ended),
+                schedule,
+                limit,
+                &mut cluster.clone(),
+                plan.streams.targets,
+                &mut record,
+            )
         });
         let joined = tokio::select! {
             joined = &mut thread => {

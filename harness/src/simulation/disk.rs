@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use nemesis::disk::{Action, Mode, Operation, Pattern, Rules, Unsynced};
+use nemesis::disk::{Action, ArmedRules, Mode, Operation, Pattern, Unsynced};
 use nix::errno::Errno;
 use raft_kv::storage::{Directory, OpenFile};
 use rand::RngExt;
@@ -25,7 +25,7 @@ pub(super) struct SimDisk(Arc<Mutex<SimDiskState>>);
 
 #[derive(Default)]
 pub(super) struct SimDiskState {
-    pub(super) rules: Rules,
+    pub(super) rules: ArmedRules,
     /// The number of operations after which the disk freezes, because its node is about to be killed.
     pub(super) operations_left: Option<u32>,
     files: Vec<SimFile>,

@@ -7,7 +7,7 @@ use checkers::trace::{
     TransferPhase,
 };
 use raft_kv::raft;
-use raft_kv::trace::{self, FORMAT, Line, TraceEvent as Written};
+use raft_kv::trace::{self, FORMAT, TraceEvent as Written, TracedLine};
 
 pub(super) struct SimTracer {
     pub(super) node: NodeId,
@@ -37,7 +37,7 @@ impl SimTracer {
 
     pub(super) fn push(&mut self, at: Time, event: Written) {
         if let Some(text) = &mut self.text {
-            let line = Line { format: FORMAT, node: self.node.0.into(), at, event: event.clone() };
+            let line = TracedLine { format: FORMAT, node: self.node.0.into(), at, event: event.clone() };
             text.push(serde_json::to_string(&line).expect("a trace line has only string keys") + "\n");
         }
         let (name, event) = convert(event);

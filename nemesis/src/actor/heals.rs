@@ -6,10 +6,10 @@ use checkers::history::{FaultPhase, Source};
 
 use super::injector::{Ended, Injector, TaskState};
 use super::record::{FaultRecord, waited_for};
-use super::{Heal, Injection, Nemesis, NemesisError, TRIGGER_POLL, Work};
+use super::{Heal, Injection, Nemesis, NemesisError, RunningTask, TRIGGER_POLL};
 use crate::faults::{FaultError, heal};
-use crate::schedule::trigger::View;
-use crate::target::Progress;
+use crate::schedule::trigger::ConditionInput;
+use crate::target::StepProgress;
 
 impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Heals the faults whose duration is over. A fault with an `until` condition is healed when this condition holds,
@@ -30,7 +30,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             };
             let signals = self.injector.signals();
             let began = &self.injections[at].began;
-            let view = View {
+            let view = ConditionInput {
                 now: &signals,
                 start: &self.start,
                 step: began,
@@ -77,7 +77,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             TaskState::Ended(ended) => self.finish_heal(injection, heal, *ended),
             TaskState::Waiting(task, active) => {
                 injection.active = *active;
-                injection.in_progress = Some((Work::Heal(heal), task));
+                injection.in_progress = Some((RunningTask::Heal(heal), task));
                 self.injections.push(injection);
                 Ok(())
             }
@@ -98,9 +98,9 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             FaultRecord::new(FaultPhase::Heal, Some(injection.index), injection.fault.name, &injection.nodes);
         let error = self.records.add(record, heal.began, result, None);
         let signals = self.injector.signals();
-        self.progress[injection.index] = Progress::Healed(injection.nodes, Box::new(signals));
+        self.progress[injection.index] = StepProgress::Healed(injection.nodes, Box::new(signals));
         match error.filter(FaultError::is_fatal) {
-            Some(source) => Err(NemesisError::Heal { fault: injection.fault.name, source }),
+            Some(source) => Err(NemesisError::Fault("heal", injection.fault.name, source)),
             None => Ok(()),
         }
     }
@@ -113,8 +113,10 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         self.injections.sort_by_key(|injection| !injection.is_healing());
         while let Some(mut injection) = self.injections.pop() {
             let (heal, state) = match injection.in_progress.take() {
-                Some((Work::Heal(heal), task)) => (heal, TaskState::Waiting(task, Box::default())),
-                Some((Work::Injection(_), _)) => unreachable!("injections in progress were aborted before"),
+                Some((RunningTask::Heal(heal), task)) => (heal, TaskState::Waiting(task, Box::default())),
+                Some((RunningTask::Injection(_), _)) => {
+                    unreachable!("injections in progress were aborted before")
+                }
                 None => {
                     let reason =
                         (now >= self.limit).then(|| self.record_cut_short(&injection, now)).flatten();
@@ -132,7 +134,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let (healed, _) = self.finish(state, true);
         let record = FaultRecord::new(FaultPhase::Heal, None, heal::FINAL_HEAL, &nodes);
         match self.records.add(record, began, healed, None) {
-            Some(source) => Err(NemesisError::Heal { fault: heal::FINAL_HEAL, source }),
+            Some(source) => Err(NemesisError::Fault("heal", heal::FINAL_HEAL, source)),
             None => Ok(()),
         }
     }

@@ -7,10 +7,10 @@ use checkers::history::{FaultPhase, NodeId, Outcome, Source};
 
 use super::injector::{Changes, Ended, Injector, TaskState};
 use super::record::{FaultRecord, delayed_by, skipped};
-use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, Work};
+use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, RunningTask};
 use crate::Rng;
 use crate::faults::{Fault, FaultError, InjectionParams, Needs};
-use crate::target::Progress;
+use crate::target::StepProgress;
 use crate::target::roles::Resolver;
 
 impl<'e, I: Injector> Nemesis<'_, 'e, I> {
@@ -76,13 +76,13 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         };
         // A rule for links acts at once. Its injection waits only for its ramp and for its probes.
         if injection.fault.takes_links {
-            self.progress[injection.index] = Progress::InForce(injection.nodes.clone());
+            self.progress[injection.index] = StepProgress::InForce(injection.nodes.clone());
         }
         if std::mem::take(&mut attempt.blocks_later_steps) {
             self.begun(injection.step, attempt.signals.clone());
         }
         injection.active = *active;
-        injection.in_progress = Some((Work::Injection(Box::new(attempt)), task));
+        injection.in_progress = Some((RunningTask::Injection(Box::new(attempt)), task));
         self.injections.push(injection);
         Ok(())
     }
@@ -113,7 +113,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             && !self.is_over
             && now < retry_until
         {
-            self.progress[index] = Progress::Pending;
+            self.progress[index] = StepProgress::Pending;
             attempt.refused = Some((injection.nodes, receipt.clone()));
             self.attempts.push(attempt);
             return Ok(());
@@ -123,9 +123,9 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         self.removed.extend(&effect.removed);
         let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, &injection.nodes);
         let error = self.records.add(FaultRecord { effect, ..record }, began, result, Some(step));
-        self.progress[index] = Progress::Skipped;
+        self.progress[index] = StepProgress::Skipped;
         if !is_skipped || !active.is_empty() {
-            self.progress[index] = Progress::InForce(injection.nodes.clone());
+            self.progress[index] = StepProgress::InForce(injection.nodes.clone());
             if error.is_some() {
                 // An injection that failed halfway is healed immediately.
                 injection.due = now;
@@ -139,7 +139,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             self.begun(step, attempt.signals);
         }
         match error.filter(FaultError::is_fatal) {
-            Some(source) => Err(NemesisError::Inject { fault: fault.name, source }),
+            Some(source) => Err(NemesisError::Fault("inject", fault.name, source)),
             None => Ok(()),
         }
     }

@@ -25,16 +25,16 @@ use checkers::history::{FaultPhase, NodeId, Receipt};
 
 use crate::cluster::{Cluster, Signals};
 use crate::faults::{Fault, FaultError, Params};
-use crate::schedule::trigger::{Otherwise, View};
+use crate::schedule::trigger::{ConditionInput, Otherwise};
 use crate::schedule::{Schedule, ScheduleError, Step};
 use crate::target::roles::Assigned;
-use crate::target::{Progress, Roles};
-use pace::RealTime;
+use crate::target::{Roles, StepProgress};
+
 use record::{Records, skipped, waited_for};
 use task::TaskRunner;
 
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
-pub use pace::{Stop, TimeSource, WaitEnd};
+pub use pace::{RealTime, Stop, TimeSource, WaitEnd};
 pub use record::FaultRecord;
 
 mod heals;
@@ -53,22 +53,9 @@ pub enum NemesisError {
     /// The schedule is invalid.
     #[error(transparent)]
     Schedule(#[from] ScheduleError),
-    /// A fault could not be injected, or a fault that acts repeatedly failed to repeat its action.
-    #[error("failed to inject {fault}: {source}")]
-    Inject {
-        /// The name of the fault.
-        fault: &'static str,
-        /// The error.
-        source: FaultError,
-    },
-    /// A fault could not be healed.
-    #[error("failed to heal {fault}: {source}")]
-    Heal {
-        /// The name of the fault.
-        fault: &'static str,
-        /// The error.
-        source: FaultError,
-    },
+    /// A fault could not be injected, repeated or healed. The fields are the action and the name of the fault.
+    #[error("failed to {0} {1}: {2}")]
+    Fault(&'static str, &'static str, #[source] FaultError),
 }
 
 /// Executes the schedule, and then heals all faults. At `time_limit`, the schedule ends early. `targets_seed` is the
@@ -83,25 +70,10 @@ pub enum NemesisError {
 /// The schedule is invalid, or the operating system refused an operation. If the operating system refuses an operation,
 /// the nemesis aborts the schedule and heals all faults.
 pub fn run(
-    schedule: &Schedule,
-    time_limit: Duration,
-    cluster: &mut (dyn Cluster + Send),
-    targets_seed: u64,
-    stop: &Stop,
-    record: &mut dyn FnMut(FaultRecord),
-) -> Result<Vec<String>, NemesisError> {
-    run_at(&RealTime::new(stop), schedule, time_limit, cluster, targets_seed, record)
-}
-
-/// Like [`run`], with a time source that the caller provides.
-///
-/// # Errors
-///
-/// As for [`run`].
-pub fn run_at(
     pace: &(dyn TimeSource + Sync),
     schedule: &Schedule,
     time_limit: Duration,
+
     cluster: &mut (dyn Cluster + Send),
     targets_seed: u64,
     record: &mut dyn FnMut(FaultRecord),
@@ -111,7 +83,7 @@ pub fn run_at(
     })
 }
 
-/// Like [`run_at`], for any environment.
+/// Like [`run`], for any environment.
 ///
 /// # Errors
 ///
@@ -136,7 +108,7 @@ pub fn run_with(
         origin,
         limit: origin.saturating_add(time_limit),
         slack: time_limit.saturating_sub(schedule.ends_at()),
-        progress: vec![Progress::Pending; steps.len()],
+        progress: vec![StepProgress::Pending; steps.len()],
         steps,
         roles: &schedule.roles,
         assigned: Assigned::new(),
@@ -166,7 +138,7 @@ struct Nemesis<'a, 'e, I: Injector> {
     roles: &'e Roles,
     assigned: Assigned,
     /// The state of each step.
-    progress: Vec<Progress>,
+    progress: Vec<StepProgress>,
     /// The index of the first step that is not due yet or still waits for its trigger.
     next: usize,
     /// When to evaluate the trigger of the next step again; `None` if that step does not wait for its trigger.
@@ -238,11 +210,11 @@ struct Injection<'e, I: Injector> {
     /// The state of the cluster when the injection began.
     began: Signals,
     /// The task that injects or heals this fault, if the task is waiting.
-    in_progress: Option<(Work, Task<I>)>,
+    in_progress: Option<(RunningTask, Task<I>)>,
 }
 
 /// An injection or a heal that is in progress.
-enum Work {
+enum RunningTask {
     Injection(Box<Attempt>),
     Heal(Heal),
 }
@@ -264,8 +236,8 @@ struct Pulse {
 impl<I: Injector> Injection<'_, I> {
     fn wakes_at(&self) -> Duration {
         match &self.in_progress {
-            Some((Work::Injection(_), task)) => task.wakes_at.min(self.due),
-            Some((Work::Heal(_), task)) => task.wakes_at,
+            Some((RunningTask::Injection(_), task)) => task.wakes_at.min(self.due),
+            Some((RunningTask::Heal(_), task)) => task.wakes_at,
             None => {
                 let heals = self.recheck_at.unwrap_or(self.due);
                 self.pulse.map_or(heals, |pulse| pulse.next.min(heals))
@@ -274,7 +246,7 @@ impl<I: Injector> Injection<'_, I> {
     }
 
     fn is_healing(&self) -> bool {
-        matches!(self.in_progress, Some((Work::Heal(_), _)))
+        matches!(self.in_progress, Some((RunningTask::Heal(_), _)))
     }
 }
 
@@ -344,7 +316,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let mut skips =
             (now > self.ends_by(step)).then(|| "too little time was left before the time limit".to_owned());
         if let Some(trigger) = step.trigger.as_ref().filter(|_| skips.is_none()) {
-            let view = View {
+            let view = ConditionInput {
                 now: &signals,
                 start: &self.start,
                 step: &self.before,
@@ -363,7 +335,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         }
         (self.next, self.recheck_at) = (index + 1, None);
         if let Some(reason) = skips {
-            self.progress[index] = Progress::Skipped;
+            self.progress[index] = StepProgress::Skipped;
             self.skip(index, &[], skipped(reason));
             self.begun(step, signals);
             return Ok(());
@@ -403,11 +375,11 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
                 .expect("its index was just read from this list");
             let mut injection = self.injections.remove(at);
             match injection.in_progress.take().expect("only injections in progress are selected") {
-                (Work::Injection(attempt), task) => {
+                (RunningTask::Injection(attempt), task) => {
                     let state = self.injector.resume(task.suspended, now < injection.due);
                     self.continue_injection(injection, *attempt, state)?;
                 }
-                (Work::Heal(heal), task) => {
+                (RunningTask::Heal(heal), task) => {
                     let state = self.injector.resume(task.suspended, true);
                     self.continue_heal(injection, heal, state)?;
                 }
@@ -428,7 +400,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             pulse.next = self.pace.now() + pulse.period;
             match acted {
                 Err(source) if source.is_fatal() => {
-                    return Err(NemesisError::Inject { fault: injection.fault.name, source });
+                    return Err(NemesisError::Fault("inject", injection.fault.name, source));
                 }
                 Ok(()) | Err(_) => (),
             }
@@ -457,7 +429,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         self.is_over = true;
         for mut injection in std::mem::take(&mut self.injections) {
             match injection.in_progress.take() {
-                Some((Work::Injection(attempt), task)) => {
+                Some((RunningTask::Injection(attempt), task)) => {
                     let ended = self.finish(TaskState::Waiting(task, Box::default()), false);
                     // The error is ignored here, because `finish_injection` has already recorded it. `heal_all` undoes
                     // the changes of the aborted injection.

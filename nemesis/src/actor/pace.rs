@@ -39,14 +39,14 @@ impl Stop {
 }
 
 /// The time source for real runs. A [`Stop`] request ends [`wait_until`](TimeSource::wait_until).
-pub(crate) struct RealTime<'a> {
+pub struct RealTime<'a> {
     began: Instant,
     stop: &'a Stop,
 }
 
 impl<'a> RealTime<'a> {
     /// Returns a time source whose current time is zero.
-    pub(crate) fn new(stop: &'a Stop) -> Self {
+    pub fn new(stop: &'a Stop) -> Self {
         Self { began: Instant::now(), stop }
     }
 }

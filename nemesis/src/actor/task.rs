@@ -42,18 +42,15 @@ pub(crate) struct TaskRunner<'s, 'e> {
 }
 
 /// The channels to the thread of a task that waits.
-pub(crate) struct Thread<'e> {
+pub(crate) struct TaskThread<'e> {
     resume: Sender<(ClusterRef<'e>, bool)>,
     returned: Receiver<Returned<'e>>,
 }
 
 /// The message with which a task returns the reference to the cluster.
-struct Returned<'e> {
-    cluster: ClusterRef<'e>,
-    reason: Reason,
-}
+type Returned<'e> = (ClusterRef<'e>, Suspension);
 
-enum Reason {
+enum Suspension {
     Waiting { until: Duration, active: Box<ActiveFault> },
     Ended(Box<Ended>),
 }
@@ -86,15 +83,15 @@ impl<'s, 'e> TaskRunner<'s, 'e> {
             let (cluster, may_continue) = resumed.recv().expect("`start` resumes the new task at once");
             let mut borrowed = Borrowed { cluster: Some(cluster), pace, may_continue, resumed, return_to };
             let ended = Box::new(work(&mut borrowed));
-            borrowed.return_cluster(Reason::Ended(ended));
+            borrowed.return_cluster(Suspension::Ended(ended));
         });
-        self.resume(Thread { resume, returned }, true)
+        self.resume(TaskThread { resume, returned }, true)
     }
 }
 
 impl<'e> Injector for TaskRunner<'_, 'e> {
     type Changes = ActiveFault;
-    type Suspended = Thread<'e>;
+    type Suspended = TaskThread<'e>;
 
     fn nodes(&mut self) -> Vec<NodeId> {
         self.cluster().nodes()
@@ -142,17 +139,17 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.start(move |cluster| (heal::everything(cluster, &removed), ActiveFault::default()))
     }
 
-    fn resume(&mut self, task: Thread<'e>, may_continue: bool) -> TaskState<Self> {
+    fn resume(&mut self, task: TaskThread<'e>, may_continue: bool) -> TaskState<Self> {
         let cluster = self.cluster.take().expect(RETURNED);
         // Sending fails only if the fault has panicked, and then the next line panics as well.
         let _ = task.resume.send((cluster, may_continue));
-        let Returned { cluster, reason } = task.returned.recv().expect(RETURNED);
+        let (cluster, reason) = task.returned.recv().expect(RETURNED);
         self.cluster = Some(cluster);
         match reason {
-            Reason::Waiting { until, active } => {
+            Suspension::Waiting { until, active } => {
                 TaskState::Waiting(Task { wakes_at: until, suspended: task }, active)
             }
-            Reason::Ended(ended) => TaskState::Ended(ended),
+            Suspension::Ended(ended) => TaskState::Ended(ended),
         }
     }
 }
@@ -184,9 +181,9 @@ struct Borrowed<'e> {
 const RUNNING: &str = "a fault has the cluster except while it waits";
 
 impl<'e> Borrowed<'e> {
-    fn return_cluster(&mut self, reason: Reason) {
+    fn return_cluster(&mut self, reason: Suspension) {
         let cluster = self.cluster.take().expect(RUNNING);
-        assert!(self.return_to.send(Returned { cluster, reason }).is_ok(), "the schedule has panicked");
+        assert!(self.return_to.send((cluster, reason)).is_ok(), "the schedule has panicked");
     }
 
     fn get(&self) -> &(dyn Cluster + Send + 'e) {
@@ -250,7 +247,7 @@ impl Cluster for Borrowed<'_> {
     fn wait(&mut self, time: Duration, active: &ActiveFault) -> bool {
         if self.may_continue {
             let until = self.pace.now() + time;
-            self.return_cluster(Reason::Waiting { until, active: Box::new(active.clone()) });
+            self.return_cluster(Suspension::Waiting { until, active: Box::new(active.clone()) });
             let (cluster, may_continue) = self.resumed.recv().expect("the schedule ends after its last task");
             (self.cluster, self.may_continue) = (Some(cluster), may_continue);
         }

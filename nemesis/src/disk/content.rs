@@ -29,19 +29,19 @@ impl Account {
 
 /// A page of a file. The account counts the page until the page is dropped.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct CachedPage {
     bytes: [u8; PAGE_BYTES],
     account: Account,
 }
 
-impl Page {
+impl CachedPage {
     fn new(account: &Account) -> Self {
         account.0.fetch_add(PAGE, Ordering::Relaxed);
         Self { bytes: [0; PAGE_BYTES], account: account.clone() }
     }
 }
 
-impl Clone for Page {
+impl Clone for CachedPage {
     fn clone(&self) -> Self {
         let mut page = Self::new(&self.account);
         page.bytes = self.bytes;
@@ -49,7 +49,7 @@ impl Clone for Page {
     }
 }
 
-impl Drop for Page {
+impl Drop for CachedPage {
     fn drop(&mut self) {
         self.account.0.fetch_sub(PAGE, Ordering::Relaxed);
     }
@@ -58,7 +58,7 @@ impl Drop for Page {
 /// One version of a file's content. Pages that were never written are read as zeros and use no memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
-    pages: BTreeMap<u64, Arc<Page>>,
+    pages: BTreeMap<u64, Arc<CachedPage>>,
     size: u64,
 }
 
@@ -84,7 +84,7 @@ impl Content {
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8], account: &Account) -> Vec<u64> {
         let mut touched = Vec::new();
         for (number, within, part) in parts(offset, bytes.len()) {
-            let page = self.pages.entry(number).or_insert_with(|| Arc::new(Page::new(account)));
+            let page = self.pages.entry(number).or_insert_with(|| Arc::new(CachedPage::new(account)));
             Arc::make_mut(page).bytes[within..within + part.len()].copy_from_slice(&bytes[part]);
             touched.push(number);
         }
@@ -128,7 +128,7 @@ impl Content {
         account: &Account,
     ) {
         let Some(last) = sectors.last() else { return };
-        let page = self.pages.entry(number).or_insert_with(|| Arc::new(Page::new(account)));
+        let page = self.pages.entry(number).or_insert_with(|| Arc::new(CachedPage::new(account)));
         let page = Arc::make_mut(page);
         for sector in sectors {
             let range = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;

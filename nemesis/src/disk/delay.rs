@@ -11,23 +11,23 @@ use std::time::Instant;
 
 /// Why a delay ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum DelayEnd {
     /// The delay has elapsed, or the fault that caused it was healed.
     Due,
     /// The delay was aborted, because the node is being killed.
     Abandoned,
 }
 
-type Task = Box<dyn FnOnce(End) + Send>;
+type Task = Box<dyn FnOnce(DelayEnd) + Send>;
 
 #[derive(Default)]
 pub(super) struct Delays {
-    queue: Mutex<Queue>,
+    queue: Mutex<DelayQueue>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
+struct DelayQueue {
     /// The delayed replies, sorted by due time and then by a sequence number.
     tasks: BTreeMap<(Instant, u64), Task>,
     next: u64,
@@ -44,7 +44,7 @@ impl Delays {
     }
 
     /// Runs a task at the time `due`.
-    pub(super) fn run_at(&self, due: Instant, task: impl FnOnce(End) + Send + 'static) {
+    pub(super) fn run_at(&self, due: Instant, task: impl FnOnce(DelayEnd) + Send + 'static) {
         let mut queue = self.queue();
         let number = queue.next;
         queue.next += 1;
@@ -54,7 +54,7 @@ impl Delays {
     }
 
     /// Runs all delayed tasks now. Each task receives `end`, the reason why its delay has ended.
-    pub(super) fn run_all(&self, end: End) {
+    pub(super) fn run_all(&self, end: DelayEnd) {
         let tasks = std::mem::take(&mut self.queue().tasks);
         tasks.into_values().for_each(|task| task(end));
     }
@@ -63,7 +63,7 @@ impl Delays {
     pub(super) fn close(&self) {
         self.queue().closed = true;
         self.changed.notify_one();
-        self.run_all(End::Abandoned);
+        self.run_all(DelayEnd::Abandoned);
     }
 
     fn work(&self) {
@@ -79,14 +79,14 @@ impl Delays {
                 Some(_) => {
                     let (_, task) = queue.tasks.pop_first().expect("it was just seen");
                     drop(queue);
-                    task(End::Due);
+                    task(DelayEnd::Due);
                     queue = self.queue();
                 }
             }
         }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, DelayQueue> {
         self.queue.lock().expect(UNPOISONED)
     }
 }
@@ -113,10 +113,10 @@ mod tests {
         delays.run_at(now + Duration::from_millis(20), answer("second"));
         delays.run_at(now, answer("first"));
         let next = || answers.recv_timeout(Duration::from_secs(10)).expect("it is due");
-        assert_eq!(next(), ("first", End::Due));
-        assert_eq!(next(), ("second", End::Due));
+        assert_eq!(next(), ("first", DelayEnd::Due));
+        assert_eq!(next(), ("second", DelayEnd::Due));
         assert!(now.elapsed() >= Duration::from_millis(20));
         delays.close();
-        assert_eq!(next(), ("never", End::Abandoned));
+        assert_eq!(next(), ("never", DelayEnd::Abandoned));
     }
 }

@@ -37,7 +37,7 @@ pub use journal::Counts;
 pub use mount::{CAPACITY_BYTES, Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
 pub use probe::{FileState, Probe};
-pub use rules::{Action, Operation, Pattern, Rule, RuleId, Rules};
+pub use rules::{Action, ArmedRules, Operation, Pattern, Rule, RuleId};
 pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;
 

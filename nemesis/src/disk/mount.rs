@@ -23,14 +23,14 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{getegid, geteuid};
 
 use super::FaultyDisk;
-use super::delay::{Delays, End};
+use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
 use super::probe::{self, FileState, Probe};
 use super::rules::{Operation, Pattern, Rule, RuleId};
-use super::serve::Server;
-use super::state::{DATA, PROBES, Shared, UNPOISONED};
-use super::tree::{FileId, InodeType, Kind, ROOT, Tree};
+use super::serve::FuseServer;
+use super::state::{DATA, PROBES, SharedDisk, UNPOISONED};
+use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
 use crate::Rng;
 
 /// The capacity of a node's disk in bytes. The harness keeps all data of the disk in memory. When the disk is full,
@@ -42,7 +42,7 @@ const SERVER_EXIT_LIMIT: Duration = Duration::from_secs(2);
 /// A mounted disk. When a `Disk` is dropped, the disk is unmounted and its data is deleted.
 pub struct Disk {
     root: PathBuf,
-    shared: Arc<Shared>,
+    shared: Arc<SharedDisk>,
     session: Option<BackgroundSession>,
 }
 
@@ -100,13 +100,13 @@ impl Disk {
         // that accesses the disk.
         let delays = Delays::start();
         let started = delays.and_then(|delays| {
-            let shared = Arc::new(Shared::new(formatted(capacity_bytes), delays));
+            let shared = Arc::new(SharedDisk::new(formatted(capacity_bytes), delays));
             let mut config = Config::default();
             config.n_threads = Some(2);
             // With `clone_fd`, fuser would open the device by its path again. If this second opening failed, the mount
             // would have no server.
             config.clone_fd = false;
-            let server = Server::new(Arc::clone(&shared));
+            let server = FuseServer::new(Arc::clone(&shared));
             let session = Session::from_fd(server, opened, SessionACL::Owner, config)?.spawn()?;
             Ok((shared, session))
         });
@@ -149,8 +149,8 @@ impl Disk {
             };
             let to = directory.join(within);
             match &state.tree.get(number).expect("it was found in the tree").kind {
-                Kind::Directory { .. } => fs::create_dir_all(&to)?,
-                Kind::File { volatile, .. } => {
+                InodeContent::Directory { .. } => fs::create_dir_all(&to)?,
+                InodeContent::File { volatile, .. } => {
                     let size = usize::try_from(volatile.size()).expect("it is in memory");
                     fs::write(&to, volatile.read(0, size))?;
                 }
@@ -192,14 +192,14 @@ impl FaultyDisk for Disk {
         };
         // Complete the delayed operations now, so that the disk works at its normal speed from now on.
         if !still_slow {
-            self.shared.delays.run_all(End::Due);
+            self.shared.delays.run_all(DelayEnd::Due);
         }
         hits
     }
 
     fn disarm_all(&self) -> usize {
         let armed = self.shared.lock().rules.clear();
-        self.shared.delays.run_all(End::Due);
+        self.shared.delays.run_all(DelayEnd::Due);
         armed
     }
 
@@ -233,7 +233,7 @@ impl FaultyDisk for Disk {
         let FileId(number) = self.file(path)?;
         let mut state = self.shared.lock();
         match &mut state.tree.inodes.get_mut(&number)?.kind {
-            Kind::File { volatile, durable, .. } => {
+            InodeContent::File { volatile, durable, .. } => {
                 let is_durable = durable.read(offset, 1) == volatile.read(offset, 1);
                 let flipped = volatile.flip(offset, bit);
                 if is_durable {
@@ -241,7 +241,7 @@ impl FaultyDisk for Disk {
                 }
                 flipped
             }
-            Kind::Directory { .. } => None,
+            InodeContent::Directory { .. } => None,
         }
     }
 
@@ -249,8 +249,8 @@ impl FaultyDisk for Disk {
         let state = self.shared.lock();
         let walked = state.tree.walk();
         let files = walked.into_iter().filter_map(|(path, number)| match &state.tree.inodes[&number].kind {
-            Kind::File { volatile, .. } => Some((path, volatile.size())),
-            Kind::Directory { .. } => None,
+            InodeContent::File { volatile, .. } => Some((path, volatile.size())),
+            InodeContent::Directory { .. } => None,
         });
         files.collect()
     }

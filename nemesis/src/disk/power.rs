@@ -6,7 +6,7 @@ use std::fmt;
 use rand::RngExt;
 
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
-use super::tree::{FileId, Inode, Kind, Names, ROOT, Tree};
+use super::tree::{FileId, Inode, InodeContent, Names, ROOT, Tree};
 use crate::Rng;
 
 /// Which kinds of syncs make a file name durable.
@@ -107,13 +107,13 @@ impl Tree {
         let by_number = |(path, number)| (number, path);
         let before: HashMap<u64, String> = self.walk().into_iter().map(by_number).collect();
         let after = self.walk_by(|inode| match &inode.kind {
-            Kind::Directory { strict, ext4, .. } => Some(mode.of(strict, ext4)),
-            Kind::File { .. } => None,
+            InodeContent::Directory { strict, ext4, .. } => Some(mode.of(strict, ext4)),
+            InodeContent::File { .. } => None,
         });
         let after: HashMap<u64, String> = after.into_iter().map(by_number).collect();
         for (number, inode) in &self.inodes {
             match &inode.kind {
-                Kind::File { volatile, durable, .. } => {
+                InodeContent::File { volatile, durable, .. } => {
                     let path_after = after.get(number);
                     // A file that has no name before and after the power loss exists only because a program has the
                     // file open. The data of this file does not count as lost.
@@ -131,7 +131,7 @@ impl Tree {
                         });
                     }
                 }
-                Kind::Directory { volatile, strict, ext4 } => {
+                InodeContent::Directory { volatile, strict, ext4 } => {
                     let changed = |durable: &Names| {
                         (names_only_in(inode, volatile, durable), names_only_in(inode, durable, volatile))
                     };
@@ -167,7 +167,7 @@ impl Tree {
         for number in numbers {
             let inode = self.inodes.get_mut(&number).expect("the number is a key of this map");
             match &mut inode.kind {
-                Kind::File { volatile, durable, dirty } => {
+                InodeContent::File { volatile, durable, dirty } => {
                     let mut torn = 0;
                     for page in std::mem::take(dirty) {
                         let survivors = unsynced.survivors(rng);
@@ -179,7 +179,7 @@ impl Tree {
                     }
                     volatile.clone_from(durable);
                 }
-                Kind::Directory { volatile, strict, ext4 } => {
+                InodeContent::Directory { volatile, strict, ext4 } => {
                     volatile.clone_from(mode.of(strict, ext4));
                     strict.clone_from(volatile);
                     ext4.clone_from(volatile);

@@ -165,13 +165,13 @@ pub struct RuleId(pub u64);
 
 /// The armed rules of one disk.
 #[derive(Debug, Default)]
-pub struct Rules {
-    armed: Vec<Armed>,
+pub struct ArmedRules {
+    armed: Vec<ArmedRule>,
     next: u64,
 }
 
 #[derive(Debug)]
-struct Armed {
+struct ArmedRule {
     id: RuleId,
     rule: Rule,
     rng: Rng,
@@ -179,13 +179,13 @@ struct Armed {
     affected: u64,
 }
 
-impl Rules {
+impl ArmedRules {
     /// Arms a rule.
     pub fn arm(&mut self, rule: Rule) -> RuleId {
         let id = RuleId(self.next);
         self.next += 1;
         let rng = Rng::new(rule.seed, 0);
-        self.armed.push(Armed { id, rule, rng, matched: 0, affected: 0 });
+        self.armed.push(ArmedRule { id, rule, rng, matched: 0, affected: 0 });
         // The first matching rule decides. A delay matches every time, so it would hide all rules after it.
         self.armed.sort_by_key(|armed| matches!(armed.rule.action, Action::Delay(_)));
         id
@@ -227,7 +227,7 @@ impl Rules {
     }
 }
 
-impl Armed {
+impl ArmedRule {
     fn decide(&mut self, operation: Operation, path: &str, by_probe: bool) -> Option<Action> {
         let rule = &self.rule;
         if !rule.operations.contains(&operation) || !rule.path.matches(path) {
@@ -260,7 +260,7 @@ mod tests {
     }
 
     fn hits(rule: Rule, path: &str, operations: usize) -> Vec<usize> {
-        let mut rules = Rules::default();
+        let mut rules = ArmedRules::default();
         rules.arm(rule);
         (1..=operations).filter(|_| rules.decide(Operation::Write, path, false).is_some()).collect()
     }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_delay_does_not_hide_a_later_rule() {
-        let (mut rules, delay) = (Rules::default(), Action::Delay(Duration::from_millis(1)));
+        let (mut rules, delay) = (ArmedRules::default(), Action::Delay(Duration::from_millis(1)));
         rules.arm(Rule { action: delay, ..rule("*", 0, None, 100) });
         rules.arm(rule("*", 0, Some(1), 100));
         let actions = [(); 2].map(|()| rules.decide(Operation::Write, "log", false));
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn a_probe_is_affected_by_a_rule_and_does_not_use_it_up() {
-        let mut rules = Rules::default();
+        let mut rules = ArmedRules::default();
         let id = rules.arm(rule("*", 0, Some(1), 1));
         assert_eq!(rules.decide(Operation::Write, "probe", true), Some(Action::Fail(Errno::EIO)));
         assert_eq!(rules.hits(id), 0);

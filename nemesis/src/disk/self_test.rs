@@ -5,7 +5,6 @@
 //! limit. If the FUSE server does not work, the mount blocks every process that accesses the disk.
 
 use std::fs::{self};
-use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 

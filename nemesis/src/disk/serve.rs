@@ -22,31 +22,31 @@ use nix::errno::Errno;
 use nix::unistd::{Gid, Uid, getegid, geteuid};
 
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
-use super::delay::End;
+use super::delay::DelayEnd;
 use super::journal::OperationResult;
 use super::rules::{Action, Operation};
-use super::state::{NotExecuted, Shared, State};
-use super::tree::{Inode, InodeType, Kind, Tree};
+use super::state::{DiskState, NotExecuted, SharedDisk};
+use super::tree::{Inode, InodeContent, InodeType, Tree};
 
 const NO_CACHING: Duration = Duration::ZERO;
 /// The generation of every inode. The generation is constant, because inode numbers are never reused.
 const GENERATION: Generation = Generation(0);
 const NAME_BYTES_MAX: u32 = 255;
 
-pub(super) struct Server {
-    shared: Arc<Shared>,
+pub(super) struct FuseServer {
+    shared: Arc<SharedDisk>,
     owner: (Uid, Gid),
 }
 
-impl Server {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+impl FuseServer {
+    pub(super) fn new(shared: Arc<SharedDisk>) -> Self {
         Self { shared, owner: (geteuid(), getegid()) }
     }
 
     fn attributes(&self, number: u64, inode: &Inode) -> FileAttr {
         let (kind, size) = match &inode.kind {
-            Kind::File { volatile, .. } => (FileType::RegularFile, volatile.size()),
-            Kind::Directory { .. } => (FileType::Directory, PAGE_BYTES as u64),
+            InodeContent::File { volatile, .. } => (FileType::RegularFile, volatile.size()),
+            InodeContent::Directory { .. } => (FileType::Directory, PAGE_BYTES as u64),
         };
         FileAttr {
             ino: INodeNo(number),
@@ -79,7 +79,7 @@ impl Server {
     fn handle<T>(
         &self,
         answer: impl FnOnce(Result<T, Errno>) + Send + 'static,
-        work: impl FnOnce(&mut State) -> Result<T, NotExecuted>,
+        work: impl FnOnce(&mut DiskState) -> Result<T, NotExecuted>,
     ) {
         let mut state = self.shared.lock();
         let result = work(&mut state);
@@ -116,8 +116,8 @@ impl Server {
                 // The state is still locked, so the rule cannot be disarmed before this delay is in the queue. So
                 // disarming the rule can also end this delay.
                 self.shared.delays.run_at(Instant::now() + time, move |end| match end {
-                    End::Abandoned => answer(Err(Errno::EIO)),
-                    End::Due => {
+                    DelayEnd::Abandoned => answer(Err(Errno::EIO)),
+                    DelayEnd::Due => {
                         let mut state = shared.lock();
                         let done = sync(&mut state.tree, operation, number.0);
                         state.journal.record(operation, &path, 0, 0, OperationResult::Delayed);
@@ -145,7 +145,7 @@ impl Server {
 
 /// Executes an operation that was admitted, and records it in the journal.
 fn execute<T>(
-    state: &mut State,
+    state: &mut DiskState,
     operation: Operation,
     path: &Arc<str>,
     (offset, bytes): (u64, u64),
@@ -189,7 +189,7 @@ fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send +
     }
 }
 
-impl Filesystem for Server {
+impl Filesystem for FuseServer {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.shared.lock();
         let found = state.tree.lookup(parent.0, name).and_then(|number| self.entry(&mut state.tree, number));
@@ -367,7 +367,8 @@ impl Filesystem for Server {
             return reply.error(fuser::Errno::EOPNOTSUPP);
         }
         self.handle(empty(reply), |state| {
-            let Inode { path, kind: Kind::File { volatile, .. }, .. } = state.tree.get(number.0)? else {
+            let Inode { path, kind: InodeContent::File { volatile, .. }, .. } = state.tree.get(number.0)?
+            else {
                 return Err(Errno::EISDIR.into());
             };
             // Pages that were never written use no memory, so no space has to be reserved.
@@ -405,7 +406,7 @@ impl Filesystem for Server {
         entries.sort_unstable_by_key(|(_, child)| **child);
         for (name, &child) in entries {
             let kind = match state.tree.get(child) {
-                Ok(Inode { kind: Kind::Directory { .. }, .. }) => FileType::Directory,
+                Ok(Inode { kind: InodeContent::Directory { .. }, .. }) => FileType::Directory,
                 Ok(_) | Err(_) => FileType::RegularFile,
             };
             if reply.add(INodeNo(child), child, kind, name) {

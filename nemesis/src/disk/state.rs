@@ -5,9 +5,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use nix::errno::Errno;
 
-use super::delay::{Delays, End};
+use super::delay::{DelayEnd, Delays};
 use super::journal::{Journal, OperationResult};
-use super::rules::{Action, Operation, Rules};
+use super::rules::{Action, ArmedRules, Operation};
 use super::tree::Tree;
 
 /// The directory for the node's data, relative to the root of the disk.
@@ -15,16 +15,16 @@ pub(super) const DATA: &str = "data";
 /// The directory in which probes create their files. The node does not use this directory.
 pub(super) const PROBES: &str = "probe";
 
-pub(super) struct Shared {
-    state: Mutex<State>,
+pub(super) struct SharedDisk {
+    state: Mutex<DiskState>,
     /// Wakes the threads that wait until a rule freezes the disk.
     pub(super) frozen: Condvar,
     pub(super) delays: Arc<Delays>,
 }
 
-pub(super) struct State {
+pub(super) struct DiskState {
     pub(super) tree: Tree,
-    pub(super) rules: Rules,
+    pub(super) rules: ArmedRules,
     pub(super) journal: Journal,
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
     /// frozen.
@@ -51,14 +51,14 @@ impl From<Errno> for NotExecuted {
     }
 }
 
-impl Shared {
+impl SharedDisk {
     pub(super) fn new(tree: Tree, delays: Arc<Delays>) -> Self {
-        let (rules, journal) = (Rules::default(), Journal::new());
-        let state = State { tree, rules, journal, frozen_at: None, held: Vec::new() };
+        let (rules, journal) = (ArmedRules::default(), Journal::new());
+        let state = DiskState { tree, rules, journal, frozen_at: None, held: Vec::new() };
         Self { state: Mutex::new(state), frozen: Condvar::new(), delays }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.state.lock().expect(UNPOISONED)
     }
 
@@ -71,28 +71,28 @@ impl Shared {
     /// Makes all waiting operations fail with EIO. Later operations are not affected.
     pub(super) fn abandon(&self) {
         self.fail_held();
-        self.delays.run_all(End::Abandoned);
+        self.delays.run_all(DelayEnd::Abandoned);
     }
 
     /// Applies the rules to an operation. If a rule makes the operation fail or freezes the disk, the operation is
     /// recorded in the journal.
-    pub(super) fn admit(&self, state: &mut State, operation: Operation, path: &Arc<str>) -> Admission {
+    pub(super) fn admit(&self, state: &mut DiskState, operation: Operation, path: &Arc<str>) -> Admission {
         self.admit_by(state, operation, path, |rules, within| {
             rules.decide(operation, within, path.starts_with(PROBES))
         })
     }
 
     /// Like [`admit`](Self::admit), for the writing back of mapped pages.
-    pub(super) fn admit_writeback(&self, state: &mut State, path: &Arc<str>) -> Admission {
-        self.admit_by(state, Operation::Write, path, Rules::decide_writeback)
+    pub(super) fn admit_writeback(&self, state: &mut DiskState, path: &Arc<str>) -> Admission {
+        self.admit_by(state, Operation::Write, path, ArmedRules::decide_writeback)
     }
 
     fn admit_by(
         &self,
-        state: &mut State,
+        state: &mut DiskState,
         operation: Operation,
         path: &Arc<str>,
-        decide: impl FnOnce(&mut Rules, &str) -> Option<Action>,
+        decide: impl FnOnce(&mut ArmedRules, &str) -> Option<Action>,
     ) -> Admission {
         let by_probe = path.starts_with(PROBES);
         let changes = operation != Operation::Read;
@@ -119,7 +119,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl DiskState {
     /// Passes the result of an operation to `answer`. An operation that is held fails when the disk is thawed.
     pub(super) fn answer<T>(
         &mut self,

@@ -51,7 +51,7 @@ pub(super) struct Tree {
 
 #[derive(Debug)]
 pub(super) struct Inode {
-    pub(super) kind: Kind,
+    pub(super) kind: InodeContent,
     /// The latest path of the inode, relative to the root and without a leading slash. The journal uses this path even
     /// after the file was unlinked.
     pub(super) path: Arc<str>,
@@ -62,7 +62,7 @@ pub(super) struct Inode {
 }
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum InodeContent {
     File { volatile: Content, durable: Content, dirty: BTreeSet<u64> },
     Directory { volatile: Names, strict: Names, ext4: Names },
 }
@@ -101,8 +101,8 @@ impl Tree {
     /// The names in a directory, as programs see them.
     pub(super) fn names(&self, directory: u64) -> Result<&Names, Errno> {
         match &self.get(directory)?.kind {
-            Kind::Directory { volatile, .. } => Ok(volatile),
-            Kind::File { .. } => Err(Errno::ENOTDIR),
+            InodeContent::Directory { volatile, .. } => Ok(volatile),
+            InodeContent::File { .. } => Err(Errno::ENOTDIR),
         }
     }
 
@@ -132,7 +132,7 @@ impl Tree {
 
     pub(super) fn unlink(&mut self, parent: u64, name: &OsStr) -> Result<(), Errno> {
         let number = self.lookup(parent, name)?;
-        if matches!(self.get(number)?.kind, Kind::Directory { .. }) {
+        if matches!(self.get(number)?.kind, InodeContent::Directory { .. }) {
             return Err(Errno::EISDIR);
         }
         self.names_mut(parent)?.remove(name);
@@ -155,16 +155,16 @@ impl Tree {
         may_replace: bool,
     ) -> Result<(), Errno> {
         let number = self.lookup(from.0, from.1)?;
-        let moves_directory = matches!(self.get(number)?.kind, Kind::Directory { .. });
+        let moves_directory = matches!(self.get(number)?.kind, InodeContent::Directory { .. });
         match self.lookup(to.0, to.1) {
             Ok(replaced) if replaced == number => return Ok(()),
             Ok(_) if !may_replace => return Err(Errno::EEXIST),
             Ok(replaced) => match (moves_directory, &self.get(replaced)?.kind) {
-                (false, Kind::File { .. }) => (),
-                (true, Kind::Directory { volatile, .. }) if volatile.is_empty() => (),
-                (true, Kind::Directory { .. }) => return Err(Errno::ENOTEMPTY),
-                (true, Kind::File { .. }) => return Err(Errno::ENOTDIR),
-                (false, Kind::Directory { .. }) => return Err(Errno::EISDIR),
+                (false, InodeContent::File { .. }) => (),
+                (true, InodeContent::Directory { volatile, .. }) if volatile.is_empty() => (),
+                (true, InodeContent::Directory { .. }) => return Err(Errno::ENOTEMPTY),
+                (true, InodeContent::File { .. }) => return Err(Errno::ENOTDIR),
+                (false, InodeContent::Directory { .. }) => return Err(Errno::EISDIR),
             },
             Err(Errno::ENOENT) => (),
             Err(errno) => return Err(errno),
@@ -177,8 +177,8 @@ impl Tree {
 
     pub(super) fn read(&self, number: u64, offset: u64, length: usize) -> Result<Vec<u8>, Errno> {
         match &self.get(number)?.kind {
-            Kind::File { volatile, .. } => Ok(volatile.read(offset, length)),
-            Kind::Directory { .. } => Err(Errno::EISDIR),
+            InodeContent::File { volatile, .. } => Ok(volatile.read(offset, length)),
+            InodeContent::Directory { .. } => Err(Errno::EISDIR),
         }
     }
 
@@ -203,7 +203,9 @@ impl Tree {
     /// Makes the content of a file durable. In ext4 mode, the sync also makes all names durable.
     pub(super) fn sync(&mut self, number: u64) -> Result<(), Errno> {
         let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        let Kind::File { volatile, durable, dirty } = &mut inode.kind else { return Err(Errno::EISDIR) };
+        let InodeContent::File { volatile, durable, dirty } = &mut inode.kind else {
+            return Err(Errno::EISDIR);
+        };
         durable.copy_pages(volatile, std::mem::take(dirty));
         self.commit_names();
         Ok(())
@@ -220,7 +222,9 @@ impl Tree {
     /// Makes the names in a directory durable.
     pub(super) fn sync_directory(&mut self, number: u64) -> Result<(), Errno> {
         let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        let Kind::Directory { volatile, strict, .. } = &mut inode.kind else { return Err(Errno::ENOTDIR) };
+        let InodeContent::Directory { volatile, strict, .. } = &mut inode.kind else {
+            return Err(Errno::ENOTDIR);
+        };
         strict.clone_from(volatile);
         self.commit_names();
         self.remove_unreachable();
@@ -229,7 +233,7 @@ impl Tree {
 
     /// Deletes everything below a directory, in all versions.
     pub(super) fn clear(&mut self, directory: u64) {
-        let Some(Inode { kind: Kind::Directory { volatile, strict, ext4 }, .. }) =
+        let Some(Inode { kind: InodeContent::Directory { volatile, strict, ext4 }, .. }) =
             self.inodes.get_mut(&directory)
         else {
             return;
@@ -251,8 +255,8 @@ impl Tree {
     /// before its content.
     pub(super) fn walk(&self) -> Vec<(String, u64)> {
         self.walk_by(|inode| match &inode.kind {
-            Kind::Directory { volatile, .. } => Some(volatile),
-            Kind::File { .. } => None,
+            InodeContent::Directory { volatile, .. } => Some(volatile),
+            InodeContent::File { .. } => None,
         })
     }
 
@@ -268,7 +272,7 @@ impl Tree {
             for (name, &number) in names(&self.inodes[&directory]).expect("only directories are pending") {
                 let name = name.to_string_lossy();
                 let path = if path.is_empty() { name.into_owned() } else { format!("{path}/{name}") };
-                if matches!(self.inodes[&number].kind, Kind::Directory { .. }) {
+                if matches!(self.inodes[&number].kind, InodeContent::Directory { .. }) {
                     pending.push((path.clone(), number));
                 }
                 found.push((path, number));
@@ -284,7 +288,7 @@ impl Tree {
         pending.extend(self.inodes.iter().filter(|(_, inode)| inode.lookups > 0).map(|(&number, _)| number));
         reached.extend(&pending);
         while let Some(number) = pending.pop() {
-            let Some(Inode { kind: Kind::Directory { volatile, strict, ext4 }, .. }) =
+            let Some(Inode { kind: InodeContent::Directory { volatile, strict, ext4 }, .. }) =
                 self.inodes.get(&number)
             else {
                 continue;
@@ -314,7 +318,7 @@ impl Tree {
             return;
         }
         for inode in self.inodes.values_mut() {
-            if let Kind::Directory { volatile, ext4, .. } = &mut inode.kind {
+            if let InodeContent::Directory { volatile, ext4, .. } = &mut inode.kind {
                 ext4.clone_from(volatile);
             }
         }
@@ -326,8 +330,8 @@ impl Tree {
         let inode = self.inodes.get_mut(&directory).ok_or(Errno::ENOENT)?;
         inode.modified = SystemTime::now();
         match &mut inode.kind {
-            Kind::Directory { volatile, .. } => Ok(volatile),
-            Kind::File { .. } => Err(Errno::ENOTDIR),
+            InodeContent::Directory { volatile, .. } => Ok(volatile),
+            InodeContent::File { .. } => Err(Errno::ENOTDIR),
         }
     }
 
@@ -335,8 +339,8 @@ impl Tree {
         let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
         inode.modified = SystemTime::now();
         match &mut inode.kind {
-            Kind::File { volatile, dirty, .. } => Ok((volatile, dirty)),
-            Kind::Directory { .. } => Err(Errno::EISDIR),
+            InodeContent::File { volatile, dirty, .. } => Ok((volatile, dirty)),
+            InodeContent::Directory { .. } => Err(Errno::EISDIR),
         }
     }
 }
@@ -344,13 +348,13 @@ impl Tree {
 impl Inode {
     fn new(new: InodeType, path: Arc<str>, mode: u16) -> Self {
         let kind = match new {
-            InodeType::File => Kind::File {
+            InodeType::File => InodeContent::File {
                 volatile: Content::default(),
                 durable: Content::default(),
                 dirty: BTreeSet::new(),
             },
             InodeType::Directory => {
-                Kind::Directory { volatile: Names::new(), strict: Names::new(), ext4: Names::new() }
+                InodeContent::Directory { volatile: Names::new(), strict: Names::new(), ext4: Names::new() }
             }
         };
         Self { kind, path, mode, modified: SystemTime::now(), lookups: 0 }

@@ -16,7 +16,7 @@ use crate::target::Target;
 /// A selected fault with its possible targets. If the user has specified a target, `targets` contains only this target.
 /// If the user has not specified a target, `targets` contains all targets of the fault that are possible in this
 /// cluster.
-pub(super) struct Candidate {
+pub(super) struct FaultCandidate {
     pub(super) fault: &'static Fault,
     pub(super) targets: Vec<Target>,
     /// Whether the user specified the target.
@@ -25,26 +25,26 @@ pub(super) struct Candidate {
 }
 
 /// A single fault, or a group of faults of which one is injected at a time.
-pub(super) struct Kind {
-    members: Vec<Candidate>,
+pub(super) struct FaultPool {
+    members: Vec<FaultCandidate>,
     /// The members that were already injected in the current round. A round ends when every member has been injected.
     used: BTreeSet<usize>,
 }
 
-impl From<Candidate> for Kind {
-    fn from(single: Candidate) -> Self {
+impl From<FaultCandidate> for FaultPool {
+    fn from(single: FaultCandidate) -> Self {
         Self { members: vec![single], used: BTreeSet::new() }
     }
 }
 
-impl Kind {
-    pub(super) fn members(&self) -> &[Candidate] {
+impl FaultPool {
+    pub(super) fn members(&self) -> &[FaultCandidate] {
         &self.members
     }
 
     /// Draws the member to inject next. Prefers members that were not yet injected in the current round, which ends
     /// when every member has been injected.
-    pub(super) fn next(&mut self, rng: &mut Rng) -> &Candidate {
+    pub(super) fn next(&mut self, rng: &mut Rng) -> &FaultCandidate {
         let all = (0..self.members.len()).map(|member| (member, ())).collect::<Vec<_>>();
         let (candidate, ()) = self.one_of(&all, rng).expect("a kind has a member");
         candidate
@@ -56,7 +56,7 @@ impl Kind {
         &mut self,
         options: &[(usize, T)],
         rng: &mut Rng,
-    ) -> Option<(&Candidate, T)> {
+    ) -> Option<(&FaultCandidate, T)> {
         let new = options.iter().filter(|(member, _)| !self.used.contains(member)).collect::<Vec<_>>();
         let (member, value) = match new.choose(rng) {
             Some(option) => (*option).clone(),
@@ -72,8 +72,8 @@ impl Kind {
 
 /// Returns all selected faults that are possible in this cluster. The faults of a selected group are returned
 /// individually.
-pub(super) fn all(spec: &ScheduleSpec<'_>) -> Result<Vec<Candidate>, DrawError> {
-    let all = spec.faults.iter().map(|choice| Candidate::new(choice, spec));
+pub(super) fn all(spec: &ScheduleSpec<'_>) -> Result<Vec<FaultCandidate>, DrawError> {
+    let all = spec.faults.iter().map(|choice| FaultCandidate::new(choice, spec));
     all.filter(|candidate| !matches!(candidate, Err(DrawError::Impossible { .. }))).collect()
 }
 
@@ -83,11 +83,11 @@ pub(super) fn all(spec: &ScheduleSpec<'_>) -> Result<Vec<Candidate>, DrawError> 
 /// # Errors
 ///
 /// A fault that was selected by name is not possible in this cluster, or no member of a selected group is possible.
-pub(super) fn grouped(spec: &ScheduleSpec<'_>) -> Result<Vec<Kind>, DrawError> {
-    let mut kinds: Vec<(Option<&str>, Kind)> = Vec::new();
+pub(super) fn grouped(spec: &ScheduleSpec<'_>) -> Result<Vec<FaultPool>, DrawError> {
+    let mut kinds: Vec<(Option<&str>, FaultPool)> = Vec::new();
     let mut impossible = Vec::new();
     for choice in spec.faults {
-        let candidate = match Candidate::new(choice, spec) {
+        let candidate = match FaultCandidate::new(choice, spec) {
             Err(error @ DrawError::Impossible { .. }) if choice.group.is_some() => {
                 impossible.push((choice.group, error));
                 continue;
@@ -96,14 +96,14 @@ pub(super) fn grouped(spec: &ScheduleSpec<'_>) -> Result<Vec<Kind>, DrawError> {
         };
         match kinds.iter_mut().find(|(group, _)| group.is_some() && *group == choice.group) {
             Some((_, kind)) => kind.members.push(candidate),
-            None => kinds.push((choice.group, Kind::from(candidate))),
+            None => kinds.push((choice.group, FaultPool::from(candidate))),
         }
     }
     let empty_group = impossible.into_iter().find(|(of, _)| kinds.iter().all(|(group, _)| group != of));
     empty_group.map_or_else(|| Ok(kinds.into_iter().map(|(_, kind)| kind).collect()), |(_, error)| Err(error))
 }
 
-impl Candidate {
+impl FaultCandidate {
     pub(super) fn new(
         Choice { fault, target, params, .. }: &Choice,
         spec: &ScheduleSpec<'_>,

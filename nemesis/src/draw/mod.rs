@@ -25,7 +25,7 @@ use crate::Rng;
 use crate::faults::Unknown;
 use crate::faults::selection::Choice;
 use crate::schedule::{BASIC_FAULTS, STEPS_MAX, Schedule, Step};
-use kinds::{Candidate, Kind};
+use kinds::{FaultCandidate, FaultPool};
 
 mod kinds;
 mod overlap;
@@ -54,7 +54,7 @@ pub struct ScheduleSpec<'a> {
 
 /// The minimum and maximum of a duration.
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct DurationRange {
     min_ms: u64,
     max_ms: u64,
 }
@@ -62,8 +62,8 @@ struct Span {
 /// The range of the duration of each fault, and of the fault-free interval before the fault.
 #[derive(Clone, Copy, Debug)]
 struct Durations {
-    quiet: Span,
-    fault: Span,
+    quiet: DurationRange,
+    fault: DurationRange,
 }
 
 impl Durations {
@@ -71,14 +71,16 @@ impl Durations {
     /// longer than the longest election timeout, so a new leader works for some time before the old leader returns. The
     /// fault-free interval is long enough for another election.
     fn usual(election_ms: u64) -> Self {
-        let tenths =
-            |min: u64, max: u64| Span { min_ms: election_ms * min / 10, max_ms: election_ms * max / 10 };
+        let tenths = |min: u64, max: u64| DurationRange {
+            min_ms: election_ms * min / 10,
+            max_ms: election_ms * max / 10,
+        };
         Self { quiet: tenths(10, 16), fault: tenths(26, 36) }
     }
 
     /// The fixed durations for short runs, which are close to the minimum of the usual durations.
     fn short(election_ms: u64) -> Self {
-        let exactly = |ms: u64| Span { min_ms: ms, max_ms: ms };
+        let exactly = |ms: u64| DurationRange { min_ms: ms, max_ms: ms };
         Self { quiet: exactly(election_ms), fault: exactly(election_ms * 5 / 2) }
     }
 
@@ -106,7 +108,7 @@ const FIRST_TARGET_IN_OVERLAP: f64 = 7.0 / 8.0;
 
 /// The selected faults that are not possible in this cluster, each with the reason. A mix and a group omit them.
 pub fn impossible(spec: &ScheduleSpec<'_>) -> Vec<(&'static str, String)> {
-    let errors = spec.faults.iter().filter_map(|choice| match Candidate::new(choice, spec) {
+    let errors = spec.faults.iter().filter_map(|choice| match FaultCandidate::new(choice, spec) {
         Err(DrawError::Impossible { fault, reason }) => Some((fault, reason)),
         Ok(_) | Err(_) => None,
     });
@@ -203,7 +205,7 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
     }
 }
 
-fn draw_span(span: Span, spare_ms: &mut u64, rng: &mut Rng) -> u64 {
+fn draw_span(span: DurationRange, spare_ms: &mut u64, rng: &mut Rng) -> u64 {
     let more_ms = rng.random_range(0..=(span.max_ms - span.min_ms).min(*spare_ms));
     *spare_ms -= more_ms;
     span.min_ms + more_ms
@@ -211,13 +213,13 @@ fn draw_span(span: Span, spare_ms: &mut u64, rng: &mut Rng) -> u64 {
 
 /// Selects the faults of a mix at random, at most as many as fit into the time limit. Gives some settings of these
 /// faults a random value that stays the same during the whole run.
-fn mixed(mut all: Vec<Candidate>, spec: &ScheduleSpec<'_>, rng: &mut Rng) -> Vec<Kind> {
+fn mixed(mut all: Vec<FaultCandidate>, spec: &ScheduleSpec<'_>, rng: &mut Rng) -> Vec<FaultPool> {
     all.shuffle(rng);
     let chosen = all.iter().map(|_| rng.random_bool(0.5)).collect::<Vec<_>>();
     for candidate in &mut all {
         candidate.params = candidate.params.half(candidate.fault.params, rng);
     }
-    let (mut basic, mut others, mut left_out) = (Vec::<Candidate>::new(), Vec::new(), Vec::new());
+    let (mut basic, mut others, mut left_out) = (Vec::<FaultCandidate>::new(), Vec::new(), Vec::new());
     for (candidate, is_chosen) in all.into_iter().zip(chosen) {
         let name = candidate.fault.name;
         // A fault can be selected several times with different targets. These must not displace another basic fault.
@@ -231,7 +233,7 @@ fn mixed(mut all: Vec<Candidate>, spec: &ScheduleSpec<'_>, rng: &mut Rng) -> Vec
     }
     // A fault that was left out is used only if the mix would be empty.
     let count = (basic.len() + others.len()).min(mix_size_max(spec.time_limit_ms, spec.election_ms)).max(1);
-    basic.into_iter().chain(others).chain(left_out).take(count).map(Kind::from).collect()
+    basic.into_iter().chain(others).chain(left_out).take(count).map(FaultPool::from).collect()
 }
 
 /// The number of different faults for which a mix has time.

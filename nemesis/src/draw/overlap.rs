@@ -10,7 +10,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::ScheduleSpec;
-use super::kinds::Kind;
+use super::kinds::FaultPool;
 use crate::Rng;
 use crate::faults::{self, Fault, Needs};
 use crate::schedule::Step;
@@ -26,12 +26,12 @@ pub(super) fn draw(
     group: &[Step],
     number: usize,
     ends_by_ms: u64,
-    kinds: &mut [Kind],
+    kinds: &mut [FaultPool],
     spec: &ScheduleSpec<'_>,
     rng: &mut Rng,
 ) -> Option<Step> {
     let first = &group[0];
-    let limits = Limits::new(group, spec);
+    let limits = OverlapLimits::new(group, spec);
     // First a kind of fault is drawn, and then one of its members. So a group with many members is not drawn more often
     // than a single fault.
     let same_nodes = kinds.iter().map(|kind| limits.on_same_nodes(kind, number)).enumerate();
@@ -58,7 +58,7 @@ pub(super) fn draw(
 }
 
 /// Determines which further faults are possible while the steps of a group are in force.
-struct Limits<'a> {
+struct OverlapLimits<'a> {
     group: &'a [Step],
     size: usize,
     /// The number of nodes that the steps of the group affect.
@@ -67,7 +67,7 @@ struct Limits<'a> {
     affected_max: usize,
 }
 
-impl<'a> Limits<'a> {
+impl<'a> OverlapLimits<'a> {
     fn new(group: &'a [Step], spec: &ScheduleSpec<'_>) -> Self {
         let size = usize::from(spec.nodes);
         let affected_max = if spec.allow_quorum_loss { size } else { size.saturating_sub(1) / 2 };
@@ -93,7 +93,7 @@ impl<'a> Limits<'a> {
 
     /// The faults of a kind that can affect nodes that no fault affects yet, each with its possible targets. A fault is
     /// identified by its index in the kind.
-    fn on_other_nodes(&self, kind: &Kind) -> Vec<(usize, Target)> {
+    fn on_other_nodes(&self, kind: &FaultPool) -> Vec<(usize, Target)> {
         let members = kind.members().iter().enumerate();
         let free = members.filter(|(_, candidate)| self.is_new(candidate.fault));
         let options = free.flat_map(|(member, candidate)| {
@@ -118,7 +118,7 @@ impl<'a> Limits<'a> {
     /// The faults of a kind that can affect the same nodes as the first step of the group, but in a different way. For
     /// instance, a node that is cut off can also be slowed. `number` is the number of the group's first step in the
     /// schedule.
-    fn on_same_nodes(&self, kind: &Kind, number: usize) -> Vec<(usize, Target)> {
+    fn on_same_nodes(&self, kind: &FaultPool, number: usize) -> Vec<(usize, Target)> {
         let (first, others) = self.group.split_first().expect("a group contains its first step");
         let existing = others.iter().filter(|step| matches!(step.target, Target::Step(_)));
         let existing = existing.chain([first]).map(fault_of).collect::<Vec<_>>();

@@ -91,9 +91,7 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
 /// also crash the new process.
 fn disarm(cluster: &mut dyn Cluster) -> FaultResult {
     let nodes = cluster.nodes();
-    let Some(failpoints) = cluster.failpoints() else {
-        return Ok(());
-    };
+    let Some(failpoints) = cluster.failpoints() else { return Ok(()) };
     Ok(nodes.into_iter().try_for_each(|node| failpoints.disarm(node))?)
 }
 
@@ -101,9 +99,7 @@ fn open_links(cx: &mut FaultContext<'_>) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let all = all_links(&nodes).chain(client_links(&nodes)).collect::<Vec<_>>();
     // Without a switch, no link can be cut, so nothing has to be restored.
-    let Some(links) = cx.cluster.links() else {
-        return Ok(());
-    };
+    let Some(links) = cx.cluster.links() else { return Ok(()) };
     for &link in &all {
         links.set(link, Rule::OPEN);
     }

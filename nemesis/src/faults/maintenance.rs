@@ -5,15 +5,15 @@ use std::mem::take;
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::history::Source::{File, Nemesis, Processes, Response};
+use checkers::history::Source::{File, Nemesis, Response};
 use checkers::history::{Backup, NodeId};
 use nix::unistd::Pid;
 
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::process::kill::{kill, start};
-use super::process::running;
-use super::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
+use super::process::running_target;
+use super::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Maintenance, VersionChange};
 use crate::target::Target;
@@ -26,11 +26,8 @@ pub(super) const COMPACT: Fault = Fault {
     name: "compact",
     about: "repeatedly discard all revisions before the current one, by requests to the target node",
     targets: &[Target::One, Target::Leader],
-    params: &[Param {
-        name: "period_ms",
-        about: "the time between two compactions",
-        range: Range::Number { min: 50, max: 600_000, usual: &[200, 500, 1000] },
-    }],
+    params: &[Param::number("period_ms", [50, 600_000], &[200, 500, 1000])
+        .about("the time between two compactions")],
     affected_nodes: |_, _| 0,
     mechanism: Mechanism::Custom(compact, None),
     repeat: Some(compact_again),
@@ -65,11 +62,8 @@ pub(super) const LOSE_MAJORITY: Fault = Fault {
     about: "take a backup, destroy a majority of the nodes with their data, then restore all nodes from the backup",
     opt_in_reason: Some("the updates that were acknowledged after the backup are lost"),
     targets: &[Target::Majority, Target::All],
-    params: &[Param {
-        name: "backup_age_ms",
-        about: "the time between the backup and the loss; at most the rest of the step",
-        range: Range::Number { min: 0, max: 600_000, usual: &[200, 500, 1000] },
-    }],
+    params: &[Param::number("backup_age_ms", [0, 600_000], &[200, 500, 1000])
+        .about("the time between the backup and the loss; at most the rest of the step")],
     affected_nodes: |size, _| size,
     takes_down: true,
     mechanism: Mechanism::Custom(lose, None),
@@ -111,10 +105,8 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
             Ok(false) => "still possible",
             Err(reason) => reason,
         };
-        cx.proof.require(
-            is_refused == Ok(true),
-            Response.saw(seen).of(format!("to a read at revision {discarded}")).on(node),
-        );
+        let observation = Response.saw(seen).of(format!("to a read at revision {discarded}")).on(node);
+        cx.proof.require(is_refused == Ok(true), observation);
         return Ok(());
     }
     Ok(())
@@ -130,10 +122,7 @@ fn compact_again(cx: &mut FaultContext<'_>) -> FaultResult {
 
 fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
-        if running(cx.cluster, node)?.is_none() {
-            cx.proof.note(Processes.saw("already down").on(node));
-            continue;
-        }
+        let Some(_) = running_target(cx, node)? else { continue };
         match maintenance(cx.cluster)?.change_version(node) {
             Ok(change) => {
                 cx.proof.note(Nemesis.saw(format!("changes from {} to {}", change.from, change.to)).on(node));
@@ -214,10 +203,9 @@ pub(super) fn restore_backup(cx: &mut FaultContext<'_>, backup: Backup) -> Fault
     let requests = nodes.iter().map(|&node| (node, procedures.restore(node, backup))).collect::<Vec<_>>();
     for (node, request) in requests {
         let failure = cx.answered(request).err();
-        cx.proof.require(
-            failure.is_none(),
-            Response.saw(failure.as_deref().unwrap_or("complete")).of("to the restoration").on(node),
-        );
+        let observation =
+            Response.saw(failure.as_deref().unwrap_or("complete")).of("to the restoration").on(node);
+        cx.proof.require(failure.is_none(), observation);
     }
     if cx.proof.is_missing() {
         return Ok(());
@@ -236,10 +224,9 @@ fn destroy(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
     for &node in nodes {
         let exists = maintenance(cx.cluster)?.destroy(node)?.exists();
         cx.active.wiped.insert(node);
-        cx.proof.require(
-            !exists,
-            File.saw(if exists { "still exists" } else { "does not exist" }).of("data directory").on(node),
-        );
+        let observation =
+            File.saw(if exists { "still exists" } else { "does not exist" }).of("data directory").on(node);
+        cx.proof.require(!exists, observation);
     }
     Ok(())
 }

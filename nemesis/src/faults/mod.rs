@@ -39,7 +39,7 @@ pub use error::FaultError;
 use error::FaultResult;
 pub use model::Model;
 pub use params::{Param, Params, Range};
-use partitions::{Cuts, Service, nodes_outside_core};
+use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
 
 /// All faults, in the order in which `harness list` shows them.
@@ -135,7 +135,7 @@ pub struct Fault {
 #[derive(Clone, Copy)]
 enum Mechanism {
     /// Cuts links.
-    Cut(Service, Cuts),
+    Cut(ExpectedService, Cuts),
     /// Adds this rule to the links of the targets.
     Impair(fn(&Params) -> net::Rule),
     /// Changes these clocks of the targets.
@@ -321,17 +321,7 @@ impl Needs {
 
 impl std::fmt::Display for Needs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Processes => "processes",
-            Self::Links => "links",
-            Self::Clocks => "clocks",
-            Self::Failpoints => "failpoints",
-            Self::Membership => "membership",
-            Self::Disks => "disks",
-            Self::Compaction => "compaction",
-            Self::Versions => "versions",
-            Self::Backups => "backups",
-        })
+        f.pad(&format!("{self:?}").to_lowercase())
     }
 }
 
@@ -345,7 +335,10 @@ pub fn find(name: &str) -> Result<&'static Fault, Unknown> {
         name: name.to_owned(),
         nearest: nearest(
             name,
-            FAULTS.iter().map(|fault| fault.name).chain(selection::GROUPS.iter().map(|(group, _)| *group)),
+            &mut FAULTS
+                .iter()
+                .map(|fault| fault.name)
+                .chain(selection::GROUPS.iter().map(|(group, _)| *group)),
         ),
     })
 }
@@ -360,7 +353,8 @@ pub struct Unknown {
     pub nearest: Option<&'static str>,
 }
 
-fn nearest(wanted: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+/// Returns the name that is most similar to a mistyped name, if one is similar enough.
+pub fn nearest<'a>(wanted: &str, names: &mut dyn Iterator<Item = &'a str>) -> Option<&'a str> {
     // Typing errors are rarely in the first letters, and the Jaro-Winkler similarity is higher for names with a common
     // prefix. A similarity below 0.7 is accidental.
     names

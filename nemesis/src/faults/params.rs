@@ -24,6 +24,8 @@ pub struct Param {
     pub range: Range,
 }
 
+type Words = &'static [&'static str];
+
 /// The possible values of a parameter.
 #[derive(Clone, Copy, Debug)]
 pub enum Range {
@@ -78,12 +80,12 @@ fn default_value<T: ToString>(usual: &[T]) -> String {
 /// The value of a parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Value {
+pub(crate) enum ParamValue {
     Number(i64),
     Word(String),
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for ParamValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
@@ -96,7 +98,7 @@ impl fmt::Display for Value {
 /// `{"percent": 20}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Params(BTreeMap<String, Value>);
+pub struct Params(BTreeMap<String, ParamValue>);
 
 impl Params {
     /// Whether no parameter is set.
@@ -111,7 +113,7 @@ impl Params {
     /// The parameter is not set, or its value is a word.
     pub fn number(&self, name: &str) -> i64 {
         match self.0.get(name) {
-            Some(Value::Number(number)) => *number,
+            Some(ParamValue::Number(number)) => *number,
             other => {
                 panic!("a fault reads only the integer parameters that it declares: {name} is {other:?}")
             }
@@ -130,7 +132,7 @@ impl Params {
 
     /// The word that a parameter is set to; `None` if it is not set to a word.
     pub(crate) fn optional_word(&self, name: &str) -> Option<&str> {
-        if let Value::Word(word) = self.0.get(name)? { Some(word) } else { None }
+        if let ParamValue::Word(word) = self.0.get(name)? { Some(word) } else { None }
     }
 
     /// The word that a parameter is set to.
@@ -139,21 +141,19 @@ impl Params {
     ///
     /// The parameter is not set, or its value is a number.
     pub(crate) fn word(&self, name: &str) -> &str {
-        match self.0.get(name) {
-            Some(Value::Word(word)) => word,
-            other => panic!("a fault reads only the word parameters that it declares: {name} is {other:?}"),
-        }
+        self.optional_word(name)
+            .unwrap_or_else(|| panic!("a fault reads only the word parameters that it declares: {name}"))
     }
 
     /// The value of a parameter, if it is set to a number that is not negative.
     pub(crate) fn unsigned(&self, name: &str) -> Option<u64> {
-        let Some(Value::Number(number)) = self.0.get(name) else { return None };
+        let Some(ParamValue::Number(number)) = self.0.get(name) else { return None };
         u64::try_from(*number).ok()
     }
 
     /// Whether a parameter is set to this word.
     pub fn has_word(&self, name: &str, word: &str) -> bool {
-        matches!(self.0.get(name), Some(Value::Word(set)) if set == word)
+        self.optional_word(name) == Some(word)
     }
 
     /// Sets the parameter `name` to the value that `text` contains. `name` must be one of the `declared` parameters.
@@ -165,9 +165,9 @@ impl Params {
         let parameter = find(declared, name)?;
         let value = match parameter.range {
             Range::Number { .. } | Range::Optional(_) => {
-                Value::Number(text.parse().map_err(|_| format!("{name}: `{text}` is not an integer"))?)
+                ParamValue::Number(text.parse().map_err(|_| format!("{name}: `{text}` is not an integer"))?)
             }
-            Range::Word(_) | Range::Choice { .. } | Range::Text(_) => Value::Word(text.to_owned()),
+            Range::Word(_) | Range::Choice { .. } | Range::Text(_) => ParamValue::Word(text.to_owned()),
         };
         parameter.check(&value)?;
         self.0.insert(name.to_owned(), value);
@@ -218,17 +218,39 @@ impl fmt::Display for Params {
 }
 
 impl Param {
-    fn check(&self, value: &Value) -> Result<(), String> {
+    pub(super) const fn new(name: &'static str, range: Range) -> Self {
+        Self { name, about: "", range }
+    }
+
+    pub(super) const fn number(name: &'static str, [min, max]: [i64; 2], usual: &'static [i64]) -> Self {
+        Self::new(name, Range::Number { min, max, usual })
+    }
+
+    pub(super) const fn choice(name: &'static str, words: Words, usual: Words) -> Self {
+        Self::new(name, Range::Choice { words, usual })
+    }
+
+    pub(super) const fn word(name: &'static str, words: Words) -> Self {
+        Self::new(name, Range::Word(words))
+    }
+
+    pub(super) const fn about(self, about: &'static str) -> Self {
+        Self { about, ..self }
+    }
+
+    fn check(&self, value: &ParamValue) -> Result<(), String> {
         let name = self.name;
         match (self.range, value) {
             (Range::Optional(max), _) => {
                 Self { range: Range::Number { min: 0, max, usual: &[] }, ..*self }.check(value)
             }
-            (Range::Number { min, max, .. }, Value::Number(number)) if (min..=max).contains(number) => Ok(()),
+            (Range::Number { min, max, .. }, ParamValue::Number(number)) if (min..=max).contains(number) => {
+                Ok(())
+            }
             (Range::Number { min, max, .. }, value) => {
                 Err(format!("{name}: `{value}` is not in the range {min} to {max}"))
             }
-            (Range::Word(words) | Range::Choice { words, .. }, Value::Word(word))
+            (Range::Word(words) | Range::Choice { words, .. }, ParamValue::Word(word))
                 if words.contains(&word.as_str()) =>
             {
                 Ok(())
@@ -236,17 +258,19 @@ impl Param {
             (Range::Word(words) | Range::Choice { words, .. }, value) => {
                 Err(format!("{name}: `{value}` is not one of {}", words.join(", ")))
             }
-            (Range::Text(_), Value::Word(_)) => Ok(()),
-            (Range::Text(_), Value::Number(_)) => Err(format!("{name}: the value must be text, in quotes")),
+            (Range::Text(_), ParamValue::Word(_)) => Ok(()),
+            (Range::Text(_), ParamValue::Number(_)) => {
+                Err(format!("{name}: the value must be text, in quotes"))
+            }
         }
     }
 
-    fn draw(&self, rng: &mut Rng) -> Option<Value> {
+    fn draw(&self, rng: &mut Rng) -> Option<ParamValue> {
         Some(match self.range {
             Range::Optional(_) => return None,
-            Range::Number { usual, .. } => Value::Number(usual[rng.random_range(0..usual.len())]),
+            Range::Number { usual, .. } => ParamValue::Number(usual[rng.random_range(0..usual.len())]),
             Range::Word(words) | Range::Choice { usual: words, .. } | Range::Text(words) => {
-                Value::Word(words[rng.random_range(0..words.len())].to_owned())
+                ParamValue::Word(words[rng.random_range(0..words.len())].to_owned())
             }
         })
     }

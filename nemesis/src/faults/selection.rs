@@ -87,7 +87,7 @@ fn parse_item(item: &str) -> Result<Vec<Choice>, SelectionError> {
         if settings.is_empty() && targets.is_empty() {
             return Ok(members(group));
         }
-        return Err(SelectionError::GroupWithTarget { group });
+        return Err(SelectionError::GroupWithTarget(group));
     }
     let fault = find(name)?;
     let mut choice = Choice::any(fault);
@@ -98,19 +98,19 @@ fn parse_item(item: &str) -> Result<Vec<Choice>, SelectionError> {
             let reason = format!(
                 "only one target is possible, so `{second}` is invalid; write several nodes as n1+n2"
             );
-            return Err(SelectionError::Target { fault: fault.name, reason });
+            return Err(SelectionError::Target(fault.name, reason));
         }
     }
     for setting in settings {
         let (parameter, text) = setting.split_once('=').expect("parts with `=` are settings");
-        let refused = |reason| SelectionError::Param { fault: fault.name, reason };
+        let refused = |reason| SelectionError::Param(fault.name, reason);
         choice.params.set(fault.params, parameter, text).map_err(refused)?;
     }
     Ok(vec![choice])
 }
 
 fn read_target(fault: &Fault, text: &str) -> Result<Target, SelectionError> {
-    let refused = |reason| SelectionError::Target { fault: fault.name, reason };
+    let refused = |reason| SelectionError::Target(fault.name, reason);
     let target: Target = text.parse().map_err(refused)?;
     fault.check_target(&target).map_err(refused)?;
     if target.ends().iter().any(|end| matches!(end, Target::Role(_))) {
@@ -143,29 +143,16 @@ pub enum SelectionError {
     #[error(transparent)]
     Unknown(#[from] Unknown),
     /// The target does not exist, or the fault does not support it.
-    #[error("target of {fault}: {reason}")]
-    Target {
-        /// The name of the fault.
-        fault: &'static str,
-        /// Why the target is invalid.
-        reason: String,
-    },
+    #[error("target of {0}: {1}")]
+    Target(&'static str, String),
     /// The setting is invalid.
-    #[error("{fault}: {reason}")]
-    Param {
-        /// The name of the fault.
-        fault: &'static str,
-        /// Why the setting is invalid.
-        reason: String,
-    },
+    #[error("{0}: {1}")]
+    Param(&'static str, String),
     /// A target or a setting was specified for a group. Targets and settings can be specified only for single faults.
     #[error(
-        "`{group}` is a group of faults and cannot have a target or setting; select single faults, as in `kill:leader`"
+        "`{0}` is a group of faults and cannot have a target or setting; select single faults, as in `kill:leader`"
     )]
-    GroupWithTarget {
-        /// The name of the group.
-        group: &'static str,
-    },
+    GroupWithTarget(&'static str),
 }
 
 #[cfg(test)]

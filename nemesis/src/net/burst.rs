@@ -154,8 +154,8 @@ fn along(
         let receiving = scope.spawn(|| receive(receiver, burst, began, &all_sent));
         let sent = transmit(sender, burst, began);
         all_sent.store(true, Ordering::Release);
-        let sighting = receiving.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        sent.and(sighting)
+        let result = receiving.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        sent.and(result)
     })
 }
 
@@ -177,7 +177,7 @@ fn receive(
     began: Instant,
     all_sent: &AtomicBool,
 ) -> io::Result<BurstResult> {
-    let mut sighting = BurstResult { sent: burst.count, bytes: burst.bytes, ..BurstResult::default() };
+    let mut result = BurstResult { sent: burst.count, bytes: burst.bytes, ..BurstResult::default() };
     let mut buffer = vec![0; usize::from(u16::MAX)];
     let mut quiet_since = Instant::now();
     let (mut is_sending, mut sent_at) = (true, quiet_since);
@@ -191,16 +191,16 @@ fn receive(
             Ok(length) => {
                 let at = began.elapsed();
                 match read(&buffer[..length], at) {
-                    Some(arrival) => sighting.arrivals.push(arrival),
-                    None => sighting.altered += 1,
+                    Some(arrival) => result.arrivals.push(arrival),
+                    None => result.altered += 1,
                 }
                 quiet_since = Instant::now();
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let may_arrive = count(sighting.arrivals.len()) < burst.count
+                let may_arrive = count(result.arrivals.len()) < burst.count
                     && sent_at.elapsed() < burst.delay + burst.quiet;
                 if !is_sending && !may_arrive && quiet_since.elapsed() >= burst.quiet {
-                    return Ok(sighting);
+                    return Ok(result);
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     /// The result of a burst whose datagrams were sent at intervals of 1 ms and arrived in this order.
-    fn sighting(sent: u32, arrived: &[u32]) -> BurstResult {
+    fn result(sent: u32, arrived: &[u32]) -> BurstResult {
         let arrivals = arrived.iter().zip(0..).map(|(&sequence, nth)| Arrival {
             sequence,
             sent: Duration::from_millis(u64::from(sequence)),
@@ -273,21 +273,21 @@ mod tests {
 
     #[test]
     fn losses_and_copies_are_counted_separately() {
-        let seen = sighting(5, &[0, 1, 1, 3]);
+        let seen = result(5, &[0, 1, 1, 3]);
         assert_eq!((seen.lost(), seen.copies()), (2, 1));
     }
 
     #[test]
     fn a_datagram_is_overtaken_by_a_later_one_that_arrives_before_it() {
-        let seen = sighting(6, &[1, 0, 2, 4, 3, 5]);
+        let seen = result(6, &[1, 0, 2, 4, 3, 5]);
         assert_eq!(seen.overtaken(Duration::from_millis(1)), (2, 4));
-        assert_eq!(sighting(4, &[0, 1, 2, 3]).overtaken(Duration::ZERO), (0, 3));
+        assert_eq!(result(4, &[0, 1, 2, 3]).overtaken(Duration::ZERO), (0, 3));
     }
 
     #[test]
     fn the_rate_is_that_of_the_arrivals() {
         // The datagrams arrive at a rate of 100 bytes per millisecond.
-        assert_eq!(sighting(5, &[0, 1, 2, 3, 4]).rate(), Some(800_000.0));
-        assert_eq!(sighting(5, &[0]).rate(), None);
+        assert_eq!(result(5, &[0, 1, 2, 3, 4]).rate(), Some(800_000.0));
+        assert_eq!(result(5, &[0]).rate(), None);
     }
 }

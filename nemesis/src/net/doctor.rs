@@ -6,7 +6,6 @@
 //! code as a run. The child process sends a packet that the switch must deliver and a packet that a rule must block. If
 //! a step fails, the child process reports this step.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -106,13 +105,13 @@ pub fn probe(tun: &Path) -> Report {
 
 /// The restrictions of a sandbox that works.
 #[derive(Serialize, Deserialize)]
-struct Found {
+struct CheckResult {
     /// Why the switch cannot capture packets. `None` if the switch can capture packets.
     no_capture: Option<String>,
     warnings: Vec<String>,
 }
 
-type Outcome = Result<Found, MissingCapability>;
+type Outcome = Result<CheckResult, MissingCapability>;
 
 /// Creates and uses a sandbox in a child process.
 fn trial(privileges: Privileges, tun: &Path) -> Outcome {
@@ -138,7 +137,7 @@ fn use_sandbox(privileges: Privileges, tun: &Path) -> Outcome {
     let no_directory = own.map(std::fs::remove_dir_all).err();
     let no_capture =
         no_capture?.or(no_directory.map(|errno| format!("failed to create a temporary directory: {errno}")));
-    Ok(Found { no_capture, warnings: sandbox.warnings })
+    Ok(CheckResult { no_capture, warnings: sandbox.warnings })
 }
 
 /// Sends one packet that must arrive and one packet that a rule must block. Returns why the packets were not captured.
@@ -202,7 +201,7 @@ fn sandbox_check(name: &'static str, outcome: &Outcome) -> Check {
     }
 }
 
-fn proc_check(found: &Found) -> Check {
+fn proc_check(found: &CheckResult) -> Check {
     const NAME: &str = "/proc";
     if found.warnings.is_empty() {
         return Check::good(NAME, "the sandbox has its own /proc");
@@ -211,7 +210,7 @@ fn proc_check(found: &Found) -> Check {
     Check::good(NAME, found.warnings.join("; "))
 }
 
-fn capture_check(found: &Found) -> Check {
+fn capture_check(found: &CheckResult) -> Check {
     const NAME: &str = "pcap";
     let Some(reason) = &found.no_capture else {
         return Check::good(NAME, "the switch writes a packet capture, which Wireshark and tcpdump can read");

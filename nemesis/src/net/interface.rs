@@ -15,7 +15,7 @@ use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 use super::netlink;
-use super::step::{InStep, Step, StepError};
+use super::step::{InStep, SetupStep, StepError};
 
 /// The name of the interface in every namespace.
 pub(super) const NAME: &str = "tun0";
@@ -36,7 +36,7 @@ mod ioctl {
 }
 
 pub(super) fn open_tun(path: &Path) -> Result<File, StepError> {
-    File::options().read(true).write(true).open(path).step(Step::OpenTun)
+    File::options().read(true).write(true).open(path).step(SetupStep::OpenTun)
 }
 
 /// Enables `lo`, and creates `tun0` with this address, in the network namespace of the current thread. Returns the
@@ -47,11 +47,11 @@ pub(super) fn create(tun: &Path, address: Ipv4Addr, mtu: u16) -> Result<OwnedFd,
     let flags = (libc::IFF_TUN | libc::IFF_NO_PI) as libc::c_short;
     // SAFETY: TUNSETIFF reads and writes an ifreq. The argument is an ifreq and outlives the call.
     unsafe { ioctl::attach_tun(tun.as_raw_fd(), &request(NAME, |r| r.ifru_flags = flags)) }
-        .step(Step::AttachTun)?;
+        .step(SetupStep::AttachTun)?;
     // Reads must not block, because the switch reads until there are no more packets.
-    fcntl(&tun, FcntlArg::F_SETFL(OFlag::O_RDWR | OFlag::O_NONBLOCK)).step(Step::AttachTun)?;
-    configure(address, mtu).step(Step::ConfigureInterface)?;
-    set_queue_length().step(Step::QueueLength)?;
+    fcntl(&tun, FcntlArg::F_SETFL(OFlag::O_RDWR | OFlag::O_NONBLOCK)).step(SetupStep::AttachTun)?;
+    configure(address, mtu).step(SetupStep::ConfigureInterface)?;
+    set_queue_length().step(SetupStep::QueueLength)?;
     Ok(tun.into())
 }
 

@@ -36,5 +36,5 @@ pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
 pub use sandbox::{Privileges, Request, Sandbox, SandboxError, enter};
-pub use step::{Step, StepError};
+pub use step::{SetupStep, StepError};
 pub use tcp::{Tcp, TcpStacks, TcpState};

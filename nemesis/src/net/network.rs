@@ -22,7 +22,7 @@ use super::burst::{self, Burst, BurstResult};
 use super::capture::{Capture, CaptureState};
 use super::rule::Rule;
 use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
-use super::step::{InStep, Step, StepError};
+use super::step::{InStep, SetupStep, StepError};
 use super::switch::{Port, Switch};
 use super::tcp::{Tcp, TcpStacks, TcpState};
 use super::{interface, namespace};
@@ -135,7 +135,7 @@ impl Network {
                 return Err(NetworkError::Node(node));
             }
             let (namespace, port) = namespace::on_own_thread(|| connect(tun, endpoint, address, mtu, &tcp))
-                .step(Step::NodeNamespace)
+                .step(SetupStep::NodeNamespace)
                 .flatten()
                 .map_err(|source| NetworkError::Step { endpoint, source })?;
             networks.push(EndpointNetwork { endpoint, address, namespace });
@@ -152,15 +152,16 @@ impl Network {
         };
         let has_capture = capture.is_some();
         let not_started = |source| NetworkError::Step { endpoint: Endpoint::Harness, source };
-        let table = Arc::new(Table::new(ports.len()).step(Step::StartSwitch).map_err(not_started)?);
+        let table = Arc::new(Table::new(ports.len()).step(SetupStep::StartSwitch).map_err(not_started)?);
         let switch = Switch::new(ports, seed, Arc::clone(&table), capture, Arc::clone(&captured));
-        let stop = EventFd::from_flags(EfdFlags::EFD_CLOEXEC).step(Step::StartSwitch).map_err(not_started)?;
+        let stop =
+            EventFd::from_flags(EfdFlags::EFD_CLOEXEC).step(SetupStep::StartSwitch).map_err(not_started)?;
         let stop = Arc::new(stop);
         let thread = thread::Builder::new().name("switch".into()).spawn({
             let stop = Arc::clone(&stop);
             move || switch.run(&stop)
         });
-        let thread = thread.step(Step::StartSwitch).map_err(not_started)?;
+        let thread = thread.step(SetupStep::StartSwitch).map_err(not_started)?;
         let captured = has_capture.then_some(captured);
         let switch = Mutex::new(Some(thread));
         Ok(Self {
@@ -367,8 +368,8 @@ fn connect(
         Endpoint::Harness => {}
     }
     let port = interface::create(tun, address, mtu)?;
-    tcp.apply(address).step(Step::Tcp)?;
-    let namespace = namespace::current_network().step(Step::NodeNamespace)?;
+    tcp.apply(address).step(SetupStep::Tcp)?;
+    let namespace = namespace::current_network().step(SetupStep::NodeNamespace)?;
     Ok((namespace, port))
 }
 

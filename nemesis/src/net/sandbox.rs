@@ -24,7 +24,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{ForkResult, fork, geteuid, pipe2};
 
 use super::network::{Network, NetworkError, NetworkOptions};
-use super::step::{InStep, Step, StepError};
+use super::step::{InStep, SetupStep, StepError};
 use super::{interface, namespace, supervise};
 use crate::os::thread_count;
 
@@ -153,10 +153,10 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
     let _ = io::stdout().flush();
     let privileges = unshare(ways)?;
 
-    let mask = supervise::block_signals().step(Step::Fork)?;
-    let (alive, held_open) = pipe2(OFlag::O_CLOEXEC).step(Step::Fork)?;
+    let mask = supervise::block_signals().step(SetupStep::Fork)?;
+    let (alive, held_open) = pipe2(OFlag::O_CLOEXEC).step(SetupStep::Fork)?;
     // SAFETY: the process has only one thread, so the child may run any code.
-    match unsafe { fork() }.step(Step::Fork)? {
+    match unsafe { fork() }.step(SetupStep::Fork)? {
         ForkResult::Parent { child } => {
             // The listeners must be closed in this process. Otherwise their addresses would stay in use after the inner
             // process has closed them.
@@ -173,14 +173,14 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
 
 /// Makes this process the pid 1 of the sandbox. On success, this function returns only in the child of this process.
 fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, StepError> {
-    set_pdeathsig(Signal::SIGKILL).step(Step::Fork)?;
+    set_pdeathsig(Signal::SIGKILL).step(SetupStep::Fork)?;
     // The parent may have ended before the call of `set_pdeathsig`. `getppid` cannot detect this case, because the
     // parent is outside this pid namespace.
-    if supervise::has_ended(parent_alive).step(Step::Fork)? {
+    if supervise::has_ended(parent_alive).step(SetupStep::Fork)? {
         std::process::exit(128 + Signal::SIGKILL as i32);
     }
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).step(Step::MountPrivate)?;
+    mount(None::<&str>, "/", None::<&str>, private, None::<&str>).step(SetupStep::MountPrivate)?;
     let mut warnings = Vec::new();
     if let Err(errno) = mount_proc() {
         warnings.push(format!(
@@ -188,10 +188,10 @@ fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, Ste
         ));
     }
     // SAFETY: pid 1 has only one thread, so the child may run any code.
-    match unsafe { fork() }.step(Step::Fork)? {
+    match unsafe { fork() }.step(SetupStep::Fork)? {
         ForkResult::Parent { child } => supervise::leave_with(child),
         ForkResult::Child => {
-            supervise::unblock_signals(mask).step(Step::Fork)?;
+            supervise::unblock_signals(mask).step(SetupStep::Fork)?;
             Ok(warnings)
         }
     }

@@ -10,7 +10,7 @@ use nix::errno::Errno;
 
 /// A step in the creation of a sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Step {
+pub enum SetupStep {
     /// Creating namespaces without a user namespace, as root.
     #[error("unshare namespaces")]
     Namespaces,
@@ -54,7 +54,7 @@ pub enum Step {
 #[error("failed to {step}: {source}")]
 pub struct StepError {
     /// The step that failed.
-    pub step: Step,
+    pub step: SetupStep,
     /// The error.
     pub source: io::Error,
 }
@@ -65,45 +65,47 @@ impl StepError {
         const PERMISSIONS: [Errno; 2] = [Errno::EPERM, Errno::EACCES];
         let errno = self.source.raw_os_error().map_or(Errno::UnknownErrno, Errno::from_raw);
         match self.step {
-            Step::UserNamespaces if errno == Errno::ENOSPC => {
+            SetupStep::UserNamespaces if errno == Errno::ENOSPC => {
                 "user namespaces are disabled or used up: increase the sysctl user.max_user_namespaces, or run as root"
             }
-            Step::UserNamespaces if PERMISSIONS.contains(&errno) => {
+            SetupStep::UserNamespaces if PERMISSIONS.contains(&errno) => {
                 "this process may not create user namespaces: in a container, allow unshare (docker run --privileged); \
                  on Debian, set the sysctl kernel.unprivileged_userns_clone=1; or run as root"
             }
-            Step::UserNamespaces if errno == Errno::EINVAL => {
+            SetupStep::UserNamespaces if errno == Errno::EINVAL => {
                 "this kernel has no user namespaces (CONFIG_USER_NS): run as root"
             }
-            Step::Namespaces if PERMISSIONS.contains(&errno) => {
+            SetupStep::Namespaces if PERMISSIONS.contains(&errno) => {
                 "root lacks CAP_SYS_ADMIN here: in a container, run it with --privileged"
             }
-            Step::MapIds | Step::MountPrivate | Step::NodeNamespace if PERMISSIONS.contains(&errno) => {
+            SetupStep::MapIds | SetupStep::MountPrivate | SetupStep::NodeNamespace
+                if PERMISSIONS.contains(&errno) =>
+            {
                 "AppArmor restricts user namespaces on this machine (Ubuntu 24.04 and later): run as root, or \
                  `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
             }
-            Step::OpenTun if PERMISSIONS.contains(&errno) => {
+            SetupStep::OpenTun if PERMISSIONS.contains(&errno) => {
                 "this user is not permitted to open the device: run `sudo chmod 666 /dev/net/tun`, or create another device with \
                  `sudo mknod -m 666 PATH c 10 200` (not on a nodev mount) and specify it with --tun PATH, or run as root"
             }
-            Step::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
+            SetupStep::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
                 "there is no TUN device: run `sudo modprobe tun`; in a container, add --device /dev/net/tun; or specify \
                  another one with --tun PATH"
             }
-            Step::AttachTun if errno == Errno::EBUSY => {
+            SetupStep::AttachTun if errno == Errno::EBUSY => {
                 "another network of this process still uses tun0: drop it before creating the next one"
             }
-            Step::AttachTun if PERMISSIONS.contains(&errno) => {
+            SetupStep::AttachTun if PERMISSIONS.contains(&errno) => {
                 "this user namespace lacks CAP_NET_ADMIN: check the rules of AppArmor and of the container, or run as root"
             }
-            Step::Tcp if errno == Errno::EINVAL => {
+            SetupStep::Tcp if errno == Errno::EINVAL => {
                 "this kernel lacks the congestion control algorithm: set --tcp-congestion to one of those in \
                  /proc/sys/net/ipv4/tcp_available_congestion_control; every kernel has reno"
             }
-            Step::Tcp if errno == Errno::EROFS => {
+            SetupStep::Tcp if errno == Errno::EROFS => {
                 "--tcp-slow-start-after-idle off needs a writable /proc/sys"
             }
-            Step::AttachTun => "the file is not a TUN device: it should be the character device 10:200",
+            SetupStep::AttachTun => "the file is not a TUN device: it should be the character device 10:200",
             _ => "run `harness doctor`, which tests every step and shows which one this machine refuses",
         }
     }
@@ -111,11 +113,11 @@ impl StepError {
 
 /// Converts the error of a failed call to a [`StepError`], which contains the step.
 pub(super) trait InStep<T> {
-    fn step(self, step: Step) -> Result<T, StepError>;
+    fn step(self, step: SetupStep) -> Result<T, StepError>;
 }
 
 impl<T, E: Into<io::Error>> InStep<T> for Result<T, E> {
-    fn step(self, step: Step) -> Result<T, StepError> {
+    fn step(self, step: SetupStep) -> Result<T, StepError> {
         self.map_err(|error| StepError { step, source: error.into() })
     }
 }
@@ -126,12 +128,12 @@ mod tests {
 
     #[test]
     fn an_error_contains_the_step_the_errno_and_a_solution() {
-        let error = Err::<(), _>(Errno::EACCES).step(Step::OpenTun).expect_err("it failed");
+        let error = Err::<(), _>(Errno::EACCES).step(SetupStep::OpenTun).expect_err("it failed");
         assert_eq!(error.to_string(), "failed to open the TUN device: Permission denied (os error 13)");
         assert!(error.help().contains("--tun PATH"));
-        let error = Err::<(), _>(Errno::ENOSPC).step(Step::UserNamespaces).expect_err("it failed");
+        let error = Err::<(), _>(Errno::ENOSPC).step(SetupStep::UserNamespaces).expect_err("it failed");
         assert!(error.help().contains("user.max_user_namespaces"));
-        let error = Err::<(), _>(Errno::EPERM).step(Step::MapIds).expect_err("it failed");
+        let error = Err::<(), _>(Errno::EPERM).step(SetupStep::MapIds).expect_err("it failed");
         assert!(error.help().contains("apparmor_restrict_unprivileged_userns"));
     }
 }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Signals;
 use crate::target::roles::{Assigned, check_defined};
-use crate::target::{Progress, Roles, Target};
+use crate::target::{Roles, StepProgress, Target};
 
 /// Delays the start of a step until a condition holds. A plan contains a trigger as `{"when": "leader-known",
 /// "within_ms": 3000}`.
@@ -136,7 +136,7 @@ pub enum Since {
 
 /// The data from which conditions are evaluated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View<'a> {
+pub(crate) struct ConditionInput<'a> {
     /// The current state of the cluster.
     pub(crate) now: &'a Signals,
     /// The state of the cluster when the nemesis was started.
@@ -144,12 +144,12 @@ pub(crate) struct View<'a> {
     /// The state of the cluster at the time that [`Since::Step`] describes.
     pub(crate) step: &'a Signals,
     /// The state of each step.
-    pub steps: &'a [Progress],
+    pub steps: &'a [StepProgress],
     /// The nodes of the roles.
     pub(crate) roles: &'a Assigned,
 }
 
-impl View<'_> {
+impl ConditionInput<'_> {
     fn since(&self, since: Since) -> &Signals {
         match since {
             Since::Start => self.start,
@@ -166,18 +166,10 @@ impl View<'_> {
             Target::Followers => all.filter(|&node| Some(node) != self.now.leader).collect(),
             Target::Nodes(nodes) => nodes.iter().copied().collect(),
             Target::Step(number) => {
-                self.steps.get(number - 1).and_then(Progress::hit).unwrap_or_default().to_vec()
+                self.steps.get(number - 1).and_then(StepProgress::hit).unwrap_or_default().to_vec()
             }
             Target::Role(name) => self.roles.get(name).cloned().unwrap_or_default(),
-            Target::Links(_)
-            | Target::All
-            | Target::One
-            | Target::Follower
-            | Target::LeaderAnd(_)
-            | Target::SomeFollowers(_)
-            | Target::Minority
-            | Target::Majority
-            | Target::Beside(_) => all.collect(),
+            _ => all.collect(),
         }
     }
 
@@ -195,7 +187,7 @@ impl View<'_> {
     /// [`Since::Step`] describes.
     fn served(&self, node: NodeId) -> u64 {
         let healed = self.steps.iter().rev().find_map(|step| match step {
-            Progress::Healed(nodes, then) if nodes.contains(&node) => Some(&**then),
+            StepProgress::Healed(nodes, then) if nodes.contains(&node) => Some(&**then),
             _ => None,
         });
         let since = [Some(self.step), healed].into_iter().flatten().map(|then| then.of(node).acknowledged);
@@ -211,7 +203,7 @@ impl Trigger {
 
 impl Condition {
     /// Whether the condition holds now.
-    pub(crate) fn holds(&self, view: &View<'_>) -> bool {
+    pub(crate) fn holds(&self, view: &ConditionInput<'_>) -> bool {
         let now = view.now;
         match self {
             Self::LeaderKnown => now.leader.is_some(),
@@ -233,8 +225,8 @@ impl Condition {
                     nodes.into_iter().map(|node| now.of(node).seen(event) - since.of(node).seen(event));
                 seen.sum::<u64>() >= *times
             }
-            Self::InForce(number) => matches!(view.steps.get(number - 1), Some(Progress::InForce(_))),
-            Self::Healed(number) => matches!(view.steps.get(number - 1), Some(Progress::Healed(..))),
+            Self::InForce(number) => matches!(view.steps.get(number - 1), Some(StepProgress::InForce(_))),
+            Self::Healed(number) => matches!(view.steps.get(number - 1), Some(StepProgress::Healed(..))),
             Self::Serves(target) => view.holds_of(target, |node| view.served(node) > 0),
             Self::All(conditions) => conditions.iter().all(|condition| condition.holds(view)),
         }
@@ -244,32 +236,20 @@ impl Condition {
     /// Conditions that refer to a removed step are removed. Returns `None` if no condition is left.
     #[must_use]
     pub(crate) fn renumbered(&self, number: &dyn Fn(usize) -> Option<usize>) -> Option<Self> {
-        let target = |target: &Target| target.renumbered(number);
-        Some(match self {
-            Self::LeaderKnown
-            | Self::LeaderElected { .. }
-            | Self::SuccessorWrote
-            | Self::Acknowledged { .. }
-            | Self::CommitsDiffer { .. } => self.clone(),
-            Self::UncommittedTail { of, entries } => {
-                Self::UncommittedTail { of: target(of)?, entries: *entries }
+        let mut renumbered = self.clone();
+        match &mut renumbered {
+            Self::UncommittedTail { of: target, .. }
+            | Self::Traced { by: Some(target), .. }
+            | Self::Serves(target) => *target = target.renumbered(number)?,
+            Self::InForce(step) | Self::Healed(step) => *step = number(*step)?,
+            Self::All(conditions) if !conditions.is_empty() => {
+                *conditions =
+                    conditions.iter().filter_map(|condition| condition.renumbered(number)).collect();
+                conditions.first()?;
             }
-            Self::Traced { event, by, times, since } => {
-                let by = by.as_ref().map(|by| target(by).ok_or(())).transpose().ok()?;
-                Self::Traced { event: event.clone(), by, times: *times, since: *since }
-            }
-            Self::InForce(step) => Self::InForce(number(*step)?),
-            Self::Healed(step) => Self::Healed(number(*step)?),
-            Self::Serves(nodes) => Self::Serves(target(nodes)?),
-            Self::All(conditions) => {
-                let left = conditions.iter().filter_map(|condition| condition.renumbered(number));
-                let left = left.collect::<Vec<_>>();
-                if left.is_empty() && !conditions.is_empty() {
-                    return None;
-                }
-                Self::All(left)
-            }
-        })
+            _ => {}
+        }
+        Some(renumbered)
     }
 
     /// Checks that the condition is valid in a plan with `steps` steps for a cluster of `size` nodes. The condition may
@@ -294,11 +274,6 @@ impl Condition {
             other => other.check(size),
         };
         match self {
-            Self::LeaderKnown
-            | Self::LeaderElected { .. }
-            | Self::SuccessorWrote
-            | Self::Acknowledged { .. }
-            | Self::CommitsDiffer { .. } => Ok(()),
             Self::UncommittedTail { of, .. } => target(of),
             Self::Traced { event, by, .. } => event_exists(event).and(by.as_ref().map_or(Ok(()), target)),
             Self::InForce(number) | Self::Healed(number) => step_exists(*number, own, steps),
@@ -306,6 +281,7 @@ impl Condition {
             Self::All(conditions) => {
                 conditions.iter().try_for_each(|condition| condition.check(own, steps, size, roles))
             }
+            _ => Ok(()),
         }
     }
 }
@@ -385,17 +361,17 @@ mod tests {
         Signals { leader: leader.map(NodeId), elections, written_term: elections, nodes: nodes.collect() }
     }
 
-    fn holds(json: &str, now: &Signals, step: &Signals, steps: &[Progress]) -> bool {
+    fn holds(json: &str, now: &Signals, step: &Signals, steps: &[StepProgress]) -> bool {
         let condition = serde_json::from_str::<Condition>(json).expect(json);
         let start = Signals::default();
-        condition.holds(&View { now, start: &start, step, steps, roles: &Assigned::new() })
+        condition.holds(&ConditionInput { now, start: &start, step, steps, roles: &Assigned::new() })
     }
 
     #[test]
     fn each_condition_holds_only_from_its_threshold_on() {
         let before = signals(Some(1), 2, [(10, 5, 5), (10, 5, 5), (10, 5, 5)]);
         let now = signals(Some(2), 3, [(10, 9, 5), (15, 7, 7), (11, 7, 6)]);
-        let steps = [Progress::InForce(vec![NodeId(1)]), Progress::Skipped];
+        let steps = [StepProgress::InForce(vec![NodeId(1)]), StepProgress::Skipped];
         let yes = |json: &str| assert!(holds(json, &now, &before, &steps), "{json}");
         let no = |json: &str| assert!(!holds(json, &now, &before, &steps), "{json}");
         yes(r#""leader-known""#);
@@ -429,7 +405,7 @@ mod tests {
     fn a_node_serves_only_if_it_has_answered_a_client_after_the_heal() {
         let began = signals(Some(1), 1, [(10, 5, 5); 3]);
         let healed = signals(Some(1), 1, [(12, 5, 5); 3]);
-        let steps = [Progress::Healed(vec![NodeId(1)], Box::new(healed.clone()))];
+        let steps = [StepProgress::Healed(vec![NodeId(1)], Box::new(healed.clone()))];
         assert!(
             !holds(r#"{"serves":"step-1"}"#, &healed, &began, &steps),
             "it has answered clients only before the heal"

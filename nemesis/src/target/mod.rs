@@ -121,7 +121,7 @@ impl Target {
         &self,
         all: &[NodeId],
         leader: Option<NodeId>,
-        steps: &[Progress],
+        steps: &[StepProgress],
         affected: &BTreeSet<NodeId>,
         rng: &mut Rng,
     ) -> Result<Vec<NodeId>, String> {
@@ -131,7 +131,7 @@ impl Target {
         let hit = |number: usize| {
             steps
                 .get(number - 1)
-                .and_then(Progress::hit)
+                .and_then(StepProgress::hit)
                 .ok_or_else(|| format!("step {number} affected no node"))
         };
         self.check(all.len())?;
@@ -221,20 +221,10 @@ impl Target {
     /// Whether resolving the target requires a known leader.
     pub fn needs_leader(&self) -> bool {
         match self {
-            Self::Leader
-            | Self::Follower
-            | Self::Followers
-            | Self::LeaderAnd(_)
-            | Self::SomeFollowers(_)
-            | Self::Beside(_) => true,
-            Self::One
-            | Self::Minority
-            | Self::Majority
-            | Self::All
-            | Self::Nodes(_)
-            | Self::Step(_)
-            | Self::Role(_) => false,
+            Self::Leader | Self::Follower | Self::Followers => true,
+            Self::LeaderAnd(_) | Self::SomeFollowers(_) | Self::Beside(_) => true,
             Self::Links(_) => self.ends().into_iter().any(Self::needs_leader),
+            _ => false,
         }
     }
 }
@@ -318,7 +308,7 @@ impl<'de> Deserialize<'de> for Target {
 
 /// The state of a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum StepProgress {
     /// The step has not begun, or its fault has not affected any node yet.
     #[default]
     Pending,
@@ -331,7 +321,7 @@ pub(crate) enum Progress {
     Healed(Vec<NodeId>, Box<Signals>),
 }
 
-impl Progress {
+impl StepProgress {
     /// The nodes that the fault of the step affected.
     pub(crate) fn hit(&self) -> Option<&[NodeId]> {
         match self {
@@ -444,7 +434,7 @@ mod tests {
     #[test]
     fn a_step_target_resolves_to_the_nodes_that_the_step_affected() {
         let resolve = |text: &str, leader: Option<u16>, seed: u64| {
-            let steps = [Progress::Skipped, Progress::InForce(vec![NodeId(2), NodeId(4)])];
+            let steps = [StepProgress::Skipped, StepProgress::InForce(vec![NodeId(2), NodeId(4)])];
             let target = text.parse::<Target>().expect("a target");
             target.resolve(&five(), leader.map(NodeId), &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
         };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use checkers::history::NodeId;
 
-use super::{Progress, Target};
+use super::{StepProgress, Target};
 use crate::Rng;
 use crate::net::Link;
 
@@ -21,7 +21,7 @@ pub(crate) type Assigned = BTreeMap<String, Vec<NodeId>>;
 pub(crate) struct Resolver<'a> {
     pub(crate) all: Vec<NodeId>,
     pub(crate) leader: Option<NodeId>,
-    pub(crate) steps: &'a [Progress],
+    pub(crate) steps: &'a [StepProgress],
     /// The nodes that random choices avoid.
     pub(crate) affected: BTreeSet<NodeId>,
     pub(crate) roles: &'a Roles,

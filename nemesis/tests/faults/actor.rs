@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use checkers::history::{FaultPhase, NodeId, Outcome};
-use nemesis::actor::{self, FaultRecord, NemesisError, Stop, TimeSource, WaitEnd, run_at};
+use nemesis::actor::{self, FaultRecord, NemesisError, Stop, TimeSource, WaitEnd};
 use nemesis::faults::Params;
 use nemesis::schedule::trigger::Trigger;
 use nemesis::schedule::{Schedule, Step};
@@ -88,7 +88,7 @@ fn run_schedule(
         stop_at: Duration::from_millis(77_000 + stop_at_ms),
     };
     let (mut lines, mut records) = (Vec::new(), Vec::new());
-    let result = run_at(&pace, schedule, time_limit, cluster, 7, &mut |record| {
+    let result = actor::run(&pace, schedule, time_limit, cluster, 7, &mut |record| {
         let at = pace.now().as_millis() - 77_000;
         let phase = match record.phase {
             FaultPhase::Inject => "inject",
@@ -374,8 +374,14 @@ fn a_stop_request_ends_a_long_wait_at_once() {
             let mut cluster = TestCluster::new(1);
             let mut records = Vec::new();
             let steps = schedule(&["3600000 1000 kill n1"]);
-            let result =
-                actor::run(&steps, Duration::MAX, &mut cluster, 7, &stop, &mut |record| records.push(record));
+            let result = actor::run(
+                &actor::RealTime::new(&stop),
+                &steps,
+                Duration::MAX,
+                &mut cluster,
+                7,
+                &mut |record| records.push(record),
+            );
             (result, records)
         }
     });

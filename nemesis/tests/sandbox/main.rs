@@ -39,7 +39,7 @@ use runner::Test;
 /// The tests of each module. The slowest tests start first, so that none of them runs alone at the end.
 const TESTS: &[&[Test]] = &[
     net::faults::TESTS,
-    net::faults::EACH_WEATHER,
+    net::faults::EACH_IMPAIRMENTS,
     clock::faults::TESTS,
     clock::programs::TESTS,
     net::rules::TESTS,

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::fields::Invalid;
 use super::{Identity, Response, Status};
-use crate::kv::{KeyValue, OpResult, Outcome, Pair};
+use crate::kv::{KeyValue, OpResult, Pair, TxnOutcome};
 use crate::raft::{NodeId, RejectReason, Role};
 
 /// The version in status replies, from which clients select the version of etcd's API.
@@ -77,13 +77,13 @@ pub(super) fn header(identity: Identity, revision: i64, term: u64) -> Object {
 }
 
 /// Returns the reply to a single operation: the header and the result of the operation.
-pub(super) fn single(identity: Identity, outcome: &Outcome, term: u64) -> Value {
+pub(super) fn single(identity: Identity, outcome: &TxnOutcome, term: u64) -> Value {
     let [result] = outcome.results.as_slice() else { panic!("one operation has one result") };
     with_result(header(identity, outcome.revision, term), result).0.into()
 }
 
 /// Returns the reply to a transaction.
-pub(super) fn txn(identity: Identity, outcome: &Outcome, term: u64) -> Value {
+pub(super) fn txn(identity: Identity, outcome: &TxnOutcome, term: u64) -> Value {
     let object = header(identity, outcome.revision, term).flag("succeeded", outcome.succeeded);
     if outcome.results.is_empty() {
         return object.0.into();
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn zero_false_and_empty_values_are_omitted() {
-        let outcome = Outcome {
+        let outcome = TxnOutcome {
             revision: 2,
             succeeded: false,
             results: vec![OpResult::Range { kvs: vec![], count: 0, more: false }],
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn a_range_shows_keys_as_etcd_does() {
         let entry = KeyValue { value: b"1".into(), create_revision: 2, mod_revision: 4, version: 3, salt: 0 };
-        let outcome = Outcome {
+        let outcome = TxnOutcome {
             revision: 4,
             succeeded: true,
             results: vec![OpResult::Range { kvs: vec![(b"a".into(), entry)], count: 2, more: true }],

@@ -42,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) type Handler = Arc<dyn Fn(Request<Incoming>) -> Answering + Send + Sync>;
 type Answering = Pin<Box<dyn Future<Output = hyper::Response<String>> + Send>>;
 
-struct Connection {
+struct LimitedConnection {
     task: AbortHandle,
     /// The time at which the connection became idle, or `None` while a request is being answered.
     idle_since: Arc<Mutex<Option<Instant>>>,
@@ -50,7 +50,7 @@ struct Connection {
 
 /// Serves clients until the returned future is dropped.
 pub(super) async fn serve(listener: TcpListener, handler: Handler, limits: Limits) -> io::Result<()> {
-    let mut connections: VecDeque<Connection> = VecDeque::new();
+    let mut connections: VecDeque<LimitedConnection> = VecDeque::new();
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -72,8 +72,8 @@ pub(super) async fn serve(listener: TcpListener, handler: Handler, limits: Limit
 }
 
 /// Closes the connection that has been idle for the longest time. Returns false if all connections are busy.
-fn close_idle(connections: &mut VecDeque<Connection>) -> bool {
-    let idle_since = |connection: &Connection| *connection.idle_since.lock().expect(UNPOISONED);
+fn close_idle(connections: &mut VecDeque<LimitedConnection>) -> bool {
+    let idle_since = |connection: &LimitedConnection| *connection.idle_since.lock().expect(UNPOISONED);
     let silent = connections.iter().enumerate();
     let silent = silent.filter_map(|(position, connection)| Some((idle_since(connection)?, position)));
     let Some((_, position)) = silent.min() else { return false };
@@ -81,7 +81,7 @@ fn close_idle(connections: &mut VecDeque<Connection>) -> bool {
     true
 }
 
-fn open(stream: TcpStream, handler: Handler, limits: Limits) -> Connection {
+fn open(stream: TcpStream, handler: Handler, limits: Limits) -> LimitedConnection {
     // Without TCP_NODELAY, Nagle's algorithm and delayed acknowledgements would add 40 ms to each small reply.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!("set TCP_NODELAY for a client: {error}");
@@ -106,7 +106,7 @@ fn open(stream: TcpStream, handler: Handler, limits: Limits) -> Connection {
             tracing::debug!("a client's connection ended: {error}");
         }
     });
-    Connection { task: task.abort_handle(), idle_since }
+    LimitedConnection { task: task.abort_handle(), idle_since }
 }
 
 const UNPOISONED: &str = "no thread panics while it holds the lock";

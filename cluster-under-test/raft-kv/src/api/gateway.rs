@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::answer::{self, Failure};
 use super::fields::{Fields, Invalid};
 use super::{ApiRequest, Cluster, Identity, members, request};
-use crate::kv::{Outcome, Txn};
+use crate::kv::{Txn, TxnOutcome};
 use crate::raft::rules::Rules;
 use crate::raft::{Change, NodeId, RejectReason, Term};
 
@@ -116,7 +116,7 @@ impl Gateway {
             .map_err(|invalid| Failure::from(invalid).into())
     }
 
-    fn submit(&self, txn: Txn, body: fn(Identity, &Outcome, Term) -> Value) -> Begun {
+    fn submit(&self, txn: Txn, body: fn(Identity, &TxnOutcome, Term) -> Value) -> Begun {
         let (reply, call) = self.call(!txn.is_read_only(), move |identity, outcome| match outcome {
             Ok(super::Done { outcome, term }) => ok(body(identity, &outcome, term)),
             Err(reason) => Failure::Rejected(reason).into(),

@@ -23,7 +23,7 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// The time limit for receiving the body of a request, after its header has arrived.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Server {
+struct HttpServer {
     gateway: Gateway,
     requests: mpsc::Sender<ApiRequest>,
     request_timeout: Duration,
@@ -36,7 +36,7 @@ pub async fn serve(
     requests: mpsc::Sender<ApiRequest>,
     request_timeout: Duration,
 ) -> std::io::Result<()> {
-    let server = Arc::new(Server { gateway, requests, request_timeout });
+    let server = Arc::new(HttpServer { gateway, requests, request_timeout });
     let handler: Handler = Arc::new(move |request| {
         let server = Arc::clone(&server);
         Box::pin(async move {
@@ -50,7 +50,7 @@ pub async fn serve(
     connections::serve(listener, handler, Limits::USUAL).await
 }
 
-async fn respond(server: &Server, request: Request<Incoming>) -> Result<Response, Response> {
+async fn respond(server: &HttpServer, request: Request<Incoming>) -> Result<Response, Response> {
     let (path, _) =
         ENDPOINTS.iter().find(|(path, _)| *path == request.uri().path()).ok_or(Failure::UnknownPath)?;
     if request.method() != if *path == HEALTH { Method::GET } else { Method::POST } {

@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 
 pub use self::gateway::{Call, Gateway, Response};
 pub use self::http::serve;
-use crate::kv::{Outcome, Txn};
+use crate::kv::{Txn, TxnOutcome};
 use crate::raft::{Change, Index, Members, NodeId, RejectReason, Role, Term};
 
 /// The maximum number of client requests that wait for the node's main loop. The API rejects further requests.
@@ -92,7 +92,7 @@ pub enum ApiRequest {
 #[derive(Debug)]
 pub struct Done {
     /// The result that the state machine returned.
-    pub outcome: Outcome,
+    pub outcome: TxnOutcome,
     /// The term of the node that replies.
     pub term: Term,
 }

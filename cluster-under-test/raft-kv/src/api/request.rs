@@ -1,7 +1,7 @@
 //! Converts requests of etcd's JSON gateway to transactions.
 
 use super::fields::{Fields, Invalid};
-use crate::kv::{Compare, KeyRange, Op, Relation, Target, Txn};
+use crate::kv::{Compare, CompareTarget, KeyRange, Op, Relation, Txn};
 
 /// The maximum length of each of the lists `compare`, `success` and `failure` in a transaction (etcd's default).
 const TXN_OPS_MAX: usize = 128;
@@ -17,14 +17,14 @@ const RELATIONS: &[(&str, Relation)] = &[
 /// The fields of a key that a compare can check, in the order of their numbers in etcd's protocol. Each field has a
 /// function that parses the value to compare the field with.
 const TARGETS: &[(&str, ReadTarget)] = &[
-    ("VERSION", |fields| fields.number("version").map(Target::Version)),
-    ("CREATE", |fields| fields.number("create_revision").map(Target::Create)),
-    ("MOD", |fields| fields.number("mod_revision").map(Target::Mod)),
-    ("VALUE", |fields| fields.bytes("value").map(Target::Value)),
-    ("LEASE", |fields| fields.number("lease").map(Target::Lease)),
+    ("VERSION", |fields| fields.number("version").map(CompareTarget::Version)),
+    ("CREATE", |fields| fields.number("create_revision").map(CompareTarget::Create)),
+    ("MOD", |fields| fields.number("mod_revision").map(CompareTarget::Mod)),
+    ("VALUE", |fields| fields.bytes("value").map(CompareTarget::Value)),
+    ("LEASE", |fields| fields.number("lease").map(CompareTarget::Lease)),
 ];
 
-type ReadTarget = fn(&mut Fields) -> Result<Target, Invalid>;
+type ReadTarget = fn(&mut Fields) -> Result<CompareTarget, Invalid>;
 
 /// A request to `/v3/kv/range`.
 #[derive(Debug, PartialEq, Eq)]
@@ -170,7 +170,7 @@ mod tests {
             "success":[{"request_put":{"key":"YQ==","value":"Mg=="}}],
             "failure":[{"requestRange":{"key":"YQ=="}}]}"#;
         let txn = txn(fields(body)).unwrap();
-        assert_eq!(txn.compares[0].target, Target::Value(b"1".to_vec()));
+        assert_eq!(txn.compares[0].target, CompareTarget::Value(b"1".to_vec()));
         assert_eq!(txn.success, [Op::Put { key: b"a".into(), value: b"2".into(), prev_kv: false }]);
         assert!(matches!(&txn.failure[0], Op::Range { keys, .. } if keys.range_end.is_empty()));
     }
@@ -179,7 +179,7 @@ mod tests {
     fn numbers_may_be_strings_and_choices_may_be_numbers() {
         let body = r#"{"compare":[{"key":"YQ==","target":2,"result":3,"modRevision":"7"}]}"#;
         let compare = &txn(fields(body)).unwrap().compares[0];
-        assert_eq!((&compare.target, compare.relation), (&Target::Mod(7), Relation::NotEqual));
+        assert_eq!((&compare.target, compare.relation), (&CompareTarget::Mod(7), Relation::NotEqual));
         assert_eq!(
             range(fields(r#"{"key":"YQ==","limit":"2"}"#)),
             range(fields(r#"{"key":"YQ==","limit":2}"#))
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn the_defaults_of_a_compare_are_those_of_etcd() {
         let compare = &txn(fields(r#"{"compare":[{"key":"YQ=="}]}"#)).unwrap().compares[0];
-        assert_eq!((&compare.target, compare.relation), (&Target::Version(0), Relation::Equal));
+        assert_eq!((&compare.target, compare.relation), (&CompareTarget::Version(0), Relation::Equal));
     }
 
     #[test]

@@ -8,14 +8,14 @@ use std::time::Duration;
 use clap::Parser;
 use tokio::net::TcpListener;
 
-use super::{Settings, run};
+use super::{BullySettings, run};
 use crate::cli::{NodeArgs, exit_on_panic};
 
 /// A node of a cluster that elects its leader with the Bully algorithm, with etcd's v3 JSON API. The running node with
 /// the highest number is the leader.
 #[derive(Debug, Parser)]
 #[command(name = "bully", version)]
-struct Cli {
+struct BullyCli {
     #[command(flatten)]
     node: NodeArgs,
     /// Time between two checks of the group
@@ -28,7 +28,7 @@ struct Cli {
 
 /// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has stopped.
 pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let cli = Cli::parse_from(args);
+    let cli = BullyCli::parse_from(args);
     exit_on_panic();
     tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).with_target(false).init();
     let id = cli.node.id;
@@ -41,8 +41,8 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn start(cli: Cli) -> io::Result<()> {
-    let settings = Settings {
+fn start(cli: BullyCli) -> io::Result<()> {
+    let settings = BullySettings {
         id: cli.node.id,
         peers: cli.node.peers.into_iter().collect(),
         period: Duration::from_millis(cli.period_ms),

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::group::{Answer, Call, GroupStatus, Node};
+use super::group::{BullyNode, GroupStatus, PeerReply, PeerRequest};
 use crate::kv::Kv;
 use crate::raft::{NodeId, Role};
 
 /// Checks the node's group periodically and starts an election if the group is not intact.
-pub(super) async fn run_elections(node: &Node) {
+pub(super) async fn run_elections(node: &BullyNode) {
     let mut period = interval(node.settings.period);
     period.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -22,44 +22,47 @@ pub(super) async fn run_elections(node: &Node) {
 
 /// Whether the node's group is intact. The coordinator of a group asks all nodes. Any other node asks only its
 /// coordinator, or the node that halted it.
-async fn is_group_intact(node: &Node) -> bool {
+async fn is_group_intact(node: &BullyNode) -> bool {
     let me = node.settings.id;
     let (status, group, members) = {
         let state = node.lock();
         (state.status, state.group, state.members.clone())
     };
-    let is_yes = |answer: &Answer| matches!(answer, Answer::Yes);
+    let is_yes = |answer: &PeerReply| matches!(answer, PeerReply::Yes);
     match status {
         // The coordinator checks that all running nodes are in the group and that all members are running.
         GroupStatus::Normal { coordinator } if coordinator == me => {
             let others = node.settings.peers.keys().copied().filter(|peer| *peer != me);
-            let answers = node.peers.ask_all(others, &Call::AreYouWithMe { coordinator, group }).await;
+            let answers = node.peers.ask_all(others, &PeerRequest::AreYouWithMe { coordinator, group }).await;
             answers.values().all(is_yes) && answers.keys().copied().collect::<BTreeSet<_>>() == members
         }
-        GroupStatus::Normal { coordinator } => {
-            node.peers.ask(coordinator, &Call::DoYouCoordinate { group }).await.as_ref().is_some_and(is_yes)
-        }
-        GroupStatus::Halted { by } => by != me && node.peers.ask(by, &Call::AreYouUp).await.is_some(),
+        GroupStatus::Normal { coordinator } => node
+            .peers
+            .ask(coordinator, &PeerRequest::DoYouCoordinate { group })
+            .await
+            .as_ref()
+            .is_some_and(is_yes),
+        GroupStatus::Halted { by } => by != me && node.peers.ask(by, &PeerRequest::AreYouUp).await.is_some(),
     }
 }
 
 /// Tries to become the coordinator of all running nodes.
-async fn elect(node: &Node) {
+async fn elect(node: &BullyNode) {
     let me = node.settings.id;
     let peers = || node.settings.peers.keys().copied();
-    if !node.peers.ask_all(peers().filter(|peer| *peer > me), &Call::AreYouUp).await.is_empty() {
+    if !node.peers.ask_all(peers().filter(|peer| *peer > me), &PeerRequest::AreYouUp).await.is_empty() {
         // A node with a higher number is running and will start an election itself.
         return;
     }
     let halted = GroupStatus::Halted { by: me };
     node.lock().set_status(halted, Role::Candidate);
-    let answers = node.peers.ask_all(peers().filter(|peer| *peer < me), &Call::Halt { by: me }).await;
+    let answers = node.peers.ask_all(peers().filter(|peer| *peer < me), &PeerRequest::Halt { by: me }).await;
 
     let (group, newest) = {
         let state = node.lock();
         let copies = answers.values().filter_map(|answer| match answer {
-            Answer::Halted { group, state } => Some((*group, Kv::decode(state).ok()?)),
-            Answer::Yes | Answer::No | Answer::RequestResult(_) => None,
+            PeerReply::Halted { group, state } => Some((*group, Kv::decode(state).ok()?)),
+            PeerReply::Yes | PeerReply::No | PeerReply::RequestResult(_) => None,
         });
         let own = (state.group, state.kv.clone());
         copies.fold(own, |(group, newest), (other, copy)| {
@@ -69,10 +72,10 @@ async fn elect(node: &Node) {
     };
     let group = group + 1;
     let members = answers.into_keys().collect::<BTreeSet<NodeId>>();
-    let join = Call::Join { coordinator: me, group, state: newest.encode() };
+    let join = PeerRequest::Join { coordinator: me, group, state: newest.encode() };
     let joined = node.peers.ask_all(members.iter().copied(), &join).await;
     let all_joined =
-        joined.len() == members.len() && joined.values().all(|answer| matches!(answer, Answer::Yes));
+        joined.len() == members.len() && joined.values().all(|answer| matches!(answer, PeerReply::Yes));
 
     let mut state = node.lock();
     // During this election, a node with a higher number may have started and halted this node.

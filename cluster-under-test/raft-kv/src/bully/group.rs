@@ -9,15 +9,15 @@ use std::sync::{Mutex, MutexGuard};
 
 use serde::{Deserialize, Serialize};
 
-use super::Settings;
+use super::BullySettings;
 use super::peers::Peers;
-use crate::kv::{Kv, Outcome, Txn};
-use crate::raft::{NodeId, Role};
+use crate::kv::{Kv, Txn, TxnOutcome};
+use crate::raft::{NodeId, Recovered, Role};
 use crate::trace::{TraceEvent, TraceWriter};
 
 /// A request from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(super) enum PeerRequest {
     /// Asks whether the receiver is running.
     AreYouUp,
     /// Asks whether the receiver is in this group, which the sender coordinates.
@@ -34,9 +34,9 @@ pub(super) enum Call {
     Serve { txn: Txn },
 }
 
-/// The reply to a [`Call`].
+/// The reply to a [`PeerRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum PeerReply {
     Yes,
     No,
     /// The node that replies has stopped serving clients. The reply contains the number of the node's last group and
@@ -53,7 +53,7 @@ pub(super) enum Answer {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum RequestResult {
     /// The request was executed in the group with this number.
-    Done(Outcome, u64),
+    Done(TxnOutcome, u64),
     /// The request has no effect, because there is no coordinator.
     Refused,
     /// The request may have an effect.
@@ -71,7 +71,7 @@ pub(super) enum GroupStatus {
 }
 
 /// The state of a node, which exists only in memory.
-pub(super) struct State {
+pub(super) struct BullyState {
     pub(super) status: GroupStatus,
     /// The number of the group to which the node belongs, or belonged last.
     pub(super) group: u64,
@@ -81,20 +81,20 @@ pub(super) struct State {
     trace: TraceWriter,
 }
 
-pub(super) struct Node {
-    pub(super) settings: Settings,
+pub(super) struct BullyNode {
+    pub(super) settings: BullySettings,
     /// The connections for messages about the group.
     pub(super) peers: Peers,
     /// The connections for forwarded client requests. A slow client request does not delay messages about the group,
     /// because they use other connections. A busy coordinator is therefore not considered failed.
     requests: Peers,
-    state: Mutex<State>,
+    state: Mutex<BullyState>,
     /// The coordinator holds this lock while it replicates a write, because the next write depends on the revision that
     /// results from this write.
     writing: tokio::sync::Mutex<()>,
 }
 
-impl State {
+impl BullyState {
     pub(super) fn coordinator(&self) -> Option<NodeId> {
         match self.status {
             GroupStatus::Normal { coordinator } => Some(coordinator),
@@ -119,55 +119,42 @@ impl State {
     }
 }
 
-impl Node {
-    pub(super) fn start(settings: Settings, trace: TraceWriter) -> Self {
+impl BullyNode {
+    pub(super) fn start(settings: BullySettings, trace: TraceWriter) -> Self {
         let status = GroupStatus::Halted { by: settings.id };
-        let mut state = State { status, group: 0, members: BTreeSet::new(), kv: Kv::default(), trace };
-        let (pre_vote, check_quorum) = (false, false);
-        let (bug, vote, term, snapshot_index) = (None, None, 0, 0);
-        let (last_index, last_term, torn_bytes) = (0, 0, 0);
-        state.write_trace(TraceEvent::Boot {
-            bug,
-            pre_vote,
-            check_quorum,
-            term,
-            vote,
-            snapshot_index,
-            last_index,
-            last_term,
-            torn_bytes,
-        });
+        let mut state = BullyState { status, group: 0, members: BTreeSet::new(), kv: Kv::default(), trace };
+        state.write_trace(crate::trace::boot(None, false, false, &Recovered::default(), 0));
         let (peers, requests) = (Peers::new(&settings), Peers::new(&settings));
         Self { settings, peers, requests, state: Mutex::new(state), writing: tokio::sync::Mutex::default() }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, BullyState> {
         self.state.lock().expect("a panic ends the process")
     }
 
     /// Handles a request from another node.
-    pub(super) async fn handle_call(&self, call: Call) -> Answer {
-        let yes = |yes| if yes { Answer::Yes } else { Answer::No };
+    pub(super) async fn handle_call(&self, call: PeerRequest) -> PeerReply {
+        let yes = |yes| if yes { PeerReply::Yes } else { PeerReply::No };
         match call {
-            Call::AreYouUp => Answer::Yes,
-            Call::AreYouWithMe { coordinator, group } => yes(self.lock().leads(coordinator, group)),
-            Call::DoYouCoordinate { group } => yes(self.lock().leads(self.settings.id, group)),
-            Call::Halt { by } => {
+            PeerRequest::AreYouUp => PeerReply::Yes,
+            PeerRequest::AreYouWithMe { coordinator, group } => yes(self.lock().leads(coordinator, group)),
+            PeerRequest::DoYouCoordinate { group } => yes(self.lock().leads(self.settings.id, group)),
+            PeerRequest::Halt { by } => {
                 let mut state = self.lock();
                 state.set_status(GroupStatus::Halted { by }, Role::Follower);
-                Answer::Halted { group: state.group, state: state.kv.encode() }
+                PeerReply::Halted { group: state.group, state: state.kv.encode() }
             }
-            Call::Join { coordinator, group, state: copy } => {
+            PeerRequest::Join { coordinator, group, state: copy } => {
                 let mut state = self.lock();
-                let Ok(kv) = Kv::decode(&copy) else { return Answer::No };
+                let Ok(kv) = Kv::decode(&copy) else { return PeerReply::No };
                 if state.status != (GroupStatus::Halted { by: coordinator }) {
-                    return Answer::No;
+                    return PeerReply::No;
                 }
                 (state.group, state.kv) = (group, kv);
                 state.set_status(GroupStatus::Normal { coordinator }, Role::Follower);
-                Answer::Yes
+                PeerReply::Yes
             }
-            Call::Copy { coordinator, group, revision, txn } => {
+            PeerRequest::Copy { coordinator, group, revision, txn } => {
                 let mut state = self.lock();
                 let follows = state.leads(coordinator, group) && state.kv.revision() == revision;
                 if follows {
@@ -175,7 +162,7 @@ impl Node {
                 }
                 yes(follows)
             }
-            Call::Serve { txn } => Answer::RequestResult(self.coordinate(&txn).await),
+            PeerRequest::Serve { txn } => PeerReply::RequestResult(self.coordinate(&txn).await),
         }
     }
 
@@ -186,8 +173,8 @@ impl Node {
             None => RequestResult::Refused,
             Some(coordinator) if coordinator == self.settings.id => self.coordinate(txn).await,
             Some(coordinator) => {
-                match self.requests.ask(coordinator, &Call::Serve { txn: txn.clone() }).await {
-                    Some(Answer::RequestResult(served)) => served,
+                match self.requests.ask(coordinator, &PeerRequest::Serve { txn: txn.clone() }).await {
+                    Some(PeerReply::RequestResult(served)) => served,
                     Some(_) | None => RequestResult::Unknown,
                 }
             }
@@ -208,11 +195,11 @@ impl Node {
             (state.group, state.kv.revision(), state.members.clone())
         };
         let coordinator = self.settings.id;
-        let copy = Call::Copy { coordinator, group, revision, txn: txn.clone() };
+        let copy = PeerRequest::Copy { coordinator, group, revision, txn: txn.clone() };
         let answers = self.peers.ask_all(members.iter().copied(), &copy).await;
         let mut state = self.lock();
         let is_everywhere =
-            answers.len() == members.len() && answers.values().all(|answer| matches!(answer, Answer::Yes));
+            answers.len() == members.len() && answers.values().all(|answer| matches!(answer, PeerReply::Yes));
         if !is_everywhere || !state.leads(coordinator, group) {
             return RequestResult::Unknown;
         }

@@ -51,10 +51,10 @@ use crate::raft::rules::PAPER;
 use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
 use crate::trace::TraceWriter;
 use election::run_elections;
-use group::{Node, RequestResult};
+use group::{BullyNode, RequestResult};
 
 /// The settings of a node.
-pub struct Settings {
+pub struct BullySettings {
     /// The number of this node.
     pub id: NodeId,
     /// All nodes, including this one, with the addresses at which they listen for each other.
@@ -72,7 +72,7 @@ pub struct Settings {
 /// # Errors
 ///
 /// Returns an error if the trace cannot be written, or if the kernel does not provide a socket or a signal handler.
-pub async fn run(settings: Settings, clients: TcpListener, listener: TcpListener) -> io::Result<()> {
+pub async fn run(settings: BullySettings, clients: TcpListener, listener: TcpListener) -> io::Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let trace = match &settings.trace {
         Some(path) => TraceWriter::open(path, settings.id)?,
@@ -82,7 +82,7 @@ pub async fn run(settings: Settings, clients: TcpListener, listener: TcpListener
     let (api_sender, mut api_requests) = mpsc::channel(API_REQUESTS_MAX);
     let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &PAPER };
     let server = api::serve(clients, gateway, api_sender, settings.reply_timeout * 5);
-    let node = Arc::new(Node::start(settings, trace));
+    let node = Arc::new(BullyNode::start(settings, trace));
     tokio::select! {
         served = server => served,
         served = peers::serve(listener, Arc::clone(&node)) => served,
@@ -99,7 +99,7 @@ pub async fn run(settings: Settings, clients: TcpListener, listener: TcpListener
 
 /// Answers a client's request. If the outcome is unknown, this function drops the reply channel, and the API reports
 /// that the effect of the request is unknown.
-async fn answer(node: Arc<Node>, request: ApiRequest) {
+async fn answer(node: Arc<BullyNode>, request: ApiRequest) {
     // Sending a reply fails only if the client has disconnected, which is not an error.
     match request {
         ApiRequest::Txn { txn, reply } => match node.request(&txn).await {
@@ -116,19 +116,19 @@ async fn answer(node: Arc<Node>, request: ApiRequest) {
     }
 }
 
-fn local(node: &Node, txn: &Txn) -> Done {
+fn local(node: &BullyNode, txn: &Txn) -> Done {
     let state = node.lock();
     Done { outcome: state.kv.read(txn), term: state.group }
 }
 
-fn members(node: &Node) -> Cluster {
+fn members(node: &BullyNode) -> Cluster {
     let member = |address: &SocketAddr| Member { address: address.to_string(), suffrage: Suffrage::Voter };
     let members = node.settings.peers.iter().map(|(id, address)| (*id, member(address)));
     let state = node.lock();
     Cluster { members: Members(members.collect()), term: state.group, revision: state.kv.revision() }
 }
 
-fn status(node: &Node) -> Status {
+fn status(node: &BullyNode) -> Status {
     let Cluster { members, term, revision } = members(node);
     let state = node.lock();
     let leader = state.coordinator();

@@ -17,8 +17,8 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::Settings;
-use super::group::{Answer, Call, Node};
+use super::BullySettings;
+use super::group::{BullyNode, PeerReply, PeerRequest};
 use crate::raft::NodeId;
 
 /// The maximum size of a message in bytes. This maximum also limits the size of the store, because one message must
@@ -34,17 +34,18 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The connections to the other nodes.
 pub(super) struct Peers {
     reply_timeout: Duration,
-    peers: BTreeMap<NodeId, Arc<Peer>>,
+    peers: BTreeMap<NodeId, Arc<BullyPeer>>,
 }
 
-struct Peer {
+struct BullyPeer {
     address: SocketAddr,
     connection: Mutex<Option<TcpStream>>,
 }
 
 impl Peers {
-    pub(super) fn new(settings: &Settings) -> Self {
-        let peer = |address: &SocketAddr| Arc::new(Peer { address: *address, connection: Mutex::new(None) });
+    pub(super) fn new(settings: &BullySettings) -> Self {
+        let peer =
+            |address: &SocketAddr| Arc::new(BullyPeer { address: *address, connection: Mutex::new(None) });
         let others = settings.peers.iter().filter(|(id, _)| **id != settings.id);
         Self {
             reply_timeout: settings.reply_timeout,
@@ -53,7 +54,7 @@ impl Peers {
     }
 
     /// Sends a request to one node. Returns `None` if the node does not reply in time.
-    pub(super) async fn ask(&self, node: NodeId, call: &Call) -> Option<Answer> {
+    pub(super) async fn ask(&self, node: NodeId, call: &PeerRequest) -> Option<PeerReply> {
         let peer = Arc::clone(self.peers.get(&node)?);
         timeout(self.reply_timeout, peer.ask(encode(call))).await.ok()?.ok()
     }
@@ -62,8 +63,8 @@ impl Peers {
     pub(super) async fn ask_all(
         &self,
         nodes: impl Iterator<Item = NodeId>,
-        call: &Call,
-    ) -> BTreeMap<NodeId, Answer> {
+        call: &PeerRequest,
+    ) -> BTreeMap<NodeId, PeerReply> {
         let (reply_timeout, message) = (self.reply_timeout, encode(call));
         let mut asked = JoinSet::new();
         for node in nodes {
@@ -76,8 +77,8 @@ impl Peers {
     }
 }
 
-impl Peer {
-    async fn ask(&self, message: Vec<u8>) -> io::Result<Answer> {
+impl BullyPeer {
+    async fn ask(&self, message: Vec<u8>) -> io::Result<PeerReply> {
         let mut connection = self.connection.lock().await;
         // Take the stream out of `connection` while a request uses the stream. If the request fails or times out, the
         // stream is dropped and thereby closed.
@@ -93,7 +94,7 @@ impl Peer {
 }
 
 /// Answers requests from other nodes.
-pub(super) async fn serve(listener: TcpListener, node: Arc<Node>) -> io::Result<()> {
+pub(super) async fn serve(listener: TcpListener, node: Arc<BullyNode>) -> io::Result<()> {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let accepted = listener.accept().await;
@@ -112,7 +113,7 @@ pub(super) async fn serve(listener: TcpListener, node: Arc<Node>) -> io::Result<
         tokio::spawn(async move {
             let _place = place;
             // This loop ends when the other node closes the connection.
-            while let Ok(call) = receive::<Call>(&mut stream).await {
+            while let Ok(call) = receive::<PeerRequest>(&mut stream).await {
                 let answer = node.handle_call(call).await;
                 if send(&mut stream, &encode(&answer)).await.is_err() {
                     return;

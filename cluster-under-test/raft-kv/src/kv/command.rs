@@ -25,14 +25,14 @@ pub struct Compare {
     /// The keys for which the condition must hold.
     pub keys: KeyRange,
     /// The field of each key to compare, and the value to compare the field with.
-    pub target: Target,
+    pub target: CompareTarget,
     /// How the key's field must relate to the given value.
     pub relation: Relation,
 }
 
 /// A field of a key, and the value to compare the field with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Target {
+pub enum CompareTarget {
     /// The number of puts since the key was created.
     Version(i64),
     /// The revision that created the key.
@@ -105,7 +105,7 @@ pub type Pair = (Vec<u8>, KeyValue);
 
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outcome {
+pub struct TxnOutcome {
     /// The revision after the transaction.
     pub revision: i64,
     /// Whether all conditions held.

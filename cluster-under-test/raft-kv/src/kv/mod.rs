@@ -22,10 +22,10 @@ use serde::{Deserialize, Serialize};
 use crate::hash::Hasher;
 use crate::raft::RequestId;
 use crate::trace::Digest;
-use pieces::Pieces;
+use pieces::SharedPieces;
 use sessions::Sessions;
 
-pub use command::{Compare, KeyRange, Op, OpResult, Outcome, Pair, Relation, Target, Txn};
+pub use command::{Compare, CompareTarget, KeyRange, Op, OpResult, Pair, Relation, Txn, TxnOutcome};
 
 /// The version of the format in which the state is encoded.
 const FORMAT: u8 = 1;
@@ -51,7 +51,7 @@ pub struct KeyValue {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kv {
     revision: i64,
-    keys: Pieces,
+    keys: SharedPieces,
     /// The total size of all keys and values, in bytes.
     size_bytes: usize,
     /// The wrapping sum of the hashes of all keys. A change of a key subtracts the key's old hash and adds its new
@@ -62,7 +62,13 @@ pub struct Kv {
 
 impl Default for Kv {
     fn default() -> Self {
-        Self { revision: 1, keys: Pieces::default(), size_bytes: 0, sum: 0, sessions: Sessions::default() }
+        Self {
+            revision: 1,
+            keys: SharedPieces::default(),
+            size_bytes: 0,
+            sum: 0,
+            sessions: Sessions::default(),
+        }
     }
 }
 
@@ -99,7 +105,7 @@ impl Kv {
     }
 
     /// Executes a transaction. Each key that is put stores `salt`, which is never sent to clients.
-    pub fn apply(&mut self, txn: &Txn, salt: u64) -> Outcome {
+    pub fn apply(&mut self, txn: &Txn, salt: u64) -> TxnOutcome {
         let succeeded = self.holds(&txn.compares);
         let revision = self.revision + 1;
         let mut changed = false;
@@ -124,16 +130,16 @@ impl Kv {
         if changed {
             self.revision = revision;
         }
-        Outcome { revision: self.revision, succeeded, results }
+        TxnOutcome { revision: self.revision, succeeded, results }
     }
 
     /// Executes a read-only transaction.
-    pub fn read(&self, txn: &Txn) -> Outcome {
+    pub fn read(&self, txn: &Txn) -> TxnOutcome {
         assert!(txn.is_read_only(), "a transaction that may write must go through the log");
         let succeeded = self.holds(&txn.compares);
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let results = branch.iter().map(|op| self.range(op)).collect();
-        Outcome { revision: self.revision, succeeded, results }
+        TxnOutcome { revision: self.revision, succeeded, results }
     }
 
     /// Returns the digest of the whole state.
@@ -243,7 +249,7 @@ impl Kv {
                 // A missing key has version 0, revision 0 and lease 0, but no value, so every compare of its value
                 // fails.
                 let absent = KeyValue::default();
-                return !matches!(compare.target, Target::Value(_)) && holds_for(compare, &absent);
+                return !matches!(compare.target, CompareTarget::Value(_)) && holds_for(compare, &absent);
             }
             pairs.all(|(_, entry)| holds_for(compare, entry))
         })
@@ -252,11 +258,11 @@ impl Kv {
 
 fn holds_for(compare: &Compare, entry: &KeyValue) -> bool {
     let order = match &compare.target {
-        Target::Version(version) => entry.version.cmp(version),
-        Target::Create(revision) => entry.create_revision.cmp(revision),
-        Target::Mod(revision) => entry.mod_revision.cmp(revision),
-        Target::Lease(lease) => 0.cmp(lease),
-        Target::Value(value) => entry.value.cmp(value),
+        CompareTarget::Version(version) => entry.version.cmp(version),
+        CompareTarget::Create(revision) => entry.create_revision.cmp(revision),
+        CompareTarget::Mod(revision) => entry.mod_revision.cmp(revision),
+        CompareTarget::Lease(lease) => 0.cmp(lease),
+        CompareTarget::Value(value) => entry.value.cmp(value),
     };
     match compare.relation {
         Relation::Equal => order == Ordering::Equal,

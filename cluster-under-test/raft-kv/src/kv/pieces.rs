@@ -21,12 +21,12 @@ type Piece = BTreeMap<Vec<u8>, KeyValue>;
 
 /// The keys with their values and revisions, in order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pieces {
+pub(super) struct SharedPieces {
     /// The pieces, by the start of their key range. The range of a piece ends where the range of the next piece starts.
     pieces: BTreeMap<Vec<u8>, Arc<Piece>>,
 }
 
-impl Pieces {
+impl SharedPieces {
     pub(super) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
         self.pieces.range::<[u8], _>(up_to(key)).next_back()?.1.get(key)
     }
@@ -80,16 +80,16 @@ fn up_to(key: &[u8]) -> (Bound<&[u8]>, Bound<&[u8]>) {
     (Bound::Unbounded, Bound::Included(key))
 }
 
-impl PartialEq for Pieces {
+impl PartialEq for SharedPieces {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl Eq for Pieces {}
+impl Eq for SharedPieces {}
 
 /// The pieces are serialized as one map, so that the encoding does not depend on the division into pieces.
-impl Serialize for Pieces {
+impl Serialize for SharedPieces {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let keys = self.pieces.values().map(|piece| piece.len()).sum();
         let mut map = serializer.serialize_map(Some(keys))?;
@@ -98,9 +98,9 @@ impl Serialize for Pieces {
     }
 }
 
-impl FromIterator<(Vec<u8>, KeyValue)> for Pieces {
+impl FromIterator<(Vec<u8>, KeyValue)> for SharedPieces {
     fn from_iter<I: IntoIterator<Item = (Vec<u8>, KeyValue)>>(entries: I) -> Self {
-        let mut pieces = Pieces::default();
+        let mut pieces = SharedPieces::default();
         entries.into_iter().for_each(|(key, entry)| drop(pieces.insert(key, entry)));
         pieces
     }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_change_copies_one_piece_and_leaves_the_copy_as_it_was() {
-        let mut keys: Pieces = (0..50_000).map(|number| (key(number), entry(1))).collect();
+        let mut keys: SharedPieces = (0..50_000).map(|number| (key(number), entry(1))).collect();
         let copy = keys.clone();
         let before = copy.iter().map(|(_, entry)| entry.version).sum::<i64>();
         keys.insert(key(7), entry(2));
@@ -141,7 +141,7 @@ mod tests {
             first in 0..3_000_u16,
             length in 0..3_000_u16,
         ) {
-            let (mut pieces, mut map) = (Pieces::default(), BTreeMap::new());
+            let (mut pieces, mut map) = (SharedPieces::default(), BTreeMap::new());
             for (version, (number, puts)) in (0..).zip(changes) {
                 let key = key(number);
                 if puts {

@@ -21,7 +21,7 @@ fn delete(key: &str, range_end: &str) -> Op {
     Op::DeleteRange { keys: keys(key, range_end), prev_kv: false }
 }
 
-fn compare(key: &str, target: Target, relation: Relation) -> Compare {
+fn compare(key: &str, target: CompareTarget, relation: Relation) -> Compare {
     Compare { keys: keys(key, ""), target, relation }
 }
 
@@ -105,13 +105,16 @@ fn ranges_follow_the_order_of_bytes_and_the_limit() {
 fn an_absent_key_has_version_0_and_no_value() {
     let kv = store(&[("a", "1")]);
     let holds = |target, relation| kv.holds(&[compare("x", target, relation)]);
-    assert!(holds(Target::Version(0), Relation::Equal));
-    assert!(holds(Target::Create(0), Relation::Equal));
-    assert!(holds(Target::Mod(1), Relation::Less));
-    assert!(holds(Target::Lease(0), Relation::Equal));
-    assert!(!holds(Target::Version(0), Relation::Greater));
+    assert!(holds(CompareTarget::Version(0), Relation::Equal));
+    assert!(holds(CompareTarget::Create(0), Relation::Equal));
+    assert!(holds(CompareTarget::Mod(1), Relation::Less));
+    assert!(holds(CompareTarget::Lease(0), Relation::Equal));
+    assert!(!holds(CompareTarget::Version(0), Relation::Greater));
     for relation in [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater] {
-        assert!(!holds(Target::Value(vec![]), relation), "etcd: a compare of an absent value always fails");
+        assert!(
+            !holds(CompareTarget::Value(vec![]), relation),
+            "etcd: a compare of an absent value always fails"
+        );
     }
 }
 
@@ -119,18 +122,18 @@ fn an_absent_key_has_version_0_and_no_value() {
 fn a_compare_over_a_range_must_hold_for_each_key() {
     let kv = store(&[("a", "1"), ("b", "1"), ("b", "2")]);
     let over = |target, relation| kv.holds(&[Compare { keys: keys("a", "c"), target, relation }]);
-    assert!(over(Target::Version(0), Relation::Greater));
-    assert!(!over(Target::Version(1), Relation::Equal));
-    assert!(over(Target::Value(b"0".to_vec()), Relation::Greater));
-    assert!(!over(Target::Mod(4), Relation::NotEqual));
-    assert!(over(Target::Mod(9), Relation::NotEqual));
+    assert!(over(CompareTarget::Version(0), Relation::Greater));
+    assert!(!over(CompareTarget::Version(1), Relation::Equal));
+    assert!(over(CompareTarget::Value(b"0".to_vec()), Relation::Greater));
+    assert!(!over(CompareTarget::Mod(4), Relation::NotEqual));
+    assert!(over(CompareTarget::Mod(9), Relation::NotEqual));
 }
 
 #[test]
 fn a_failed_compare_and_set_returns_the_value_seen() {
     let mut kv = store(&[("a", "5")]);
     let txn = Txn {
-        compares: vec![compare("a", Target::Value(b"4".to_vec()), Relation::Equal)],
+        compares: vec![compare("a", CompareTarget::Value(b"4".to_vec()), Relation::Equal)],
         success: vec![put("a", "6")],
         failure: vec![get("a", "")],
     };

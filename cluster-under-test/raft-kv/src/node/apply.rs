@@ -1,6 +1,6 @@
 //! The node's use of its store: applying committed entries, and taking and restoring snapshots.
 
-use super::{Effect, Host, Node, NodeError, Waiting};
+use super::{Host, Node, NodeEffect, NodeError, Waiting};
 use crate::api::Done;
 use crate::failpoint;
 use crate::kv::{Kv, Txn};
@@ -40,7 +40,7 @@ impl Node {
             Payload::Noop => {}
             Payload::Members { request, .. } => {
                 if let Some(reply) = self.take_admin_reply(*request) {
-                    self.effects.push(Effect::AdminAnswer(reply, Ok(self.cluster())));
+                    self.effects.push(NodeEffect::AdminAnswer(reply, Ok(self.cluster())));
                 }
             }
             Payload::Command { request, command } => {
@@ -57,7 +57,7 @@ impl Node {
         {
             // A planted bug answers the request that was once appended at this index.
             let outcome = self.kv.clone().apply(&txn, 0);
-            self.effects.push(Effect::Applied(reply, Done { outcome, term: self.raft.term() }));
+            self.effects.push(NodeEffect::Applied(reply, Done { outcome, term: self.raft.term() }));
         }
         host.trace(TraceEvent::Apply {
             index: entry.index,
@@ -75,7 +75,7 @@ impl Node {
         // Find the client's request by its id, not by the index of the entry: another leader's entry may have replaced
         // the original entry.
         if let Some(Waiting { reply, .. }) = self.take_waiting(request) {
-            self.effects.push(Effect::Applied(reply, Done { outcome, term: self.raft.term() }));
+            self.effects.push(NodeEffect::Applied(reply, Done { outcome, term: self.raft.term() }));
         }
     }
 

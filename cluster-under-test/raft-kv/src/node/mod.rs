@@ -27,7 +27,7 @@ use crate::raft::{
     AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,
     RejectReason, RequestId, Role, Term, Write,
 };
-use crate::trace::TraceEvent;
+use crate::trace::{TraceEvent, boot};
 
 pub use self::apply::SnapshotJob;
 pub use self::error::NodeError;
@@ -80,7 +80,7 @@ struct Waiting {
 type AdminReply = oneshot::Sender<Result<Cluster, RejectReason>>;
 
 /// An effect outside of the node, such as a message. The node writes the trace before it carries out an effect.
-enum Effect {
+enum NodeEffect {
     Send(Envelope),
     Write(Write),
     /// Sends the reply for a command that was applied.
@@ -116,7 +116,7 @@ pub struct Node {
     /// The `seq` and the term of each write of a vote that is not durable yet.
     unstored_votes: VecDeque<(u64, Term)>,
     /// The effects of the current step.
-    effects: Vec<Effect>,
+    effects: Vec<NodeEffect>,
     applied_index: Index,
     snapshot_entries: u64,
     snapshot_index: Index,
@@ -154,7 +154,8 @@ impl Node {
         failpoints: Failpoints,
         host: &mut dyn Host,
     ) -> Result<Self, NodeError> {
-        host.trace(boot(settings, &recovered, torn_bytes));
+        let bug = settings.bug.map(|bug| bug.name);
+        host.trace(boot(bug, settings.pre_vote, settings.check_quorum, &recovered, torn_bytes));
         host.flush_trace()?;
         failpoints.hit(failpoint::AFTER_RECOVERY);
         let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
@@ -255,11 +256,11 @@ impl Node {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
-                Effect::Send(envelope) => {
+                NodeEffect::Send(envelope) => {
                     self.hit_failpoint_before_sending(&envelope);
                     host.send(envelope);
                 }
-                Effect::Write(write) => {
+                NodeEffect::Write(write) => {
                     let members = |entry: &Entry| matches!(entry.payload, Payload::Members { .. });
                     if write.entries.iter().any(members) {
                         self.failpoints.hit(failpoint::AFTER_MEMBERS_APPENDED);
@@ -269,18 +270,13 @@ impl Node {
                     self.note_appended(&write.entries);
                     host.write(write);
                 }
-                Effect::Applied(reply, done) => {
+                NodeEffect::Applied(reply, done) => {
                     self.failpoints.hit(failpoint::BEFORE_CLIENT_REPLY);
                     let _ = reply.send(Ok(done));
                 }
-                Effect::AdminAnswer(reply, answer) => {
-                    let _ = reply.send(answer);
-                }
-                Effect::Answer(reply, answer) => {
-                    // Sending the reply fails only if the client has disconnected. The client's request still takes
-                    // effect.
-                    let _ = reply.send(answer);
-                }
+                // Sending a reply fails only if the client has disconnected. The request still takes effect.
+                NodeEffect::AdminAnswer(reply, answer) => drop(reply.send(answer)),
+                NodeEffect::Answer(reply, answer) => drop(reply.send(answer)),
             }
         }
         self.effects = effects;
@@ -312,9 +308,9 @@ impl Node {
                 if *count == MESSAGES_PER_EVENT {
                     host.trace(TraceEvent::Messages { to: envelope.to, count: std::mem::take(count) });
                 }
-                self.effects.push(Effect::Send(envelope));
+                self.effects.push(NodeEffect::Send(envelope));
             }
-            Output::Write(write) => self.effects.push(Effect::Write(write)),
+            Output::Write(write) => self.effects.push(NodeEffect::Write(write)),
             Output::Apply(entries) => {
                 for entry in entries {
                     self.apply(&entry, host)?;
@@ -324,7 +320,7 @@ impl Node {
             Output::ReadReady { request } => {
                 if let Some(Waiting { txn, reply, .. }) = self.take_waiting(request) {
                     let done = Done { outcome: self.kv.read(&txn), term: self.raft.term() };
-                    self.effects.push(Effect::Answer(reply, Ok(done)));
+                    self.effects.push(NodeEffect::Answer(reply, Ok(done)));
                 }
             }
             // Another proposal of this request may still be committed, so the client must not get a rejection.
@@ -335,14 +331,14 @@ impl Node {
                         !was_appended || !self.rules.enforces_invariants,
                         "a request that a log has contained may be committed, and is never rejected"
                     );
-                    self.effects.push(Effect::Answer(reply, Err(reason)));
+                    self.effects.push(NodeEffect::Answer(reply, Err(reason)));
                 } else if let Some(reply) = self.take_admin_reply(request) {
-                    self.effects.push(Effect::AdminAnswer(reply, Err(reason)));
+                    self.effects.push(NodeEffect::AdminAnswer(reply, Err(reason)));
                 }
             }
             Output::Transferred { request } => {
                 if let Some(reply) = self.take_admin_reply(request) {
-                    self.effects.push(Effect::AdminAnswer(reply, Ok(self.cluster())));
+                    self.effects.push(NodeEffect::AdminAnswer(reply, Ok(self.cluster())));
                 }
             }
             Output::Members(members) => host.connect(&members),
@@ -351,7 +347,8 @@ impl Node {
                     // A planted bug makes the leader answer before the command is applied. The reply is correct only if
                     // no other entry is applied before this command.
                     let outcome = self.kv.clone().apply(&txn, 0);
-                    self.effects.push(Effect::Answer(reply, Ok(Done { outcome, term: self.raft.term() })));
+                    self.effects
+                        .push(NodeEffect::Answer(reply, Ok(Done { outcome, term: self.raft.term() })));
                 }
             }
         }
@@ -375,21 +372,5 @@ impl Node {
             None => tracing::info!("{role} in term {term}, no leader known"),
         }
         self.logged = now;
-    }
-}
-
-fn boot(settings: &Settings, recovered: &Recovered, torn_bytes: u64) -> TraceEvent {
-    let snapshot = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index, snapshot.term));
-    let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
-    TraceEvent::Boot {
-        bug: settings.bug.map(|bug| bug.name.to_owned()),
-        pre_vote: settings.pre_vote,
-        check_quorum: settings.check_quorum,
-        term: recovered.hard_state.term,
-        vote: recovered.hard_state.vote,
-        snapshot_index: snapshot.0,
-        last_index: last.0,
-        last_term: last.1,
-        torn_bytes,
     }
 }

@@ -34,7 +34,7 @@ pub struct Paths {
 /// is stopping.
 type Reports = mpsc::UnboundedSender<Result<Input, StorageError>>;
 
-struct Process {
+struct ProcessHost {
     trace: TraceWriter,
     trace_path: PathBuf,
     transport: Transport,
@@ -111,7 +111,7 @@ fn start(
     paths: &Paths,
     peers: TcpListener,
     report: Reports,
-) -> Result<(Node, Process, mpsc::Receiver<Envelope>), NodeError> {
+) -> Result<(Node, ProcessHost, mpsc::Receiver<Envelope>), NodeError> {
     let id = settings.membership.id;
     let files = Files::new(Arc::new(OsDirectory::lock(&paths.data_dir)?), settings.rules());
     let Opened { storage, recovered, torn_bytes } = Storage::open(files, settings.segment_bytes())?;
@@ -139,7 +139,7 @@ fn start(
     let election_timeout = Duration::from_millis(settings.election_ms.into());
     let (transport, received) =
         Transport::start(&settings.membership, peers, election_timeout, rng, settings.rules());
-    let mut process = Process {
+    let mut process = ProcessHost {
         trace: open_trace()?,
         trace_path: paths.trace.clone().unwrap_or_default(),
         transport,
@@ -156,7 +156,7 @@ fn start(
     Ok((node, process, received))
 }
 
-impl Host for Process {
+impl Host for ProcessHost {
     fn trace(&mut self, event: TraceEvent) {
         self.trace.push(event);
     }

@@ -14,44 +14,35 @@ impl Node {
     pub fn accept(&mut self, api_request: ApiRequest) -> Option<Input> {
         // Sending a reply fails only if the client has disconnected, which is not an error.
         match api_request {
-            ApiRequest::Status { reply } => {
-                let _ = reply.send(self.status());
-                None
-            }
-            ApiRequest::Members { reply } => {
-                let _ = reply.send(self.cluster());
-                None
-            }
+            ApiRequest::Status { reply } => drop(reply.send(self.status())),
+            ApiRequest::Members { reply } => drop(reply.send(self.cluster())),
             ApiRequest::Change { reply, .. } | ApiRequest::Transfer { reply, .. }
                 if self.admin_replies.len() >= WAITING_MAX =>
             {
-                let _ = reply.send(Err(RejectReason::Busy));
-                None
+                drop(reply.send(Err(RejectReason::Busy)));
             }
             ApiRequest::Change { change, reply } => {
                 let request = self.next_request();
                 self.admin_replies.insert(request.sequence, reply);
-                Some(Input::Change { request, change })
+                return Some(Input::Change { request, change });
             }
             ApiRequest::Transfer { to, reply } => {
                 let request = self.next_request();
                 self.admin_replies.insert(request.sequence, reply);
-                Some(Input::Transfer { request, to })
+                return Some(Input::Transfer { request, to });
             }
             ApiRequest::Local { txn, reply } => {
-                let _ = reply.send(Ok(Done { outcome: self.kv.read(&txn), term: self.raft.term() }));
-                None
+                drop(reply.send(Ok(Done { outcome: self.kv.read(&txn), term: self.raft.term() })));
             }
             ApiRequest::Txn { txn, reply }
                 if self.applied_index < self.recovered_index
                     && !self.rules.reads_wait_for_replay
                     && txn.is_read_only() =>
             {
-                self.accept(ApiRequest::Local { txn, reply })
+                return self.accept(ApiRequest::Local { txn, reply });
             }
             ApiRequest::Txn { reply, .. } if self.waiting.len() >= WAITING_MAX => {
-                let _ = reply.send(Err(RejectReason::Busy));
-                None
+                drop(reply.send(Err(RejectReason::Busy)));
             }
             ApiRequest::Txn { txn, reply } => {
                 let request = self.next_request();
@@ -60,20 +51,13 @@ impl Node {
                 } else {
                     Input::Propose { request, command: txn.encode() }
                 };
-                self.waiting.insert(
-                    request.sequence,
-                    Waiting {
-                        txn,
-                        reply,
-                        term: self.raft.term(),
-                        tick: self.ticks,
-                        is_retried: false,
-                        was_appended: false,
-                    },
-                );
-                Some(input)
+                let (term, tick) = (self.raft.term(), self.ticks);
+                let waiting = Waiting { txn, reply, term, tick, is_retried: false, was_appended: false };
+                self.waiting.insert(request.sequence, waiting);
+                return Some(input);
             }
         }
+        None
     }
 
     fn next_request(&mut self) -> RequestId {

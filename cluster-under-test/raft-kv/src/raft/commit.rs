@@ -6,12 +6,12 @@
 //! entry only once until it restarts.
 
 use super::events::TraceEvent;
-use super::{Index, NodeId, Output, Raft, State};
+use super::{Index, NodeId, Output, Raft, RoleState};
 
 impl Raft {
     /// Commits the entries that a quorum has. Does nothing unless this node is the leader.
     pub(super) fn advance_commit(&mut self) {
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
         if self.commit >= self.log.last_index() {
             return;
         }
@@ -20,8 +20,8 @@ impl Raft {
             members.is_voter(*node) || (members.0.contains_key(node) && self.rules.counts_learners)
         };
         let others = leader.progress.iter().filter(|(node, _)| counts(node));
-        let others = others.map(|(_, progress)| progress.matched());
-        let own = (counts(&self.id()) || self.rules.counts_itself_when_removed).then(|| self.disk.durable());
+        let others = others.map(|(_, progress)| progress.matched);
+        let own = (counts(&self.id()) || self.rules.counts_itself_when_removed).then_some(self.disk.durable);
         let mut matched: Vec<Index> = own.into_iter().chain(others).collect();
         if self.rules.counts_learners {
             // With the planted bug that counts learners, use only the highest match indexes, as many as there are

@@ -28,8 +28,8 @@ pub(super) enum Promise {
 }
 
 /// The state of all writes since the node started.
-#[derive(Debug)]
-pub(super) struct Disk {
+#[derive(Debug, Default)]
+pub(super) struct PendingWrites {
     /// The write that collects the changes of the current step.
     building: Write,
     /// `seq` of the last write that was passed to the storage.
@@ -37,35 +37,18 @@ pub(super) struct Disk {
     /// `seq` of the last write that is durable.
     persisted: u64,
     /// `seq` of the last write that contains term and vote.
-    hard_state_seq: u64,
+    pub(super) hard_state_seq: u64,
     /// The log is durable up to this index.
-    durable: Index,
+    pub(super) durable: Index,
     /// For each pending write: its `seq`, and the index up to which the log is durable after this write.
     pending_ends: VecDeque<(u64, Index)>,
     promises: Vec<(u64, Promise)>,
 }
 
-impl Disk {
+impl PendingWrites {
     /// Returns the state of a node that has just started. `durable` is the last index of the log on the node's disk.
     pub(super) fn new(durable: Index) -> Self {
-        Self {
-            building: Write::default(),
-            issued: 0,
-            persisted: 0,
-            hard_state_seq: 0,
-            durable,
-            pending_ends: VecDeque::new(),
-            promises: Vec::new(),
-        }
-    }
-
-    pub(super) fn durable(&self) -> Index {
-        self.durable
-    }
-
-    /// Returns the `seq` of the write that contains the current term and vote.
-    pub(super) fn hard_state_seq(&self) -> u64 {
-        self.hard_state_seq
+        Self { durable, ..Self::default() }
     }
 
     /// Returns the `seq` of the write after which all changes so far are durable.
@@ -156,9 +139,9 @@ impl Raft {
 
     /// Handles the report that all writes up to `seq` are durable.
     pub(super) fn on_persisted(&mut self, seq: u64) {
-        let durable_before = self.disk.durable();
+        let durable_before = self.disk.durable;
         let due = self.disk.persisted(seq);
-        let index = self.disk.durable();
+        let index = self.disk.durable;
         if index > durable_before
             && let Some(entry_term) = self.log.term(index)
         {

@@ -13,13 +13,13 @@ use rand_pcg::Pcg32;
 
 use super::durability::Promise;
 use super::events::TraceEvent;
-use super::replication::Leader;
+use super::replication::LeaderState;
 use super::rules::LogEnd;
-use super::{HardState, Members, Message, NodeId, Raft, RejectReason, State, Term};
+use super::{HardState, Members, Message, NodeId, Raft, RejectReason, RoleState, Term};
 
 /// The timer that determines when this node campaigns.
 #[derive(Debug)]
-pub(super) struct Timer {
+pub(super) struct ElectionTimer {
     /// Ticks since the timer was last reset. Messages from the leader, granted votes and campaigns of this node reset
     /// the timer.
     elapsed: u32,
@@ -29,7 +29,7 @@ pub(super) struct Timer {
     since_leader: u32,
 }
 
-impl Timer {
+impl ElectionTimer {
     pub(super) fn new(election_ticks: u32, rng: &mut Pcg32) -> Self {
         Self { elapsed: 0, timeout: random_timeout(election_ticks, rng), since_leader: 0 }
     }
@@ -82,7 +82,7 @@ impl Raft {
     pub(super) fn ticks_until_election_due(&self) -> u32 {
         let (timeout, period) =
             (self.timer.timeout.saturating_sub(self.timer.elapsed), self.config.heartbeat_ticks);
-        if matches!(self.state, State::Follower) {
+        if matches!(self.state, RoleState::Follower) {
             timeout
         } else {
             timeout.min(period - self.timer.elapsed % period)
@@ -94,7 +94,7 @@ impl Raft {
             if !self.may_campaign() {
                 // A node that may not campaign, for example because it was removed, becomes a follower and waits for a
                 // leader.
-                if !matches!(self.state, State::Follower) {
+                if !matches!(self.state, RoleState::Follower) {
                     self.become_follower(self.term);
                 }
                 self.restart_timer();
@@ -105,7 +105,7 @@ impl Raft {
             if self.config.pre_vote && (self.rules.asks_for_pre_votes)(self.role()) {
                 self.pre_campaign();
             } else {
-                self.campaign();
+                self.campaign(false);
             }
         } else if self.timer.elapsed.is_multiple_of(self.config.heartbeat_ticks) {
             self.repeat_vote_requests();
@@ -120,15 +120,15 @@ impl Raft {
     /// Whether this node is the leader, or has received a message from the leader within the minimum election timeout.
     pub(super) fn has_active_leader(&self) -> bool {
         match self.state {
-            State::Leader(_) => true,
+            RoleState::Leader(_) => true,
             // With leases, a recent message from the leader of an earlier term also counts. After a restart, the node
             // assumes that it received a message from a leader just before the restart.
-            State::Follower => {
+            RoleState::Follower => {
                 (self.leader.is_some() || self.config.lease_ms.is_some())
                     && self.timer.since_leader < self.config.election_ticks
             }
             // A pre-candidate knows a leader only with a planted bug.
-            State::PreCandidate(_) | State::Candidate(_) => self.leader.is_some(),
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.leader.is_some(),
         }
     }
 
@@ -137,29 +137,19 @@ impl Raft {
         self.config.check_quorum && self.has_active_leader() && self.rules.sticks_to_leader
     }
 
-    /// Enters the next term and votes for itself.
-    pub(super) fn campaign(&mut self) {
-        self.campaign_with(Votes::default());
-    }
-
-    /// Enters the next term and votes for itself, because of a leadership transfer.
-    pub(super) fn campaign_by_transfer(&mut self) {
-        self.campaign_with(Votes { by_transfer: true, ..Votes::default() });
-    }
-
-    fn campaign_with(&mut self, votes: Votes) {
+    /// Enters the next term and votes for itself. `by_transfer` is true if a leadership transfer causes the campaign.
+    pub(super) fn campaign(&mut self, by_transfer: bool) {
         self.enter_term(self.term + 1);
-        let votes = Votes { term: self.term, ..votes };
         self.vote = Some(self.id());
         self.save_hard_state();
-        self.set_state(State::Candidate(votes));
+        self.set_state(RoleState::Candidate(Votes { given: Vec::new(), term: self.term, by_transfer }));
         self.restart_timer();
-        self.promise(self.disk.hard_state_seq(), Promise::Campaign { term: self.term });
+        self.promise(self.disk.hard_state_seq, Promise::Campaign { term: self.term });
     }
 
     /// Counts the node's own vote, which is now durable, and requests the votes of the other nodes.
     pub(super) fn request_votes(&mut self) {
-        let State::Candidate(_) = self.state else { return };
+        let RoleState::Candidate(_) = self.state else { return };
         self.trace(TraceEvent::Vote { term: self.term, candidate: self.id() });
         for peer in self.other_voters() {
             self.send_vote_request(peer);
@@ -169,26 +159,26 @@ impl Raft {
 
     fn send_vote_request(&mut self, to: NodeId) {
         let LogEnd { term: last_term, index: last_index } = self.log.end();
-        let transfer = matches!(&self.state, State::Candidate(votes) if votes.by_transfer);
+        let transfer = matches!(&self.state, RoleState::Candidate(votes) if votes.by_transfer);
         self.send(to, Message::Vote { last_index, last_term, transfer });
     }
 
     /// Repeats the `PreVote` or `Vote` request to all voters that have not granted it.
     fn repeat_vote_requests(&mut self) {
         match &self.state {
-            State::PreCandidate(votes) => {
+            RoleState::PreCandidate(votes) => {
                 for peer in self.missing_votes(votes) {
                     self.send_pre_vote(peer);
                 }
             }
             // A candidate sends its first vote requests only when its own vote is durable, so there is nothing to
             // repeat before that.
-            State::Candidate(votes) if votes.has(self.id()) => {
+            RoleState::Candidate(votes) if votes.has(self.id()) => {
                 for peer in self.missing_votes(votes) {
                     self.send_vote_request(peer);
                 }
             }
-            State::Candidate(_) | State::Follower | State::Leader(_) => {}
+            RoleState::Candidate(_) | RoleState::Follower | RoleState::Leader(_) => {}
         }
     }
 
@@ -215,7 +205,7 @@ impl Raft {
             self.save_hard_state();
         }
         self.restart_timer();
-        self.promise(self.disk.hard_state_seq(), Promise::Vote { term: self.term, candidate: from });
+        self.promise(self.disk.hard_state_seq, Promise::Vote { term: self.term, candidate: from });
     }
 
     /// Sends this node's vote to `candidate`. The vote must already be durable.
@@ -224,16 +214,10 @@ impl Raft {
         self.send(candidate, Message::VoteReply { granted: true });
     }
 
-    pub(super) fn on_vote_reply(&mut self, from: NodeId, granted: bool) {
-        if granted {
-            self.count_vote(from);
-        }
-    }
-
-    fn count_vote(&mut self, voter: NodeId) {
+    pub(super) fn count_vote(&mut self, voter: NodeId) {
         let once = self.rules.counts_voter_once;
         // A leader, or a candidate that has stepped down, ignores late votes.
-        let State::Candidate(votes) = &mut self.state else { return };
+        let RoleState::Candidate(votes) = &mut self.state else { return };
         votes.add(voter, once);
         let count = match self.rules.only_voters_elect {
             true => votes.count(self.configurations.latest()),
@@ -247,8 +231,8 @@ impl Raft {
     fn become_leader(&mut self) {
         let (id, members) = (self.id(), self.members());
         let peers = members.0.keys().copied().filter(|&peer| peer != id);
-        let mut leader = Leader::new(peers, self.log.last_index());
-        if let State::Candidate(votes) = &self.state {
+        let mut leader = LeaderState::new(peers, self.log.last_index());
+        if let RoleState::Candidate(votes) = &self.state {
             for voter in &votes.given {
                 if let Some(progress) = leader.progress.get_mut(voter) {
                     progress.last_reply_at = Some(self.now);
@@ -256,7 +240,7 @@ impl Raft {
             }
         }
         self.leader = Some(self.id());
-        self.set_state(State::Leader(leader));
+        self.set_state(RoleState::Leader(leader));
         self.begin_lease_round();
         if self.rules.appends_noop {
             self.append_noop();
@@ -275,28 +259,25 @@ impl Raft {
             self.save_hard_state();
         }
         self.set_leader(None);
-        match self.set_state(State::Follower) {
-            State::Leader(leader) => {
-                self.restart_timer();
-                // Reject the waiting reads, because reads have no effect. Do not reject the commands in the log,
-                // because the next leader may still commit them.
-                for request in leader.into_reads() {
-                    self.reject(request, RejectReason::NotLeader);
-                }
+        if let RoleState::Leader(leader) = self.set_state(RoleState::Follower) {
+            self.restart_timer();
+            // Reject the waiting reads, because reads have no effect. Do not reject the commands in the log,
+            // because the next leader may still commit them.
+            for request in leader.rounds.into_requests() {
+                self.reject(request, RejectReason::NotLeader);
             }
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => {}
         }
     }
 
     /// Handles a message from the leader of this term. Returns false if the sender cannot be the leader.
     pub(super) fn on_leader_contact(&mut self, from: NodeId) -> bool {
         match self.state {
-            State::Leader(_) => {
+            RoleState::Leader(_) => {
                 self.invariant(false, "a term has at most one leader");
                 return false;
             }
-            State::PreCandidate(_) | State::Candidate(_) => self.become_follower(self.term),
-            State::Follower => {}
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.become_follower(self.term),
+            RoleState::Follower => {}
         }
         self.invariant(self.leader.is_none_or(|leader| leader == from), "a term has at most one leader");
         self.set_leader(Some(from));
@@ -307,7 +288,7 @@ impl Raft {
 
     /// Steps down unless a majority has replied during the last election timeout (thesis §6.2).
     pub(super) fn check_quorum(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let active = leader.take_active();
         if self.config.check_quorum && self.rules.leader_checks_quorum && !self.is_quorum_with_self(&active) {
             if self.rules.keeps_unreachable_members {
@@ -347,10 +328,10 @@ impl Raft {
     }
 
     /// Changes the role and returns the previous state.
-    pub(super) fn set_state(&mut self, state: State) -> State {
+    pub(super) fn set_state(&mut self, state: RoleState) -> RoleState {
         let before = self.role();
-        if let State::Candidate(votes) = &self.state
-            && !matches!(state, State::Leader(_))
+        if let RoleState::Candidate(votes) = &self.state
+            && !matches!(state, RoleState::Leader(_))
         {
             let (term, votes) = (votes.term, votes.given.len() as u64);
             let voters = self.members().voters().len() as u64;

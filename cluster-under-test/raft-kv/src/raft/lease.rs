@@ -18,14 +18,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{NodeId, Raft, State};
+use super::{NodeId, Raft, RoleState};
 
 /// The number of rounds of messages whose start the leader remembers. Replies to older rounds cannot extend the lease.
 const ROUNDS_MAX: usize = 64;
 
 /// The data from which a leader calculates how long its followers grant no vote to another node.
 #[derive(Debug, Default)]
-pub(super) struct Lease {
+pub(super) struct ReadLease {
     /// The number of each round, and the time at which the round started, in ms on the leader's clock.
     started: VecDeque<(u64, u64)>,
     /// For each follower, the start of the latest round that the follower has answered, in ms on the leader's clock.
@@ -33,7 +33,7 @@ pub(super) struct Lease {
     ended: bool,
 }
 
-impl Lease {
+impl ReadLease {
     /// Ends the lease. The leader gets no new lease in this term.
     pub(super) fn end(&mut self) {
         self.ended = true;
@@ -58,7 +58,7 @@ impl Raft {
     /// Starts a new round if leases are enabled. All later messages carry the number of this round. The replies repeat
     /// the number, which distinguishes them from older replies.
     pub(super) fn begin_lease_round(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         if self.config.lease_ms.is_some() {
             let round = leader.rounds.next_number();
             leader.lease.begin(round, self.clock_ms);
@@ -68,7 +68,7 @@ impl Raft {
     /// Records that a follower has answered a message of this round.
     pub(super) fn extend_lease(&mut self, from: NodeId, round: u64) {
         let from_send = self.rules.lease_begins_at_send;
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let started = leader.lease.started.iter().find(|(number, _)| *number == round);
         if let Some(&(_, started_ms)) = started {
             let start = if from_send { started_ms } else { self.clock_ms };
@@ -79,7 +79,7 @@ impl Raft {
 
     /// Returns the age of the lease in ms, or `None` if there is no valid lease.
     pub(super) fn lease_age_ms(&self) -> Option<u64> {
-        let State::Leader(leader) = &self.state else { return None };
+        let RoleState::Leader(leader) = &self.state else { return None };
         let granted_ms = self.config.lease_ms.filter(|_| !leader.lease.ended)?;
         let start = |voter: NodeId| match voter == self.id() {
             true => self.clock_ms,

@@ -14,22 +14,18 @@ const SLICE_BYTES_MAX: usize = 1 << 20;
 
 /// Consecutive entries from `base.index + 1` on, whose terms never decrease.
 #[derive(Debug, Default)]
-pub(super) struct Log {
-    base: LogEnd,
+pub(super) struct MemoryLog {
+    /// The term and index of the last compacted entry, or zeros if there is none.
+    pub(super) base: LogEnd,
     entries: VecDeque<Entry>,
 }
 
-impl Log {
+impl MemoryLog {
     /// Returns a log that continues after `base`.
     pub(super) fn new(base: LogEnd, entries: &[Entry]) -> Self {
         let mut log = Self { base, entries: VecDeque::new() };
         log.append(entries);
         log
-    }
-
-    /// Returns the term and index of the last compacted entry, or zeros if there is none.
-    pub(super) fn base(&self) -> LogEnd {
-        self.base
     }
 
     /// Returns the term and index of the last entry, whether or not it is compacted.
@@ -142,13 +138,13 @@ mod tests {
         (first..).zip(terms).map(entry).collect()
     }
 
-    fn log(base: (Term, Index), terms: &[Term]) -> Log {
-        Log::new(LogEnd { term: base.0, index: base.1 }, &entries(base.1 + 1, terms))
+    fn log(base: (Term, Index), terms: &[Term]) -> MemoryLog {
+        MemoryLog::new(LogEnd { term: base.0, index: base.1 }, &entries(base.1 + 1, terms))
     }
 
     #[test]
     fn an_empty_log_ends_before_the_first_entry() {
-        let log = Log::default();
+        let log = MemoryLog::default();
         assert_eq!(log.end(), LogEnd { term: 0, index: 0 });
         assert_eq!(log.term(0), Some(0));
         assert_eq!(log.term(1), None);
@@ -192,7 +188,7 @@ mod tests {
         fn a_log_behaves_like_a_list(steps in proptest::collection::vec((0..4_u8, 0..6_u64), 0..40)) {
             let mut all_terms: Vec<Term> = Vec::new();
             let mut base = 0;
-            let mut log = Log::default();
+            let mut log = MemoryLog::default();
             for (step, number) in steps {
                 let last = all_terms.len() as u64;
                 match step {
@@ -213,7 +209,7 @@ mod tests {
                     }
                 }
                 let last = all_terms.len() as u64;
-                assert_eq!((log.base().index, log.last_index()), (base, last));
+                assert_eq!((log.base.index, log.last_index()), (base, last));
                 for index in base.max(1)..=last {
                     let term = all_terms[usize::try_from(index - 1).unwrap()];
                     assert_eq!(log.term(index), Some(term));

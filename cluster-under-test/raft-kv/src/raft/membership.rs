@@ -24,8 +24,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::events::TraceEvent;
-use super::progress::Progress;
-use super::{Index, Message, NodeId, Output, Payload, Raft, RejectReason, RequestId, State};
+use super::progress::FollowerProgress;
+use super::{Index, NodeId, Output, Payload, Raft, RejectReason, RequestId, RoleState};
 
 /// Whether a member has a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,11 +178,6 @@ impl Configurations {
             self.base = self.later.remove(0);
         }
     }
-
-    /// Returns the log indexes of all configurations after the index `after` and up to the index `upto`.
-    fn between(&self, after: Index, upto: Index) -> Vec<Index> {
-        self.later.iter().map(|(index, _)| *index).filter(|&index| after < index && index <= upto).collect()
-    }
 }
 
 impl Raft {
@@ -227,26 +222,7 @@ impl Raft {
         (self.is_voter() || leaves) && !waits
     }
 
-    /// Handles a membership change that a client of this node requests.
-    pub(super) fn on_client_change(&mut self, request: RequestId, change: Change) {
-        match self.leader {
-            Some(leader) if leader != self.id() => self.send(leader, Message::Change { request, change }),
-            Some(_) => self.change(request, &change),
-            None => self.reject(request, RejectReason::NoLeader),
-        }
-    }
-
-    /// Handles a membership change that a follower has forwarded.
-    pub(super) fn on_change(&mut self, from: NodeId, request: RequestId, change: &Change) {
-        match self.state {
-            State::Leader(_) => self.change(request, change),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                self.send(from, Message::Reject { request, reason: RejectReason::NotLeader });
-            }
-        }
-    }
-
-    fn change(&mut self, request: RequestId, change: &Change) {
+    pub(super) fn change(&mut self, request: RequestId, change: &Change) {
         match self.checked(change) {
             Ok(members) => {
                 self.append_as_leader(Payload::Members { request, members });
@@ -276,7 +252,7 @@ impl Raft {
             return Err(RejectReason::ChangePending);
         }
         let members = self.members().after(change)?;
-        let State::Leader(leader) = &self.state else { unreachable!("only a leader makes changes") };
+        let RoleState::Leader(leader) = &self.state else { unreachable!("only a leader makes changes") };
         if let Change::Promote { node } = change
             && !leader.progress.get(node).is_some_and(|progress| in_sync(progress, self.log.last_index()))
         {
@@ -320,9 +296,9 @@ impl Raft {
             learners: members.learners(),
         });
         let (id, next) = (self.id(), self.log.last_index() + 1);
-        if let State::Leader(leader) = &mut self.state {
+        if let RoleState::Leader(leader) = &mut self.state {
             for &node in members.0.keys().filter(|&&node| node != id) {
-                leader.progress.entry(node).or_insert_with(|| Progress::new(next));
+                leader.progress.entry(node).or_insert_with(|| FollowerProgress::new(next));
             }
         }
         self.outputs.push(Output::Members(members));
@@ -330,8 +306,10 @@ impl Raft {
 
     /// Records in the trace which configurations became committed since the commit index was `before`.
     pub(super) fn trace_committed_members(&mut self, before: Index) {
-        for index in self.configurations.between(before, self.commit) {
-            self.trace(TraceEvent::MembersCommitted { index });
+        for &(index, _) in
+            self.configurations.later.iter().filter(|(at, _)| before < *at && *at <= self.commit)
+        {
+            self.outputs.push(Output::Trace(TraceEvent::MembersCommitted { index }));
         }
     }
 
@@ -342,7 +320,7 @@ impl Raft {
             return;
         }
         let members = self.configurations.latest();
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         leader.progress.retain(|node, _| members.0.contains_key(node));
         if !self.is_voter() && !self.rules.counts_itself_when_removed {
             self.become_follower(self.term);
@@ -352,6 +330,6 @@ impl Raft {
 
 /// Whether a learner has caught up enough to become a voter. A voter that lacks more than a tenth of the log would
 /// delay commits (§4.2.1; etcd uses the same limit).
-fn in_sync(progress: &Progress, last_index: Index) -> bool {
-    progress.matched().saturating_mul(10) >= last_index.saturating_mul(9)
+fn in_sync(progress: &FollowerProgress, last_index: Index) -> bool {
+    progress.matched.saturating_mul(10) >= last_index.saturating_mul(9)
 }

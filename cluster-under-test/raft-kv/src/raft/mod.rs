@@ -74,15 +74,15 @@ use std::fmt;
 use rand::SeedableRng;
 use rand_pcg::Pcg32;
 
-use self::durability::Disk;
-use self::election::{Timer, Votes};
+use self::durability::PendingWrites;
+use self::election::{ElectionTimer, Votes};
 use self::events::{Digest, TraceEvent};
-use self::log::Log;
+use self::log::MemoryLog;
 use self::membership::Configurations;
 use self::read::ForwardedReads;
-use self::replication::Leader;
+use self::replication::LeaderState;
 use self::rules::{LogEnd, Rules};
-use self::snapshot::Incoming;
+use self::snapshot::PartialSnapshot;
 use self::transfer::Transfer;
 use crate::hash::Hasher;
 
@@ -101,23 +101,23 @@ pub struct Raft {
 
     term: Term,
     vote: Option<NodeId>,
-    state: State,
+    state: RoleState,
     /// The leader of the current term, if it is known.
     leader: Option<NodeId>,
-    timer: Timer,
+    timer: ElectionTimer,
 
-    log: Log,
+    log: MemoryLog,
     commit: Index,
     /// The index of the last entry that was passed to the state machine. Outputs are carried out in order, so the node
     /// applies this entry before it carries out a later output.
     applied: Index,
     /// The latest snapshot, for followers that need compacted entries.
     snapshot: Option<Snapshot>,
-    incoming: Option<Incoming>,
+    incoming: Option<PartialSnapshot>,
     configurations: Configurations,
     transfer: Option<Transfer>,
     reads: ForwardedReads,
-    disk: Disk,
+    disk: PendingWrites,
 
     /// Whether there are entries that have not been sent to the followers yet.
     has_unsent: bool,
@@ -127,11 +127,11 @@ pub struct Raft {
 
 /// The role of a node and the state that only this role has.
 #[derive(Debug)]
-enum State {
+enum RoleState {
     Follower,
     PreCandidate(Votes),
     Candidate(Votes),
-    Leader(Leader),
+    Leader(LeaderState),
 }
 
 impl Raft {
@@ -147,7 +147,7 @@ impl Raft {
         let base = snapshot
             .as_ref()
             .map_or(LogEnd::default(), |snapshot| LogEnd { term: snapshot.term, index: snapshot.index });
-        let log = Log::new(base, &entries);
+        let log = MemoryLog::new(base, &entries);
         assert!(log.end().term <= hard_state.term, "a term is durable before its entries are");
         let founders = || Members::founders(&config.voters);
         let members = snapshot.as_ref().map_or_else(founders, |snapshot| snapshot.members.clone());
@@ -161,7 +161,7 @@ impl Raft {
         let seed = Hasher::default().number(config.seed).number(config.id).finish();
         let mut rng = Pcg32::seed_from_u64(seed);
         let mut raft = Self {
-            timer: Timer::new(config.election_ticks, &mut rng),
+            timer: ElectionTimer::new(config.election_ticks, &mut rng),
             rng,
             now: 0,
             clock_ms: 0,
@@ -169,11 +169,11 @@ impl Raft {
             transfer: None,
             term: hard_state.term,
             vote: hard_state.vote,
-            state: State::Follower,
+            state: RoleState::Follower,
             leader: None,
             commit: base.index,
             applied: base.index,
-            disk: Disk::new(log.last_index()),
+            disk: PendingWrites::new(log.last_index()),
             log,
             snapshot,
             incoming: None,
@@ -203,9 +203,13 @@ impl Raft {
             match input {
                 Input::Tick => self.on_tick(),
                 Input::Message(envelope) => self.on_message(envelope),
-                Input::Propose { request, command } => self.on_client_propose(request, command),
+                Input::Propose { request, command } => {
+                    self.on_client_request(request, Message::Propose { request, command });
+                }
                 Input::Read { request } => self.on_client_read(request),
-                Input::Change { request, change } => self.on_client_change(request, change),
+                Input::Change { request, change } => {
+                    self.on_client_request(request, Message::Change { request, change });
+                }
                 Input::Transfer { request, to } => self.on_client_transfer(request, to),
                 Input::Persisted { seq } => self.on_persisted(seq),
                 Input::SnapshotTaken { index, data } => self.on_snapshot_taken(index, data),
@@ -223,8 +227,8 @@ impl Raft {
     /// Returns how many of the next ticks cause no output, unless another input arrives first.
     pub fn idle_ticks(&self) -> u32 {
         let timer = match &self.state {
-            State::Leader(leader) => leader.ticks_until_due(&self.config),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.ticks_until_election_due(),
+            RoleState::Leader(leader) => leader.ticks_until_due(&self.config),
+            _ => self.ticks_until_election_due(),
         };
         let deadlines =
             self.reads.deadline().into_iter().chain(self.transfer.as_ref().map(|transfer| transfer.deadline));
@@ -237,8 +241,8 @@ impl Raft {
     pub fn skip_ticks(&mut self, ticks: u32) {
         self.now += u64::from(ticks);
         match &mut self.state {
-            State::Leader(leader) => leader.advance(ticks),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.timer.advance(ticks),
+            RoleState::Leader(leader) => leader.advance(ticks),
+            _ => self.timer.advance(ticks),
         }
     }
 
@@ -250,10 +254,10 @@ impl Raft {
     /// Returns the current role.
     pub fn role(&self) -> Role {
         match self.state {
-            State::Follower => Role::Follower,
-            State::PreCandidate(_) => Role::PreCandidate,
-            State::Candidate(_) => Role::Candidate,
-            State::Leader(_) => Role::Leader,
+            RoleState::Follower => Role::Follower,
+            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
         }
     }
 
@@ -294,7 +298,7 @@ impl Raft {
 
     /// Returns the entries after the compacted part of the log.
     pub fn entries(&self) -> Vec<Entry> {
-        self.log.range(self.log.base().index + 1, self.log.last_index())
+        self.log.range(self.log.base.index + 1, self.log.last_index())
     }
 
     fn on_tick(&mut self) {
@@ -302,8 +306,8 @@ impl Raft {
         self.expire_forwarded_reads();
         self.expire_transfer();
         match self.state {
-            State::Leader(_) => self.tick_leader(),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.tick_election(),
+            RoleState::Leader(_) => self.tick_leader(),
+            _ => self.tick_election(),
         }
     }
 
@@ -351,15 +355,11 @@ impl Raft {
 
     fn on_message_of_term(&mut self, from: NodeId, message: Message) {
         match message {
-            Message::PreVote { .. } => unreachable!("PreVote is handled in on_message"),
-            // A refused PreVote requires no action. If the refusal carried a newer term, this node has already adopted
-            // that term.
-            Message::PreVoteReply { .. } => {}
             Message::TimeoutNow => self.on_timeout_now(from),
             Message::Vote { last_index, last_term, transfer: _ } => {
                 self.on_vote(from, LogEnd { term: last_term, index: last_index });
             }
-            Message::VoteReply { granted } => self.on_vote_reply(from, granted),
+            Message::VoteReply { granted: true } => self.count_vote(from),
             Message::Append { prev_index, prev_term, entries, commit, round } => {
                 if self.on_leader_contact(from) {
                     let prev = LogEnd { term: prev_term, index: prev_index };
@@ -370,22 +370,14 @@ impl Raft {
             Message::InstallSnapshot { index, last_term, members, offset, data, done, round } => {
                 if self.on_leader_contact(from) {
                     let end = LogEnd { term: last_term, index };
-                    self.on_install_snapshot(
-                        from,
-                        end,
-                        snapshot::Chunk { members, offset, data, done },
-                        round,
-                    );
+                    let chunk = snapshot::Chunk { members, offset, data, done };
+                    self.on_install_snapshot(from, end, chunk, round);
                 }
             }
             Message::SnapshotReply { index, next_offset, installed, round } => {
                 self.on_snapshot_reply(from, index, next_offset, installed, round);
             }
-            Message::Propose { .. }
-            | Message::Change { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. }
-            | Message::Reject { .. } => self.on_forwarded(from, message),
+            _ => self.on_forwarded(from, message),
         }
     }
 
@@ -394,7 +386,7 @@ impl Raft {
     fn on_message_of_old_term(&mut self, from: NodeId, message: Message) {
         match message {
             Message::Append { prev_index, prev_term, entries, commit, round } => {
-                if self.rules.rejects_old_leader || matches!(self.state, State::Leader(_)) {
+                if self.rules.rejects_old_leader || matches!(self.state, RoleState::Leader(_)) {
                     self.reply_conflict(from, prev_index, round);
                 } else {
                     let prev = LogEnd { term: prev_term, index: prev_index };
@@ -405,36 +397,31 @@ impl Raft {
                 self.send(from, Message::SnapshotReply { index, next_offset: 0, installed: false, round });
             }
             Message::Vote { .. } => self.send(from, Message::VoteReply { granted: false }),
-            Message::VoteReply { granted } => {
-                if !self.rules.checks_term_of_votes {
-                    self.on_vote_reply(from, granted);
-                }
-            }
+            Message::VoteReply { granted: true } if !self.rules.checks_term_of_votes => self.count_vote(from),
             Message::AppendReply { outcome, round } if !self.rules.checks_term_of_acknowledgements => {
                 self.on_append_reply(from, outcome, round);
             }
             // Forwarded client requests and the replies to them are valid in any term.
-            Message::Propose { .. }
-            | Message::Change { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. }
-            | Message::Reject { .. } => self.on_forwarded(from, message),
-            Message::PreVote { .. }
-            | Message::PreVoteReply { .. }
-            | Message::TimeoutNow
-            | Message::AppendReply { .. }
-            | Message::SnapshotReply { .. } => {}
+            _ => self.on_forwarded(from, message),
         }
     }
 
+    /// Handles a forwarded request or its reply, and ignores any other message.
     fn on_forwarded(&mut self, from: NodeId, message: Message) {
         match message {
-            Message::Propose { request, command } => self.on_propose(from, request, command),
-            Message::Change { request, change } => self.on_change(from, request, &change),
-            Message::ReadIndex { request } => self.on_read_index(from, request),
+            Message::Propose { request, .. }
+            | Message::Change { request, .. }
+            | Message::ReadIndex { request }
+                if self.role() != Role::Leader =>
+            {
+                self.send(from, Message::Reject { request, reason: RejectReason::NotLeader });
+            }
+            Message::Propose { request, command } => self.propose(request, command),
+            Message::Change { request, change } => self.change(request, &change),
+            Message::ReadIndex { request } => self.read(request),
             Message::ReadIndexReply { request, index } => self.on_read_index_reply(request, index),
             Message::Reject { request, reason } => self.on_reject(request, reason),
-            other => unreachable!("{other:?} is not a forwarded request or its reply"),
+            _ => {}
         }
     }
 
@@ -459,10 +446,10 @@ impl Raft {
         let last = self.log.end();
         self.invariant(self.applied <= self.commit, "only committed entries are applied");
         self.invariant(self.commit <= last.index, "only entries in the log are committed");
-        self.invariant(self.log.base().index <= self.applied, "only applied entries are compacted");
+        self.invariant(self.log.base.index <= self.applied, "only applied entries are compacted");
         self.invariant(last.term <= self.term, "no entry is newer than the node's term");
-        self.invariant(self.disk.durable() <= last.index, "only entries in the log are durable");
-        let leads = matches!(self.state, State::Leader(_));
+        self.invariant(self.disk.durable <= last.index, "only entries in the log are durable");
+        let leads = matches!(self.state, RoleState::Leader(_));
         self.invariant(
             leads == (self.leader == Some(self.id())),
             "`leader` is this node if and only if it leads",
@@ -477,7 +464,7 @@ impl Raft {
 
     /// Returns the nodes to which this leader sends entries.
     fn followers(&self) -> Vec<NodeId> {
-        let State::Leader(leader) = &self.state else { return Vec::new() };
+        let RoleState::Leader(leader) = &self.state else { return Vec::new() };
         leader.progress.keys().copied().collect()
     }
 
@@ -519,7 +506,7 @@ impl Raft {
 impl fmt::Debug for Raft {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { term, commit, applied, .. } = self;
-        let (id, role, last, durable) = (self.id(), self.role(), self.last_index(), self.disk.durable());
+        let (id, role, last, durable) = (self.id(), self.role(), self.last_index(), self.disk.durable);
         write!(f, "n{id}@{term} {role:?} last={last} durable={durable} commit={commit} applied={applied}")
     }
 }

@@ -14,7 +14,7 @@
 use super::election::Votes;
 use super::events::{PreVoteAnswer, TraceEvent};
 use super::rules::LogEnd;
-use super::{Envelope, Message, NodeId, Output, Raft, State, Term};
+use super::{Envelope, Message, NodeId, Output, Raft, RoleState, Term};
 
 impl Raft {
     /// Sends `PreVote` requests to the other voters, without changing this node's term or vote.
@@ -25,8 +25,8 @@ impl Raft {
             self.set_leader(None);
         }
         // Discard the PreVotes that this node received for its last attempt.
-        if self.rules.discards_old_pre_votes || !matches!(self.state, State::PreCandidate(_)) {
-            self.set_state(State::PreCandidate(Votes::default()));
+        if self.rules.discards_old_pre_votes || !matches!(self.state, RoleState::PreCandidate(_)) {
+            self.set_state(RoleState::PreCandidate(Votes::default()));
         }
         self.restart_timer();
         self.trace(TraceEvent::PreVote { term: self.term + 1 });
@@ -81,19 +81,19 @@ impl Raft {
         if term == self.term + 1 {
             self.count_pre_vote(from);
         } else if term == self.term && self.leader == Some(self.id()) && !self.rules.ignores_late_pre_votes {
-            self.campaign();
+            self.campaign(false);
         }
     }
 
     fn count_pre_vote(&mut self, voter: NodeId) {
         // Ignore a reply that arrives when this node is no longer a pre-candidate.
-        let State::PreCandidate(votes) = &mut self.state else { return };
+        let RoleState::PreCandidate(votes) = &mut self.state else { return };
         // Count each PreVote only once. The planted bug that counts votes twice does not affect PreVotes, because
         // PreVotes do not bind the voters.
         votes.add(voter, true);
         let count = votes.count(self.configurations.latest());
         if self.is_quorum(count) {
-            self.campaign();
+            self.campaign(false);
         }
     }
 }

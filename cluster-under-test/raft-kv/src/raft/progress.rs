@@ -16,15 +16,15 @@ use std::collections::VecDeque;
 use super::Index;
 
 /// A leader's view of one follower.
-#[derive(Debug)]
-pub(super) struct Progress {
+#[derive(Debug, Default)]
+pub(super) struct FollowerProgress {
     /// The index up to which the follower's log is durable and matches the leader's log (`matchIndex`). This index
     /// never decreases within a term, because a follower does not remove entries that it has acknowledged to the
     /// leader.
-    matched: Index,
+    pub(super) matched: Index,
     /// The index of the next entry to send (`nextIndex`), which is always greater than `matched`.
-    next: Index,
-    mode: Mode,
+    pub(super) next: Index,
+    pub(super) mode: ReplicationMode,
     /// The last index of each unanswered message with entries.
     unanswered: VecDeque<Index>,
     /// The commit index in the last message to the follower.
@@ -38,19 +38,20 @@ pub(super) struct Progress {
 }
 
 /// How the leader sends entries to the follower.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ReplicationMode {
     /// The leader searches for the last entry on which its own log and the follower's log agree.
+    #[default]
     Probe,
     /// The logs match. The leader sends entries without waiting for replies.
     Replicate,
     /// The leader sends a snapshot in chunks.
-    Snapshot(Transfer),
+    Snapshot(SnapshotTransfer),
 }
 
 /// A snapshot transfer, with one unanswered chunk at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Transfer {
+pub(super) struct SnapshotTransfer {
     /// The last index that the snapshot includes.
     pub(super) index: Index,
     /// The offset of the chunk that was sent last.
@@ -59,47 +60,26 @@ pub(super) struct Transfer {
     pub(super) heartbeats: u32,
 }
 
-impl Progress {
+impl FollowerProgress {
     /// Returns the state for a follower whose log is unknown. `next` is the index after the leader's last entry (§5.3).
     pub(super) fn new(next: Index) -> Self {
         assert!(next > 0, "log indexes begin at 1");
-        Self {
-            matched: 0,
-            next,
-            mode: Mode::Probe,
-            unanswered: VecDeque::new(),
-            commit_sent: 0,
-            active: false,
-            last_reply_at: None,
-            snapshot_sent: None,
-        }
-    }
-
-    pub(super) fn matched(&self) -> Index {
-        self.matched
-    }
-
-    pub(super) fn next(&self) -> Index {
-        self.next
-    }
-
-    pub(super) fn mode(&self) -> Mode {
-        self.mode
+        Self { next, ..Self::default() }
     }
 
     /// Whether the leader may send another message with entries to the follower.
     pub(super) fn has_room(&self, pipeline_max: usize) -> bool {
         match self.mode {
-            Mode::Probe => self.unanswered.is_empty(),
-            Mode::Replicate => self.unanswered.len() < pipeline_max,
-            Mode::Snapshot(_) => false,
+            ReplicationMode::Probe => self.unanswered.is_empty(),
+            ReplicationMode::Replicate => self.unanswered.len() < pipeline_max,
+            ReplicationMode::Snapshot(_) => false,
         }
     }
 
     /// Records that entries up to `last` were sent.
     pub(super) fn sent(&mut self, last: Index) {
         self.unanswered.push_back(last);
-        if self.mode == Mode::Replicate {
+        if self.mode == ReplicationMode::Replicate {
             // Assume that the entries arrive. If the entries are lost, the follower reports a conflict in its reply to
             // the next heartbeat.
             self.next = last + 1;
@@ -122,12 +102,9 @@ impl Progress {
         while self.unanswered.front().is_some_and(|&last| last <= index) {
             self.unanswered.pop_front();
         }
-        match self.mode {
-            Mode::Probe if found => {
-                self.mode = Mode::Replicate;
-                self.unanswered.clear();
-            }
-            Mode::Probe | Mode::Replicate | Mode::Snapshot(_) => {}
+        if self.mode == ReplicationMode::Probe && found {
+            self.mode = ReplicationMode::Replicate;
+            self.unanswered.clear();
         }
         advanced
     }
@@ -136,15 +113,15 @@ impl Progress {
     pub(super) fn decrease_next(&mut self, rejected: Index, hint: Index) {
         let stale = match self.mode {
             // The rejection is out of date if `next` has changed since the leader sent the rejected message.
-            Mode::Probe => rejected + 1 != self.next,
-            Mode::Replicate => rejected <= self.matched,
-            Mode::Snapshot(_) => true,
+            ReplicationMode::Probe => rejected + 1 != self.next,
+            ReplicationMode::Replicate => rejected <= self.matched,
+            ReplicationMode::Snapshot(_) => true,
         };
         if stale || rejected <= self.matched {
             return;
         }
         self.next = hint.min(rejected).max(self.matched + 1);
-        self.mode = Mode::Probe;
+        self.mode = ReplicationMode::Probe;
         self.unanswered.clear();
     }
 
@@ -152,19 +129,19 @@ impl Progress {
     pub(super) fn begin_snapshot(&mut self, index: Index) {
         self.snapshot_sent = Some(index);
         self.unanswered.clear();
-        self.mode = Mode::Snapshot(Transfer { index, offset: 0, heartbeats: 0 });
+        self.mode = ReplicationMode::Snapshot(SnapshotTransfer { index, offset: 0, heartbeats: 0 });
     }
 
     /// Records that the chunk at `offset` was sent.
     pub(super) fn sent_chunk(&mut self, offset: u64) {
-        if let Mode::Snapshot(transfer) = &mut self.mode {
+        if let ReplicationMode::Snapshot(transfer) = &mut self.mode {
             (transfer.offset, transfer.heartbeats) = (offset, 0);
         }
     }
 
     /// Counts a heartbeat. Returns true if the leader should send the unanswered chunk again.
     pub(super) fn chunk_is_late(&mut self) -> bool {
-        let Mode::Snapshot(transfer) = &mut self.mode else { return false };
+        let ReplicationMode::Snapshot(transfer) = &mut self.mode else { return false };
         transfer.heartbeats += 1;
         transfer.heartbeats > 1
     }
@@ -172,8 +149,8 @@ impl Progress {
     /// Records that the follower has installed the snapshot that ends at `index`, so its log matches up to this index.
     /// Returns true if `matched` has increased.
     pub(super) fn installed(&mut self, index: Index) -> bool {
-        if let Mode::Snapshot(_) = self.mode {
-            self.mode = Mode::Probe;
+        if let ReplicationMode::Snapshot(_) = self.mode {
+            self.mode = ReplicationMode::Probe;
             // Send the entries after `matched` again, because entries that were sent before the snapshot may not have
             // arrived.
             self.next = self.matched + 1;
@@ -191,15 +168,15 @@ mod tests {
 
     #[test]
     fn a_match_at_zero_does_not_end_the_probe() {
-        let mut progress = Progress::new(8);
+        let mut progress = FollowerProgress::new(8);
         assert!(!progress.match_to(0));
-        assert_eq!(progress.mode(), Mode::Probe);
+        assert_eq!(progress.mode, ReplicationMode::Probe);
         progress.match_to(7);
-        assert_eq!(progress.mode(), Mode::Replicate);
+        assert_eq!(progress.mode, ReplicationMode::Replicate);
     }
 
-    fn replicating(matched: Index) -> Progress {
-        let mut progress = Progress::new(1);
+    fn replicating(matched: Index) -> FollowerProgress {
+        let mut progress = FollowerProgress::new(1);
         progress.match_to(matched);
         progress
     }
@@ -209,21 +186,21 @@ mod tests {
         let mut progress = replicating(5);
         assert!(!progress.match_to(3), "an old reply does not change anything");
         progress.decrease_next(4, 2);
-        assert_eq!((progress.matched(), progress.next(), progress.mode()), (5, 6, Mode::Replicate));
+        assert_eq!((progress.matched, progress.next, progress.mode), (5, 6, ReplicationMode::Replicate));
     }
 
     #[test]
     fn a_probe_sends_one_message_at_a_time() {
-        let mut progress = Progress::new(8);
+        let mut progress = FollowerProgress::new(8);
         assert!(progress.has_room(9));
         progress.sent(10);
         assert!(!progress.has_room(9));
-        assert_eq!(progress.next(), 8, "the entries are not acknowledged yet");
+        assert_eq!(progress.next, 8, "the entries are not acknowledged yet");
         progress.decrease_next(7, 4);
-        assert_eq!(progress.next(), 4);
+        assert_eq!(progress.next, 4);
         assert!(progress.has_room(9));
         progress.decrease_next(7, 2);
-        assert_eq!(progress.next(), 4, "a duplicate reply is ignored");
+        assert_eq!(progress.next, 4, "a duplicate reply is ignored");
     }
 
     #[test]
@@ -234,18 +211,18 @@ mod tests {
             progress.sent(last);
         }
         assert!(!progress.has_room(3));
-        assert_eq!(progress.next(), 4);
+        assert_eq!(progress.next, 4);
         assert!(progress.match_to(2), "one reply can acknowledge two messages");
         assert!(progress.has_room(2));
     }
 
     #[test]
     fn a_probe_follows_a_snapshot() {
-        let mut progress = Progress::new(3);
+        let mut progress = FollowerProgress::new(3);
         progress.begin_snapshot(20);
         assert!(!progress.match_to(0), "a heartbeat at 0 does not end the transfer");
-        assert!(matches!(progress.mode(), Mode::Snapshot(_)));
+        assert!(matches!(progress.mode, ReplicationMode::Snapshot(_)));
         assert!(progress.installed(20));
-        assert_eq!((progress.matched(), progress.next(), progress.mode()), (20, 21, Mode::Probe));
+        assert_eq!((progress.matched, progress.next, progress.mode), (20, 21, ReplicationMode::Probe));
     }
 }

@@ -7,33 +7,23 @@
 //! A command is forwarded only once: a node that is not the leader rejects a forwarded command. Otherwise, two nodes
 //! that consider each other the leader would forward the command forever.
 
-use super::{Entry, Message, NodeId, Output, Payload, Raft, RejectReason, RequestId, State};
+use super::{Entry, Message, Output, Payload, Raft, RejectReason, RequestId, RoleState};
 
 /// The maximum number of uncommitted entries in a leader's log. Without this limit, the log of a leader that is cut off
 /// would grow forever. A working cluster has far fewer uncommitted entries.
 const UNCOMMITTED_MAX: u64 = 16_384;
 
 impl Raft {
-    /// Handles a command from a client of this node.
-    pub(super) fn on_client_propose(&mut self, request: RequestId, command: Vec<u8>) {
+    /// Handles a command or a membership change from a client of this node.
+    pub(super) fn on_client_request(&mut self, request: RequestId, message: Message) {
         match self.leader {
-            Some(leader) if leader != self.id() => self.send(leader, Message::Propose { request, command }),
-            Some(_) => self.propose(request, command),
+            Some(leader) if leader != self.id() => self.send(leader, message),
+            Some(_) => self.on_forwarded(self.id(), message),
             None => self.reject(request, RejectReason::NoLeader),
         }
     }
 
-    /// Handles a command that a follower has forwarded.
-    pub(super) fn on_propose(&mut self, from: NodeId, request: RequestId, command: Vec<u8>) {
-        match self.state {
-            State::Leader(_) => self.propose(request, command),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                self.send(from, Message::Reject { request, reason: RejectReason::NotLeader });
-            }
-        }
-    }
-
-    fn propose(&mut self, request: RequestId, command: Vec<u8>) {
+    pub(super) fn propose(&mut self, request: RequestId, command: Vec<u8>) {
         if self.is_transferring() {
             self.reject(request, RejectReason::Transferring);
             return;
@@ -59,7 +49,7 @@ impl Raft {
 
     /// Appends an entry. A leader never changes or removes entries of its own log (leader append-only, Figure 3).
     pub(super) fn append_as_leader(&mut self, payload: Payload) {
-        assert!(matches!(self.state, State::Leader(_)), "only a leader creates entries");
+        assert!(matches!(self.state, RoleState::Leader(_)), "only a leader creates entries");
         self.append(&[Entry { index: self.log.last_index() + 1, term: self.term, payload }]);
     }
 

@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use super::events::TraceEvent;
-use super::{Index, Message, NodeId, Output, Raft, RejectReason, RequestId, State};
+use super::{Index, Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState};
 
 /// The maximum number of reads that wait at a leader, and also of forwarded reads that wait at a follower.
 const READS_MAX: usize = 16_384;
@@ -30,7 +30,7 @@ const FORWARDED_READ_TIMEOUTS: u64 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     /// The number of the latest round, or 0 if there was no round.
-    latest: u64,
+    pub(super) latest: u64,
     in_progress: Option<Round>,
     /// Reads that wait for the next round.
     waiting: Vec<RequestId>,
@@ -46,10 +46,6 @@ struct Round {
 }
 
 impl Rounds {
-    pub(super) fn latest(&self) -> u64 {
-        self.latest
-    }
-
     /// Assigns and returns the number of the next round. All later messages carry this number.
     pub(super) fn next_number(&mut self) -> u64 {
         self.latest += 1;
@@ -89,21 +85,11 @@ struct ForwardedRead {
 
 /// The handling of a read on the leader.
 impl Raft {
-    /// Handles a follower's request for a read index.
-    pub(super) fn on_read_index(&mut self, from: NodeId, request: RequestId) {
-        match self.state {
-            State::Leader(_) => self.read(request),
-            State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                self.send(from, Message::Reject { request, reason: RejectReason::NotLeader });
-            }
-        }
-    }
-
-    fn read(&mut self, request: RequestId) {
+    pub(super) fn read(&mut self, request: RequestId) {
         let ready = self.may_begin_round();
         let commit = self.commit;
         let lease_age_ms = self.lease_age_ms().filter(|_| ready);
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let rounds = &mut leader.rounds;
         if lease_age_ms.is_some() || (ready && !self.rules.confirms_leadership_for_reads) {
             self.answer_read(request, commit, lease_age_ms);
@@ -127,7 +113,7 @@ impl Raft {
     /// Starts a round for the waiting reads, unless no read is waiting or another round is in progress.
     pub(super) fn begin_round(&mut self) {
         let ready = self.may_begin_round();
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let rounds = &mut leader.rounds;
         if !ready || rounds.in_progress.is_some() || rounds.waiting.is_empty() {
             return;
@@ -149,7 +135,7 @@ impl Raft {
     /// when it sent the reply.
     pub(super) fn on_round_reply(&mut self, from: NodeId, number: u64) {
         self.extend_lease(from, number);
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(round) = &mut leader.rounds.in_progress else { return };
         if number >= round.number && !round.replied.contains(&from) {
             round.replied.push(from);
@@ -158,12 +144,12 @@ impl Raft {
     }
 
     fn end_round(&mut self) {
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
         let Some(round) = &leader.rounds.in_progress else { return };
         if !self.is_quorum_with_self(&round.replied) {
             return;
         }
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let round = leader.rounds.in_progress.take().expect("the round is in progress, as checked above");
         for request in round.requests {
             self.answer_read(request, round.index, None);

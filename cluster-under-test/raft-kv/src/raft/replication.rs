@@ -14,30 +14,27 @@ use std::collections::BTreeMap;
 
 use super::durability::Promise;
 use super::events::TraceEvent;
-use super::lease::Lease;
-use super::progress::{Mode, Progress};
+use super::lease::ReadLease;
+use super::progress::{FollowerProgress, ReplicationMode};
 use super::read::Rounds;
 use super::rules::LogEnd;
-use super::{AppendOutcome, Config, Entry, Index, Message, NodeId, Raft, RequestId, State};
+use super::{AppendOutcome, Config, Entry, Index, Message, NodeId, Raft, RoleState};
 
 /// The state that only a leader has, and that each new leader creates again (Figure 2, volatile state on leaders).
-#[derive(Debug)]
-pub(super) struct Leader {
-    pub(super) progress: BTreeMap<NodeId, Progress>,
+#[derive(Debug, Default)]
+pub(super) struct LeaderState {
+    pub(super) progress: BTreeMap<NodeId, FollowerProgress>,
     pub(super) rounds: Rounds,
-    pub(super) lease: Lease,
+    pub(super) lease: ReadLease,
     since_heartbeat: u32,
     since_quorum_check: u32,
 }
 
-impl Leader {
+impl LeaderState {
     pub(super) fn new(peers: impl Iterator<Item = NodeId>, last_index: Index) -> Self {
         Self {
-            progress: peers.map(|peer| (peer, Progress::new(last_index + 1))).collect(),
-            rounds: Rounds::default(),
-            lease: Lease::default(),
-            since_heartbeat: 0,
-            since_quorum_check: 0,
+            progress: peers.map(|peer| (peer, FollowerProgress::new(last_index + 1))).collect(),
+            ..Self::default()
         }
     }
 
@@ -54,22 +51,17 @@ impl Leader {
 
     /// Returns the followers that have replied since the last call of this function.
     pub(super) fn take_active(&mut self) -> Vec<NodeId> {
-        let active = |(&node, progress): (&NodeId, &mut Progress)| {
+        let active = |(&node, progress): (&NodeId, &mut FollowerProgress)| {
             std::mem::take(&mut progress.active).then_some(node)
         };
         self.progress.iter_mut().filter_map(active).collect()
-    }
-
-    /// Returns the reads that the leader has not answered yet.
-    pub(super) fn into_reads(self) -> Vec<RequestId> {
-        self.rounds.into_requests()
     }
 }
 
 /// Replication on the leader.
 impl Raft {
     pub(super) fn tick_leader(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let heartbeat_due = leader.since_heartbeat >= self.config.heartbeat_ticks;
         let check_due = leader.since_quorum_check >= self.config.election_ticks;
         if heartbeat_due {
@@ -77,7 +69,7 @@ impl Raft {
             self.begin_lease_round();
             self.broadcast_heartbeat();
         }
-        if check_due && let State::Leader(leader) = &mut self.state {
+        if check_due && let RoleState::Leader(leader) = &mut self.state {
             leader.since_quorum_check = 0;
             self.check_quorum();
         }
@@ -93,29 +85,29 @@ impl Raft {
     /// sends the current commit index, unless an earlier message contained this index.
     pub(super) fn send_updates(&mut self, to: NodeId) {
         self.send_entries(to);
-        let State::Leader(leader) = &self.state else { return };
+        let RoleState::Leader(leader) = &self.state else { return };
         let Some(progress) = leader.progress.get(&to) else { return };
-        if progress.mode() == Mode::Replicate && progress.commit_sent < self.commit {
+        if progress.mode == ReplicationMode::Replicate && progress.commit_sent < self.commit {
             self.send_append(to, Vec::new());
         }
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
         for peer in self.followers() {
-            let State::Leader(leader) = &mut self.state else { return };
+            let RoleState::Leader(leader) = &mut self.state else { return };
             let progress = leader.progress.get_mut(&peer).expect("there is a progress for every peer");
-            match progress.mode() {
+            match progress.mode {
                 // Repeat the last message, because it may have been lost.
-                Mode::Probe => {
+                ReplicationMode::Probe => {
                     progress.clear_unanswered();
                     self.send_entries(peer);
-                    let State::Leader(leader) = &self.state else { return };
+                    let RoleState::Leader(leader) = &self.state else { return };
                     if leader.progress[&peer].has_room(1) {
                         self.send_append(peer, Vec::new());
                     }
                 }
-                Mode::Replicate => self.send_append(peer, Vec::new()),
-                Mode::Snapshot(transfer) => {
+                ReplicationMode::Replicate => self.send_append(peer, Vec::new()),
+                ReplicationMode::Snapshot(transfer) => {
                     let late = progress.chunk_is_late();
                     self.send_plain_heartbeat(peer);
                     if late {
@@ -130,10 +122,10 @@ impl Raft {
     /// unacknowledged entries are not sent again.
     pub(super) fn broadcast_round(&mut self) {
         for peer in self.followers() {
-            let State::Leader(leader) = &self.state else { return };
-            match leader.progress[&peer].mode() {
-                Mode::Replicate => self.send_append(peer, Vec::new()),
-                Mode::Probe | Mode::Snapshot(_) => self.send_plain_heartbeat(peer),
+            let RoleState::Leader(leader) = &self.state else { return };
+            match leader.progress[&peer].mode {
+                ReplicationMode::Replicate => self.send_append(peer, Vec::new()),
+                ReplicationMode::Probe | ReplicationMode::Snapshot(_) => self.send_plain_heartbeat(peer),
             }
         }
     }
@@ -141,8 +133,8 @@ impl Raft {
     /// Sends a heartbeat with `prev_index` 0, which matches every log. The heartbeat carries the commit index, but the
     /// follower does not use this index, because no entries were compared.
     fn send_plain_heartbeat(&mut self, to: NodeId) {
-        let State::Leader(leader) = &self.state else { return };
-        let round = leader.rounds.latest();
+        let RoleState::Leader(leader) = &self.state else { return };
+        let round = leader.rounds.latest;
         let commit = self.commit;
         self.send(to, Message::Append { prev_index: 0, prev_term: 0, entries: Vec::new(), commit, round });
     }
@@ -151,16 +143,16 @@ impl Raft {
     /// entries are compacted.
     fn send_entries(&mut self, to: NodeId) {
         loop {
-            let State::Leader(leader) = &self.state else { return };
+            let RoleState::Leader(leader) = &self.state else { return };
             let Some(progress) = leader.progress.get(&to) else { return };
             if !progress.has_room(self.config.pipeline_max) {
                 return;
             }
-            if progress.next() <= self.log.base().index {
+            if progress.next <= self.log.base.index {
                 self.begin_snapshot(to);
                 return;
             }
-            let entries = self.log.slice(progress.next(), self.config.append_entries_max);
+            let entries = self.log.slice(progress.next, self.config.append_entries_max);
             if entries.is_empty() {
                 return;
             }
@@ -169,10 +161,10 @@ impl Raft {
     }
 
     fn send_append(&mut self, to: NodeId, entries: Vec<Entry>) {
-        let State::Leader(leader) = &mut self.state else { return };
-        let round = leader.rounds.latest();
+        let RoleState::Leader(leader) = &mut self.state else { return };
+        let round = leader.rounds.latest;
         let progress = leader.progress.get_mut(&to).expect("there is a progress for every peer");
-        let prev_index = progress.next() - 1;
+        let prev_index = progress.next - 1;
         let Some(prev_term) = self.log.term(prev_index) else {
             // The follower needs compacted entries, so send a snapshot instead of this heartbeat.
             self.begin_snapshot(to);
@@ -187,7 +179,7 @@ impl Raft {
 
     pub(super) fn on_append_reply(&mut self, from: NodeId, outcome: AppendOutcome, round: u64) {
         let last_index = self.log.last_index();
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         // A node that was removed from the cluster may still reply.
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.active = true;
@@ -195,7 +187,7 @@ impl Raft {
         match outcome {
             // Limit the index to the end of the leader's log. With a planted bug, a follower may report a higher index.
             AppendOutcome::Matched { index } => {
-                let is_first = progress.matched() == 0;
+                let is_first = progress.matched == 0;
                 if progress.match_to(index.min(last_index)) && is_first {
                     self.trace(TraceEvent::Matched { term: self.term, follower: from });
                 }
@@ -238,14 +230,14 @@ impl Raft {
             // Ignore this message, because no leader sends entries with gaps between their indexes.
             return;
         }
-        if self.disk.durable() < self.log.base().index {
+        if self.disk.durable < self.log.base.index {
             // Do not append entries until the snapshot that replaced the log is durable. The leader sends the entries
             // again later.
             return;
         }
         let is_heartbeat = entries.is_empty();
         let checked = prev.index + entries.len() as u64;
-        let base = self.log.base();
+        let base = self.log.base;
         if prev.index < base.index {
             // Compare only the entries after the compacted entries. The compacted entries are committed, so the log of
             // every later leader contains them (leader completeness, §5.4.3).
@@ -293,13 +285,13 @@ impl Raft {
 
     fn reply_matched(&mut self, to: NodeId, checked: Index, is_heartbeat: bool, round: u64) {
         let index = (self.rules.match_index)(checked, self.log.last_index());
-        let durable = self.disk.durable();
+        let durable = self.disk.durable;
         // The reply to a heartbeat acknowledges only durable entries, so the follower need not wait until other entries
         // are durable. But the reply to a heartbeat carries the current term, so this term must be durable.
         let (index, seq) = if is_heartbeat && self.rules.syncs_before_ack {
-            (index.min(durable), self.disk.hard_state_seq())
+            (index.min(durable), self.disk.hard_state_seq)
         } else if index <= durable {
-            (index, self.disk.hard_state_seq())
+            (index, self.disk.hard_state_seq)
         } else {
             (index, self.disk.latest_seq())
         };

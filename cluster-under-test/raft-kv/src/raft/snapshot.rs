@@ -12,9 +12,9 @@
 use super::durability::Promise;
 use super::events::{MemberIds, SnapshotOrigin, TraceEvent};
 use super::membership::Configurations;
-use super::progress::{Mode, Progress};
+use super::progress::{FollowerProgress, ReplicationMode};
 use super::rules::LogEnd;
-use super::{EncodedState, Index, Members, Message, NodeId, Output, Raft, Snapshot, State};
+use super::{EncodedState, Index, Members, Message, NodeId, Output, Raft, RoleState, Snapshot};
 
 /// The maximum number of entries by which a follower can delay the next snapshot of its leader.
 const DELAYED_ENTRIES_MAX: u64 = 100_000;
@@ -31,7 +31,7 @@ pub(super) struct Chunk {
 
 /// A snapshot that is partly received.
 #[derive(Debug)]
-pub(super) struct Incoming {
+pub(super) struct PartialSnapshot {
     end: LogEnd,
     data: Vec<u8>,
 }
@@ -59,10 +59,10 @@ impl Raft {
     /// Whether the next snapshot should wait, because a follower still receives the last one or the entries after it. Each
     /// new snapshot restarts the transfer, so on a slow link the follower would otherwise never catch up.
     pub fn delays_snapshot(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        let catches_up = |progress: &Progress| {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        let catches_up = |progress: &FollowerProgress| {
             progress.snapshot_sent == Some(self.snapshot_index())
-                && progress.matched() + self.config.entries_kept < self.applied
+                && progress.matched + self.config.entries_kept < self.applied
                 && progress
                     .last_reply_at
                     .is_some_and(|at| self.now - at <= u64::from(self.config.election_ticks))
@@ -107,8 +107,8 @@ impl Raft {
             return;
         }
         let index = self.snapshot_index();
-        self.invariant(index >= self.log.base().index, "what is compacted is in a snapshot");
-        let State::Leader(leader) = &mut self.state else { return };
+        self.invariant(index >= self.log.base.index, "what is compacted is in a snapshot");
+        let RoleState::Leader(leader) = &mut self.state else { return };
         leader.progress.get_mut(&to).expect("there is a progress for every peer").begin_snapshot(index);
         self.trace(TraceEvent::SnapshotSent { index, to });
         self.send_chunk(to, 0);
@@ -116,9 +116,9 @@ impl Raft {
 
     pub(super) fn send_chunk(&mut self, to: NodeId, offset: u64) {
         let Some(snapshot) = &self.snapshot else { return };
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let progress = leader.progress.get_mut(&to).expect("there is a progress for every peer");
-        let Mode::Snapshot(transfer) = progress.mode() else { return };
+        let ReplicationMode::Snapshot(transfer) = progress.mode else { return };
         let mut offset = offset.min(snapshot.data.len() as u64);
         if transfer.index != snapshot.index {
             progress.begin_snapshot(snapshot.index);
@@ -134,7 +134,7 @@ impl Raft {
             offset,
             data: snapshot.data[begin..end].to_vec(),
             done: end == snapshot.data.len(),
-            round: leader.rounds.latest(),
+            round: leader.rounds.latest,
         };
         self.send(to, message);
     }
@@ -148,7 +148,7 @@ impl Raft {
         round: u64,
     ) {
         let last_index = self.log.last_index();
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.active = true;
         progress.last_reply_at = Some(self.now);
@@ -156,7 +156,7 @@ impl Raft {
             progress.installed(index.min(last_index));
             self.advance_commit();
             self.send_updates(from);
-        } else if let Mode::Snapshot(transfer) = progress.mode()
+        } else if let ReplicationMode::Snapshot(transfer) = progress.mode
             && transfer.index == index
             // A duplicated reply must not start a second stream of chunks.
             && transfer.offset != next_offset
@@ -182,7 +182,7 @@ impl Raft {
         }
         let incoming = match self.incoming.take() {
             Some(incoming) if incoming.end == end => incoming,
-            Some(_) | None => Incoming { end, data: Vec::new() },
+            Some(_) | None => PartialSnapshot { end, data: Vec::new() },
         };
         let is_next = chunk.offset == incoming.data.len() as u64;
         if is_next {
@@ -233,8 +233,8 @@ impl Raft {
     }
 
     fn reply_installed(&mut self, to: NodeId, index: Index, round: u64) {
-        let durable = self.disk.durable() >= index;
-        let seq = if durable { self.disk.hard_state_seq() } else { self.disk.latest_seq() };
+        let durable = self.disk.durable >= index;
+        let seq = if durable { self.disk.hard_state_seq } else { self.disk.latest_seq() };
         let reply = Message::SnapshotReply { index, next_offset: 0, installed: true, round };
         self.promise(seq, Promise::Send(self.envelope(to, reply)));
     }

@@ -10,8 +10,7 @@
 //! no new lease in this term, because `TimeoutNow` may arrive late.
 
 use super::events::{TraceEvent, TransferPhase};
-use super::progress::Progress;
-use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, State, Term};
+use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState, Term};
 
 /// A transfer that is in progress and whose client still waits for the reply.
 #[derive(Debug)]
@@ -28,7 +27,7 @@ impl Raft {
     /// Handles a client's request to transfer the leadership to `to`. Rejects the request if this node is not the
     /// leader.
     pub(super) fn on_client_transfer(&mut self, request: RequestId, to: NodeId) {
-        let State::Leader(leader) = &mut self.state else {
+        let RoleState::Leader(leader) = &mut self.state else {
             self.reject(request, RejectReason::NotLeader);
             return;
         };
@@ -61,8 +60,8 @@ impl Raft {
 
     /// Sends `TimeoutNow` to the target of the transfer if the target has the leader's complete log.
     pub(super) fn advance_transfer(&mut self) {
-        let (Some(transfer), State::Leader(leader)) = (&mut self.transfer, &self.state) else { return };
-        let matched = leader.progress.get(&transfer.to).map_or(0, Progress::matched);
+        let (Some(transfer), RoleState::Leader(leader)) = (&mut self.transfer, &self.state) else { return };
+        let matched = leader.progress.get(&transfer.to).map_or(0, |progress| progress.matched);
         let caught_up = matched == self.log.last_index() || !self.rules.transfer_waits_for_catch_up;
         if transfer.sent || !caught_up {
             return;
@@ -75,9 +74,9 @@ impl Raft {
 
     /// Campaigns at once, because the leader has requested the campaign.
     pub(super) fn on_timeout_now(&mut self, from: NodeId) {
-        let follows = matches!(self.state, State::Follower) && self.leader == Some(from);
+        let follows = matches!(self.state, RoleState::Follower) && self.leader == Some(from);
         if follows && self.may_campaign() {
-            self.campaign_by_transfer();
+            self.campaign(true);
         }
     }
 

@@ -1,6 +1,5 @@
 //! Access to the files of a data directory, with errors that name the action and the file.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -86,16 +85,4 @@ impl File {
 
 fn failed(action: &'static str, dir: &dyn Directory, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { action, path: dir.path().join(name), source }
-}
-
-impl fmt::Debug for Files {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.dir.path().fmt(f)
-    }
-}
-
-impl fmt::Debug for File {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.name.fmt(f)
-    }
 }

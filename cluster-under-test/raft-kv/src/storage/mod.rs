@@ -63,8 +63,8 @@ mod writer;
 use std::collections::VecDeque;
 
 use self::files::File;
-use self::record::Change;
-use self::recovery::Segment;
+use self::record::StoredChange;
+use self::recovery::WalSegment;
 use crate::failpoint::{self, Failpoints};
 use crate::raft::{HardState, Index, Recovered, Term, Write};
 
@@ -86,12 +86,11 @@ const ZEROS_BYTES: u64 = 256 << 10;
 const BLOCK: [u8; 4096] = [0; 4096];
 
 /// An open data directory.
-#[derive(Debug)]
 pub struct Storage {
     files: Files,
     segment_bytes: u64,
     /// The segments in order. `file` is the last segment.
-    segments: VecDeque<Segment>,
+    segments: VecDeque<WalSegment>,
     file: File,
     /// The offset after the last record in `file`. Everything before this offset is synced.
     synced_bytes: u64,
@@ -103,7 +102,6 @@ pub struct Storage {
 }
 
 /// The result of [`Storage::open`].
-#[derive(Debug)]
 pub struct Opened {
     /// The storage for further writes.
     pub storage: Storage,
@@ -144,8 +142,8 @@ impl Storage {
                 // The process that created the directory may have crashed before it synced the name.
                 files.sync_parent()?;
                 let sequence = segments.pop_back().map_or(1, |torn| torn.sequence);
-                segments.push_back(Segment { sequence, max_index: 0 });
-                let carry = Change::Carry { hard_state, snapshot, last_index: plan.logged_index };
+                segments.push_back(WalSegment { sequence, max_index: 0 });
+                let carry = StoredChange::Carry { hard_state, snapshot, last_index: plan.logged_index };
                 segment::create(&files, sequence, carry)?
             }
         };
@@ -195,7 +193,7 @@ impl Storage {
             if let Some(HardState { term, vote: Some(_) }) = write.hard_state
                 && !self.files.rules.writes_term_and_vote_together
             {
-                let only_term = Change::HardState(HardState { term, ..self.hard_state });
+                let only_term = StoredChange::HardState(HardState { term, ..self.hard_state });
                 record::encode(self.synced_bytes, &[only_term], &mut batch);
                 self.append(&mut batch)?;
             }
@@ -263,35 +261,39 @@ impl Storage {
         let carry = self.carry();
         (self.file, self.synced_bytes) = segment::create(&self.files, sequence, carry)?;
         self.file_bytes = self.synced_bytes;
-        self.segments.push_back(Segment { sequence, max_index: 0 });
+        self.segments.push_back(WalSegment { sequence, max_index: 0 });
         Ok(())
     }
 
-    fn carry(&self) -> Change {
-        Change::Carry { hard_state: self.hard_state, snapshot: self.snapshot, last_index: self.last_index }
+    fn carry(&self) -> StoredChange {
+        StoredChange::Carry {
+            hard_state: self.hard_state,
+            snapshot: self.snapshot,
+            last_index: self.last_index,
+        }
     }
 
     /// Updates the state in memory with a change from a record.
-    fn note(&mut self, change: &Change) {
+    fn note(&mut self, change: &StoredChange) {
         match change {
-            Change::Carry { .. } => {
+            StoredChange::Carry { .. } => {
                 unreachable!("a write never contains the state at the start of a segment")
             }
-            Change::Snapshot { index, term } => self.snapshot = Some((*index, *term)),
-            Change::Reset { index } => {
+            StoredChange::Snapshot { index, term } => self.snapshot = Some((*index, *term)),
+            StoredChange::Reset { index } => {
                 self.last_index = *index;
                 for segment in &mut self.segments {
                     segment.max_index = 0;
                 }
             }
-            Change::Truncate { from } => self.last_index = from.saturating_sub(1),
-            Change::Entries(entries) => {
+            StoredChange::Truncate { from } => self.last_index = from.saturating_sub(1),
+            StoredChange::Entries(entries) => {
                 let last = entries.last().expect("a record has no empty list of entries").index;
                 self.last_index = last;
                 let segment = self.segments.back_mut().expect("there is always a last segment");
                 segment.max_index = segment.max_index.max(last);
             }
-            Change::HardState(hard_state) => self.hard_state = *hard_state,
+            StoredChange::HardState(hard_state) => self.hard_state = *hard_state,
         }
     }
 
@@ -316,8 +318,11 @@ impl Storage {
     /// can follow the snapshot.
     fn note_empty_log(&mut self) -> Result<(), StorageError> {
         let Some((index, term)) = self.snapshot else { return Ok(()) };
-        let changes =
-            [Change::Snapshot { index, term }, Change::Reset { index }, Change::HardState(self.hard_state)];
+        let changes = [
+            StoredChange::Snapshot { index, term },
+            StoredChange::Reset { index },
+            StoredChange::HardState(self.hard_state),
+        ];
         let mut batch = Vec::new();
         record::encode(self.synced_bytes, &changes, &mut batch);
         for change in &changes {

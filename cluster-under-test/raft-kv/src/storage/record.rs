@@ -14,7 +14,7 @@ const BATCH_START_BYTES: usize = 8;
 
 /// One change of the durable state. The changes of a record are applied in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Change {
+pub(super) enum StoredChange {
     /// The state at the start of a segment. The first record of each segment contains this state, so that older
     /// segments can be deleted.
     Carry { hard_state: HardState, snapshot: Option<(Index, Term)>, last_index: Index },
@@ -31,29 +31,29 @@ pub(super) enum Change {
 }
 
 /// Converts a write to changes. If the write contains a snapshot, the snapshot must already be durable.
-pub(super) fn changes(write: Write) -> Vec<Change> {
+pub(super) fn changes(write: Write) -> Vec<StoredChange> {
     let mut changes = Vec::new();
     if let Some(snapshot) = &write.snapshot {
-        changes.push(Change::Snapshot { index: snapshot.index, term: snapshot.term });
+        changes.push(StoredChange::Snapshot { index: snapshot.index, term: snapshot.term });
         if write.reset_log {
-            changes.push(Change::Reset { index: snapshot.index });
+            changes.push(StoredChange::Reset { index: snapshot.index });
         }
     }
     if let Some(from) = write.truncate_from {
-        changes.push(Change::Truncate { from });
+        changes.push(StoredChange::Truncate { from });
     }
     if !write.entries.is_empty() {
-        changes.push(Change::Entries(write.entries));
+        changes.push(StoredChange::Entries(write.entries));
     }
     if let Some(hard_state) = write.hard_state {
-        changes.push(Change::HardState(hard_state));
+        changes.push(StoredChange::HardState(hard_state));
     }
     changes
 }
 
 /// Appends a record to `buffer`. Everything before the offset `batch_start` in the segment was synced before this
 /// record was written.
-pub(super) fn encode(batch_start: u64, changes: &[Change], buffer: &mut Vec<u8>) {
+pub(super) fn encode(batch_start: u64, changes: &[StoredChange], buffer: &mut Vec<u8>) {
     let frame = buffer.len();
     buffer.extend_from_slice(&[0; FRAME_BYTES]);
     buffer.extend_from_slice(&batch_start.to_le_bytes());
@@ -67,22 +67,22 @@ pub(super) fn encode(batch_start: u64, changes: &[Change], buffer: &mut Vec<u8>)
 
 /// A record that was read from disk.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct DecodedRecord {
     /// The offset at which the batch of this record starts.
     pub(super) batch_start: u64,
     /// The changes in the record.
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<StoredChange>,
     /// The offset after the record.
     pub(super) end: usize,
 }
 
 /// Reads the record at `offset`. The error describes the damage.
-pub(super) fn decode(bytes: &[u8], offset: usize) -> Result<Found, String> {
+pub(super) fn decode(bytes: &[u8], offset: usize) -> Result<DecodedRecord, String> {
     let (payload, end) = frame(bytes, offset)?;
     let (batch_start, changes) =
         payload.split_first_chunk::<BATCH_START_BYTES>().expect("frame() checked the length");
     let changes = postcard::from_bytes(changes).map_err(|error| format!("unreadable record: {error}"))?;
-    Ok(Found { batch_start: u64::from_le_bytes(*batch_start), changes, end })
+    Ok(DecodedRecord { batch_start: u64::from_le_bytes(*batch_start), changes, end })
 }
 
 /// Whether a record after `bad` proves that the byte at `bad` was durable.
@@ -136,8 +136,8 @@ pub(super) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
 mod tests {
     use super::*;
 
-    fn vote(term: Term) -> Vec<Change> {
-        vec![Change::HardState(HardState { term, vote: Some(1) })]
+    fn vote(term: Term) -> Vec<StoredChange> {
+        vec![StoredChange::HardState(HardState { term, vote: Some(1) })]
     }
 
     #[test]

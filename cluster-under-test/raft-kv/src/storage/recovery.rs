@@ -1,19 +1,19 @@
 //! Recovery: applies the write-ahead log to the latest snapshot and returns the [`Recovered`] state.
 //!
-//! This module does not change the disk. The [`Plan`] lists the superfluous files (older snapshots, temporary files,
+//! This module does not change the disk. The [`RecoveryPlan`] lists the superfluous files (older snapshots, temporary files,
 //! segments before a gap) and an incomplete record at the end of the log. The caller must remove everything that the
 //! plan lists.
 
 use super::error::StorageError;
 use super::files::Files;
-use super::record::Change;
-use super::segment::{self, Position};
+use super::record::StoredChange;
+use super::segment::{self, SegmentPosition};
 use super::snapshot;
 use crate::raft::{Entry, HardState, Index, Recovered, Snapshot, Term};
 
 /// A segment that is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Segment {
+pub(super) struct WalSegment {
     pub(super) sequence: u64,
     /// The highest index of an entry in the segment. When a snapshot includes this index, the segment is no longer
     /// needed.
@@ -22,12 +22,12 @@ pub(super) struct Segment {
 
 /// The recovered state and the changes that the caller must make on disk.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct RecoveryPlan {
     pub(super) recovered: Recovered,
     /// The last index of the log in the segments, which can be lower than the last index of the snapshot.
     pub(super) logged_index: Index,
     /// The segments in order. The node appends new records to the last segment.
-    pub(super) segments: Vec<Segment>,
+    pub(super) segments: Vec<WalSegment>,
     /// The length of the valid part of the last segment, or `None` if the segment must be created (again).
     pub(super) good_bytes: Option<u64>,
     /// The offset of the last batch in the last segment. Everything before the last batch was synced.
@@ -38,7 +38,7 @@ pub(super) struct Plan {
 }
 
 /// Reads a data directory.
-pub(super) fn read(files: &Files) -> Result<Plan, StorageError> {
+pub(super) fn read(files: &Files) -> Result<RecoveryPlan, StorageError> {
     let mut sequences = Vec::new();
     let mut snapshots = Vec::new();
     let mut superfluous = Vec::new();
@@ -70,20 +70,21 @@ pub(super) fn read(files: &Files) -> Result<Plan, StorageError> {
         return Err(missing(format!("there is a snapshot of index {index} and no segment with the vote")));
     }
 
-    let mut replay = Replay::default();
+    let mut replay = Replay { first_index: 1, ..Replay::default() };
     let mut segments = Vec::new();
     let mut good_bytes = None;
     let mut torn_bytes = 0;
     let mut last_batch = 0;
     for (i, &sequence) in sequences.iter().enumerate() {
-        let position = if i + 1 == sequences.len() { Position::Last } else { Position::Earlier };
+        let position =
+            if i + 1 == sequences.len() { SegmentPosition::Last } else { SegmentPosition::Earlier };
         let scan = segment::scan(files, sequence, position)?;
         last_batch = scan.records.last().map_or(0, |record| record.batch_start);
         let mut max_index = 0;
         let mut offset = segment::HEADER_BYTES;
         for record in scan.records {
             for change in record.changes {
-                if let Change::Entries(entries) = &change {
+                if let StoredChange::Entries(entries) = &change {
                     max_index = max_index.max(entries.last().map_or(0, |entry| entry.index));
                 }
                 replay.apply(change).map_err(|what| StorageError::Damaged {
@@ -94,9 +95,9 @@ pub(super) fn read(files: &Files) -> Result<Plan, StorageError> {
             }
             offset = record.end;
         }
-        segments.push(Segment { sequence, max_index });
+        segments.push(WalSegment { sequence, max_index });
         // Only a planted bug lets the log end in an earlier segment.
-        if position == Position::Last || scan.torn_bytes > 0 {
+        if position == SegmentPosition::Last || scan.torn_bytes > 0 {
             torn_bytes = scan.torn_bytes as u64;
             // Create the last segment again if its first record is incomplete. The first record must contain the state
             // at the start of the segment, because the older segments with this state will be deleted later.
@@ -113,11 +114,11 @@ pub(super) fn read(files: &Files) -> Result<Plan, StorageError> {
     }
     let logged_index = replay.last_index();
     let recovered = replay.finish(latest).map_err(missing)?;
-    Ok(Plan { recovered, logged_index, segments, good_bytes, last_batch, torn_bytes, superfluous })
+    Ok(RecoveryPlan { recovered, logged_index, segments, good_bytes, last_batch, torn_bytes, superfluous })
 }
 
 /// The state that results from all log records that were read so far.
-#[derive(Debug)]
+#[derive(Default)]
 struct Replay {
     started: bool,
     hard_state: HardState,
@@ -127,47 +128,35 @@ struct Replay {
     entries: Vec<Entry>,
 }
 
-impl Default for Replay {
-    fn default() -> Self {
-        Self {
-            started: false,
-            hard_state: HardState::default(),
-            snapshot: None,
-            first_index: 1,
-            entries: Vec::new(),
-        }
-    }
-}
-
 impl Replay {
     fn last_index(&self) -> Index {
         self.first_index + self.entries.len() as u64 - 1
     }
 
-    fn apply(&mut self, change: Change) -> Result<(), String> {
+    fn apply(&mut self, change: StoredChange) -> Result<(), String> {
         match change {
             // The first record of the oldest remaining segment replaces the deleted segments. The first records of
             // later segments contain nothing new.
-            Change::Carry { hard_state, snapshot, last_index } if !self.started => {
+            StoredChange::Carry { hard_state, snapshot, last_index } if !self.started => {
                 self.hard_state = hard_state;
                 self.snapshot = snapshot;
                 self.first_index = last_index + 1;
             }
-            Change::Carry { last_index, .. } if last_index != self.last_index() => {
+            StoredChange::Carry { last_index, .. } if last_index != self.last_index() => {
                 return Err(format!("the log ends at {}, not at {last_index} as noted", self.last_index()));
             }
-            Change::Carry { .. } => {}
-            Change::Snapshot { index, term } => self.snapshot = Some((index, term)),
-            Change::Reset { index } => {
+            StoredChange::Carry { .. } => {}
+            StoredChange::Snapshot { index, term } => self.snapshot = Some((index, term)),
+            StoredChange::Reset { index } => {
                 self.first_index = index + 1;
                 self.entries.clear();
             }
-            Change::Truncate { from } => {
+            StoredChange::Truncate { from } => {
                 self.entries
                     .truncate(usize::try_from(from.saturating_sub(self.first_index)).unwrap_or(usize::MAX));
                 self.first_index = self.first_index.min(from);
             }
-            Change::Entries(entries) => {
+            StoredChange::Entries(entries) => {
                 for entry in entries {
                     if entry.index != self.last_index() + 1 {
                         return Err(format!("entry {} follows entry {}", entry.index, self.last_index()));
@@ -175,7 +164,7 @@ impl Replay {
                     self.entries.push(entry);
                 }
             }
-            Change::HardState(hard_state) => self.hard_state = hard_state,
+            StoredChange::HardState(hard_state) => self.hard_state = hard_state,
         }
         self.started = true;
         Ok(())

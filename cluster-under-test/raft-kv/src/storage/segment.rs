@@ -4,7 +4,7 @@
 use super::FORMAT;
 use super::error::StorageError;
 use super::files::{File, Files};
-use super::record::{self, Change, Found, u32_at, u64_at};
+use super::record::{self, DecodedRecord, StoredChange, u32_at, u64_at};
 
 /// The first bytes of a segment.
 const MAGIC: &[u8; 8] = b"RAFTKVWL";
@@ -22,7 +22,7 @@ pub(super) fn sequence(file_name: &str) -> Option<u64> {
 }
 
 /// Creates a segment with its first record and syncs it. Returns the file and its length.
-pub(super) fn create(files: &Files, sequence: u64, carry: Change) -> Result<(File, u64), StorageError> {
+pub(super) fn create(files: &Files, sequence: u64, carry: StoredChange) -> Result<(File, u64), StorageError> {
     let mut bytes = header(sequence);
     record::encode(0, &[carry], &mut bytes);
     let file = files.create(name(sequence))?;
@@ -44,7 +44,7 @@ fn header(sequence: u64) -> Vec<u8> {
 
 /// The position of a segment, which determines whether a bad record may be an incomplete write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Position {
+pub(super) enum SegmentPosition {
     /// Later segments exist, so this segment was synced completely, and has no zeros after its records.
     Earlier,
     /// This is the current segment.
@@ -55,7 +55,7 @@ pub(super) enum Position {
 #[derive(Debug)]
 pub(super) struct Scan {
     /// The records of the segment, in order.
-    pub(super) records: Vec<Found>,
+    pub(super) records: Vec<DecodedRecord>,
     /// The length of the valid part in bytes, or 0 if even the header is invalid.
     pub(super) good_bytes: usize,
     /// The number of bytes after the valid part that belong to an incomplete write.
@@ -63,7 +63,7 @@ pub(super) struct Scan {
 }
 
 /// Reads a segment. Returns an error if the segment is damaged, but not if only its last write is incomplete.
-pub(super) fn scan(files: &Files, sequence: u64, position: Position) -> Result<Scan, StorageError> {
+pub(super) fn scan(files: &Files, sequence: u64, position: SegmentPosition) -> Result<Scan, StorageError> {
     let bytes = files.read(&name(sequence))?;
     let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     let mut records = Vec::new();
@@ -73,7 +73,7 @@ pub(super) fn scan(files: &Files, sequence: u64, position: Position) -> Result<S
         Ok(()) => {
             good = HEADER_BYTES;
             loop {
-                if good == bytes.len() || (position == Position::Last && good >= written) {
+                if good == bytes.len() || (position == SegmentPosition::Last && good >= written) {
                     break None;
                 }
                 match record::decode(&bytes, good) {
@@ -87,7 +87,7 @@ pub(super) fn scan(files: &Files, sequence: u64, position: Position) -> Result<S
         }
     };
     let Some(what) = damage else { return Ok(Scan { records, good_bytes: good, torn_bytes: 0 }) };
-    let was_synced = position == Position::Earlier || record::damage_is_proven(&bytes, good);
+    let was_synced = position == SegmentPosition::Earlier || record::damage_is_proven(&bytes, good);
     if was_synced && files.rules.refuses_damaged_log {
         return Err(StorageError::Damaged { path: files.path(&name(sequence)), offset: good as u64, what });
     }

@@ -155,7 +155,7 @@ fn a_flipped_bit_in_what_was_synced_is_refused() {
         let mut bytes = whole.clone();
         bytes[position] ^= 0x10;
         std::fs::write(dir.log(), &bytes).unwrap();
-        let error = dir.open().expect_err("damage is not an incomplete record");
+        let error = dir.open().map(drop).expect_err("damage is not an incomplete record");
         let StorageError::Damaged { path, offset, .. } = &error else { panic!("{position}: {error}") };
         assert_eq!(path, &dir.log());
         if position >= begin {
@@ -178,7 +178,7 @@ fn a_bad_record_in_an_earlier_segment_is_refused_even_at_its_end() {
     let mut bytes = std::fs::read(first).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(first, &bytes).unwrap();
-    let error = dir.open().expect_err("the first segment was synced");
+    let error = dir.open().map(drop).expect_err("the first segment was synced");
     assert!(matches!(&error, StorageError::Damaged { path, .. } if path == first), "{error}");
 }
 
@@ -275,7 +275,7 @@ fn a_missing_segment_is_refused() {
     for file in &files[1..files.len() - 1] {
         let bytes = std::fs::read(file).unwrap();
         std::fs::remove_file(file).unwrap();
-        let error = dir.open().expect_err("entries are missing");
+        let error = dir.open().map(drop).expect_err("entries are missing");
         assert!(matches!(&error, StorageError::Missing { .. }), "{error}");
         std::fs::write(file, bytes).unwrap();
     }
@@ -360,11 +360,11 @@ fn a_damaged_or_lost_snapshot_is_refused() {
         let mut bytes = whole.clone();
         bytes[position] ^= 0x40;
         std::fs::write(&file, bytes).unwrap();
-        let error = dir.open().expect_err("the checksum covers everything");
+        let error = dir.open().map(drop).expect_err("the checksum covers everything");
         assert!(matches!(error, StorageError::Damaged { .. } | StorageError::Version { .. }), "{error}");
     }
     std::fs::remove_file(&file).unwrap();
-    let error = dir.open().expect_err("the log notes a snapshot");
+    let error = dir.open().map(drop).expect_err("the log notes a snapshot");
     assert!(matches!(error, StorageError::Missing { .. }), "{error}");
 }
 
@@ -401,7 +401,7 @@ fn an_incomplete_new_segment_is_created_again_with_the_vote() {
 fn two_nodes_cannot_share_a_directory() {
     let dir = Dir::new("lock");
     let opened = dir.open().unwrap();
-    let error = dir.open().expect_err("the first one still runs");
+    let error = dir.open().map(drop).expect_err("the first one still runs");
     assert!(matches!(error, StorageError::Locked { .. }), "{error}");
     drop(opened);
     drop(dir.open().unwrap());

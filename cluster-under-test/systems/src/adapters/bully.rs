@@ -42,26 +42,20 @@ impl System for Bully {
     }
 
     fn check(&self, _nodes: u16, _program: Option<&Program>, settings: &Settings) -> Result<()> {
-        let refuse = |option: &str, reason: &str| Err(Error::usage(format!("{option}: {reason}")));
-        if settings.has_pre_vote() {
-            return refuse("--pre-vote on", "the Bully algorithm has no votes");
-        }
-        if settings.has_check_quorum() {
-            return refuse("--check-quorum on", "the Bully algorithm has no quorum");
-        }
-        if settings.reads == Reads::Lease {
-            return refuse(
-                "--reads lease",
-                "the Bully algorithm has no leases; each leader assumes that it is the only one",
-            );
-        }
-        if settings.bug.is_some() {
-            return refuse("--bug", "Bully nodes have no planted bugs; only raft-kv has them");
-        }
-        if settings.unsafe_no_fsync {
-            return refuse("--unsafe-no-fsync", "Bully nodes do not write to disk");
-        }
-        Ok(())
+        let refusals = [
+            (settings.has_pre_vote(), "--pre-vote on: the Bully algorithm has no votes"),
+            (settings.has_check_quorum(), "--check-quorum on: the Bully algorithm has no quorum"),
+            (
+                settings.reads == Reads::Lease,
+                "--reads lease: the Bully algorithm has no leases; each leader assumes that it is the only one",
+            ),
+            (settings.bug.is_some(), "--bug: Bully nodes have no planted bugs; only raft-kv has them"),
+            (settings.unsafe_no_fsync, "--unsafe-no-fsync: Bully nodes do not write to disk"),
+        ];
+        refusals
+            .iter()
+            .find(|(applies, _)| *applies)
+            .map_or(Ok(()), |(_, message)| Err(Error::usage(message)))
     }
 
     fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {

@@ -16,9 +16,9 @@ use checkers::trace::LogIndex;
 
 use super::{SYSTEMS, ZooKeeper};
 use crate::description::http_kv::{self, HttpKv, HttpKvRequests};
-use crate::description::leader::{Leader, Patterns};
+use crate::description::leader::{LeaderTable, Patterns};
 use crate::description::lines::{LinesClient, LinesOptions, Start};
-use crate::description::values::Values;
+use crate::description::values::Placeholders;
 use crate::description::{Description, DescriptionFile, Protocol, bundled, fill};
 use crate::error::{Error, Result};
 use crate::node::program::Program;
@@ -32,17 +32,11 @@ use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Observe, Sys
 /// The adapter for a system that a description file defines.
 pub(super) struct Described {
     file: &'static DescriptionFile,
+    description: &'static Description,
     leader: Option<Patterns>,
-    client: ClientProtocol,
-}
-
-/// The protocol of the clients, with options that have already been checked.
-enum ClientProtocol {
-    EtcdV3 { port: u16 },
-    ZooKeeper { port: u16 },
-    HttpKv(Box<HttpKvRequests>),
-    Redis(&'static RedisOptions),
-    Lines(&'static LinesOptions),
+    client: &'static Protocol,
+    /// The compiled options, if the protocol is `http-kv`.
+    requests: Option<HttpKvRequests>,
 }
 
 /// Returns the system of a description that has already been read.
@@ -61,37 +55,32 @@ pub(super) fn of(file: &DescriptionFile) -> Result<&'static dyn System> {
     if SYSTEMS.iter().any(|system| system.name() == name) {
         return Err(invalid(format!("name: `{name}` is the name of a built-in system; choose another name")));
     }
-    let client = match &file.description.client {
-        Protocol::EtcdV3 { port } => ClientProtocol::EtcdV3 { port: *port },
-        Protocol::ZooKeeper { port } => ClientProtocol::ZooKeeper { port: *port },
-        Protocol::HttpKv(options) => ClientProtocol::HttpKv(Box::new(options.compile().map_err(invalid)?)),
-        Protocol::Redis(options) => ClientProtocol::Redis(options),
-        Protocol::Lines(options) => ClientProtocol::Lines(options),
-    };
-    let leader = file.description.leader.as_ref().map(Leader::compile).transpose().map_err(invalid)?;
-    Ok(Box::leak(Box::new(Described { file, leader, client })))
+    let client = &file.description.client;
+    let requests = if let Protocol::HttpKv(options) = client { options.compile().ok() } else { None };
+    let leader = file.description.leader.as_ref().map(LeaderTable::compile).transpose().map_err(invalid)?;
+    Ok(Box::leak(Box::new(Described { file, description: &file.description, leader, client, requests })))
 }
 
 impl Described {
-    fn description(&self) -> &'static Description {
-        &self.file.description
+    fn requests(&self) -> &HttpKvRequests {
+        self.requests.as_ref().expect("the options of http-kv were checked")
     }
 
     fn trace_coverage(&self) -> TraceCoverage {
         match &self.leader {
-            _ if self.description().uses_placeholder("trace") => TraceCoverage::Everything,
+            _ if self.description.uses_placeholder("trace") => TraceCoverage::Everything,
             Some(leader) => leader.trace_coverage(),
             None => TraceCoverage::Nothing,
         }
     }
 
     fn client_endpoint(&self) -> Option<ClientEndpoint> {
-        match &self.client {
-            ClientProtocol::EtcdV3 { port } => Some(ClientEndpoint::Http(*port)),
-            ClientProtocol::ZooKeeper { port } => Some(ClientEndpoint::Tcp(*port)),
-            ClientProtocol::HttpKv(requests) => Some(ClientEndpoint::Http(requests.port())),
-            ClientProtocol::Redis(options) => Some(ClientEndpoint::Tcp(options.port)),
-            ClientProtocol::Lines(options) => options.port.map(ClientEndpoint::Tcp),
+        match self.client {
+            Protocol::EtcdV3 { port } => Some(ClientEndpoint::Http(*port)),
+            Protocol::ZooKeeper { port } => Some(ClientEndpoint::Tcp(*port)),
+            Protocol::HttpKv(options) => Some(ClientEndpoint::Http(options.port)),
+            Protocol::Redis(options) => Some(ClientEndpoint::Tcp(options.port)),
+            Protocol::Lines(options) => options.port.map(ClientEndpoint::Tcp),
         }
     }
 
@@ -101,7 +90,7 @@ impl Described {
 
     /// Rejects a command-line option if the description file does not pass the value of this option to the nodes.
     fn check_settings(&self, requested: &Settings) -> Result<()> {
-        let defaults = self.description().default_settings();
+        let defaults = self.description.default_settings();
         let settings = [
             ("heartbeat_ms", requested.heartbeat_ms == defaults.heartbeat_ms),
             ("election_ms", requested.election_ms == defaults.election_ms),
@@ -111,7 +100,7 @@ impl Described {
         ];
         let ignored = settings
             .into_iter()
-            .find(|(name, is_default)| !is_default && !self.description().uses_placeholder(name));
+            .find(|(name, is_default)| !is_default && !self.description.uses_placeholder(name));
         let Some((name, _)) = ignored else { return Ok(()) };
         let (option, file) = (name.replace('_', "-"), self.file.path.display());
         Err(Error::usage(format!("--{option}: {file} does not pass this setting to the nodes")).help(
@@ -125,21 +114,21 @@ impl Described {
 
 impl System for Described {
     fn name(&self) -> &'static str {
-        &self.description().name
+        &self.description.name
     }
 
     fn facts(&self) -> Facts {
-        let node = &self.description().node;
-        let uses_etcd_api = matches!(self.client, ClientProtocol::EtcdV3 { .. });
+        let node = &self.description.node;
+        let uses_etcd_api = matches!(self.client, Protocol::EtcdV3 { .. });
         let trace_coverage = self.trace_coverage();
-        let has_timeout = self.description().settings.election_ms.is_some()
-            || self.description().uses_placeholder("election_ms");
+        let has_timeout = self.description.settings.election_ms.is_some()
+            || self.description.uses_placeholder("election_ms");
         Facts {
-            about: &self.description().about,
-            packages: &self.description().download,
+            about: &self.description.about,
+            packages: &self.description.download,
             described: Some(self.file),
-            parameters: &self.description().parameters,
-            starts_in_order: self.description().uses_placeholder("earlier"),
+            parameters: &self.description.parameters,
+            starts_in_order: self.description.uses_placeholder("earlier"),
             restarts: node.restart,
             boot_limit: Duration::from_secs(node.boot_limit_s),
             panic_pattern: node.panic.as_deref().unwrap_or(Facts::default().panic_pattern),
@@ -151,20 +140,20 @@ impl System for Described {
             // request, and the boot fails with its error.
             has_leases: uses_etcd_api,
             compares_ranges: uses_etcd_api,
-            has_unguarded_updates: !matches!(self.client, ClientProtocol::ZooKeeper { .. }),
+            has_unguarded_updates: !matches!(self.client, Protocol::ZooKeeper { .. }),
             client_endpoint: self.client_endpoint(),
-            excluded_faults: &self.description().excluded_faults,
+            excluded_faults: &self.description.excluded_faults,
             ..Facts::default()
         }
     }
 
     fn settings(&self) -> Settings {
-        self.description().default_settings()
+        self.description.default_settings()
     }
 
     fn adapt(&self, settings: &mut Settings) {
-        let defaults = self.description().default_settings();
-        let is_configurable = |name| self.description().uses_placeholder(name);
+        let defaults = self.description.default_settings();
+        let is_configurable = |name| self.description.uses_placeholder(name);
         // If the heartbeat interval or the election timeout is fixed, use the default values of both. Not every
         // election timeout works with every heartbeat interval.
         if !is_configurable("heartbeat_ms") || !is_configurable("election_ms") {
@@ -198,7 +187,7 @@ impl System for Described {
             );
         }
         let has_serializable_reads =
-            matches!(self.client, ClientProtocol::EtcdV3 { .. } | ClientProtocol::ZooKeeper { .. });
+            matches!(self.client, Protocol::EtcdV3 { .. } | Protocol::ZooKeeper { .. });
         if settings.reads == Reads::Serializable && !has_serializable_reads {
             return self.refuse(
                 "--reads serializable",
@@ -208,23 +197,23 @@ impl System for Described {
         if self.file.path.is_relative() {
             bundled::write()?;
         }
-        if !self.description().download.is_empty() {
-            self.file.find("node.command", &self.description().node.command, program)?;
+        if !self.description.download.is_empty() {
+            self.file.find("node.command", &self.description.node.command, program)?;
         }
-        if let ClientProtocol::Lines(options) = self.client {
+        if let Protocol::Lines(options) = self.client {
             self.file.find("client.lines.command", &options.command, program)?;
         }
-        for (field, command) in self.description().tools() {
+        for (field, command) in self.description.tools() {
             self.file.find(field, command, program)?;
         }
         self.check_settings(settings)
     }
 
     fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
-        let values = Values { file: self.file, node, settings: Some(settings) };
+        let values = Placeholders { file: self.file, node, settings: Some(settings) };
         let directory = node.files();
         std::fs::create_dir_all(&directory)?;
-        for (path, text) in &self.description().node.files {
+        for (path, text) in &self.description.node.files {
             // `join` does not change an absolute path, such as a path that begins with `{data}`.
             let path = directory.join(values.fill(path));
             write_file(&path, &values.fill(text))?;
@@ -236,21 +225,17 @@ impl System for Described {
     }
 
     fn client(&self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {
-        match &self.client {
-            ClientProtocol::EtcdV3 { port } => {
-                Box::new(EtcdGateway::new((node.address, *port).into(), options))
-            }
-            ClientProtocol::ZooKeeper { port } => {
+        match self.client {
+            Protocol::EtcdV3 { port } => Box::new(EtcdGateway::new((node.address, *port).into(), options)),
+            Protocol::ZooKeeper { port } => {
                 Box::new(ZooKeeperClient::new((node.address, *port).into(), options))
             }
-            ClientProtocol::HttpKv(requests) => {
-                Box::new(HttpKv::new(node.address, requests.as_ref().clone(), options))
-            }
-            ClientProtocol::Redis(RedisOptions { port, .. }) => {
+            Protocol::HttpKv(_) => Box::new(HttpKv::new(node.address, self.requests().clone(), options)),
+            Protocol::Redis(RedisOptions { port, .. }) => {
                 Box::new(RedisClient::new(node.address, Server::Own(*port), options))
             }
-            ClientProtocol::Lines(LinesOptions { command, env, .. }) => {
-                let values = Values { file: self.file, node, settings: None };
+            Protocol::Lines(LinesOptions { command, env, .. }) => {
+                let values = Placeholders { file: self.file, node, settings: None };
                 let program = self.file.find("client.lines.command", command, node.program.as_ref());
                 let start = Start {
                     program: program.unwrap_or_default(),
@@ -265,31 +250,28 @@ impl System for Described {
     }
 
     fn supports(&self, kind: OpKind) -> bool {
-        match &self.client {
-            ClientProtocol::EtcdV3 { .. } => gateway::supports(kind),
-            ClientProtocol::ZooKeeper { .. } => ZooKeeper.supports(kind),
-            ClientProtocol::HttpKv(_) => http_kv::OPERATIONS.contains(&kind),
-            ClientProtocol::Redis(options) => {
+        match self.client {
+            Protocol::EtcdV3 { .. } => gateway::supports(kind),
+            Protocol::ZooKeeper { .. } => ZooKeeper.supports(kind),
+            Protocol::HttpKv(_) => http_kv::OPERATIONS.contains(&kind),
+            Protocol::Redis(options) => {
                 redis::OPERATIONS.contains(&kind)
                     && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
             }
-            ClientProtocol::Lines(options) => {
+            Protocol::Lines(options) => {
                 // Few systems have watches, so a client program must declare them.
-                options
-                    .operations
-                    .as_ref()
-                    .map_or(kind != OpKind::Watch, |supported| supported.contains(&kind))
+                options.operations.as_ref().map_or(kind != OpKind::Watch, |all| all.contains(&kind))
             }
         }
     }
 
     fn examples(&self, address: SocketAddr, program: Option<&Program>) -> Vec<String> {
-        match &self.client {
-            ClientProtocol::EtcdV3 { .. } => gateway::examples(address),
-            ClientProtocol::ZooKeeper { .. } => zookeeper::examples(address, zookeeper::COMMAND_LINE),
-            ClientProtocol::HttpKv(requests) => requests.examples(address),
-            ClientProtocol::Redis(_) => redis::examples(address, redis::COMMAND_LINE),
-            ClientProtocol::Lines(options) => {
+        match self.client {
+            Protocol::EtcdV3 { .. } => gateway::examples(address),
+            Protocol::ZooKeeper { .. } => zookeeper::examples(address, zookeeper::COMMAND_LINE),
+            Protocol::HttpKv(_) => self.requests().examples(address),
+            Protocol::Redis(_) => redis::examples(address, redis::COMMAND_LINE),
+            Protocol::Lines(options) => {
                 let value = |name: &str| match name {
                     "address" => Some(address.ip().to_string()),
                     "port" => Some(address.port().to_string()),
@@ -300,18 +282,15 @@ impl System for Described {
         }
     }
 
-    fn logged(&self, node: &NodeSpec) -> std::result::Result<Vec<(LogIndex, Op)>, String> {
-        let Some(log) = &self.description().log else { return Ok(Vec::new()) };
-        log.read(Values { file: self.file, node, settings: None })
+    fn logged(&self, node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, String> {
+        let Some(log) = &self.description.log else { return Ok(Vec::new()) };
+        log.read(Placeholders { file: self.file, node, settings: None })
             .map_err(|error| format!("log.command: {error}"))
     }
 
     fn observe(&self, node: &NodeSpec) -> Observe {
-        match &self.leader {
-            Some(leader) => leader.observe(node),
-            // If the node does not write a trace file, the harness observes no events.
-            None => Observe::Trace(node.trace.clone()),
-        }
+        // If the node does not write a trace file, the harness observes no events.
+        self.leader.as_ref().map_or(Observe::Trace(node.trace.clone()), |leader| leader.observe(node))
     }
 }
 

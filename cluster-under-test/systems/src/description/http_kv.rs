@@ -25,6 +25,7 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::leader::capturing;
 use super::{fill, pattern, unknown};
 use crate::protocol::http::Connection;
 use crate::protocol::{BoxFuture, Client, ClientOptions};
@@ -90,13 +91,7 @@ impl HttpKvOptions {
         if self.port == 0 {
             return Err("client.http-kv: missing field `port`".to_owned());
         }
-        let value = pattern("client.http-kv.value", &self.value)?;
-        if value.captures_len() < 2 {
-            return Err(format!(
-                r"client.http-kv.value: `{}` has no capture group; put the value in parentheses, as in `^200 (\d+)`",
-                self.value
-            ));
-        }
+        let value = capturing("client.http-kv.value", &self.value, "value", r"^200 (\d+)")?;
         if let Some(problem) = unknown(&self.body, &["key", "value"]) {
             return Err(format!("client.http-kv.body: {problem}"));
         }
@@ -133,10 +128,6 @@ fn request_line(field: &str, text: &str, placeholders: &[&str]) -> Result<(Metho
 }
 
 impl HttpKvRequests {
-    pub(crate) fn port(&self) -> u16 {
-        self.options.port
-    }
-
     /// Returns `curl` commands that write and read a key at the node with this address.
     pub(crate) fn examples(&self, address: SocketAddr) -> Vec<String> {
         let filled = |text: &str| {
@@ -226,9 +217,8 @@ impl HttpKv {
             Op::Read { key } => (key, None),
             Op::Write { key, value } => (key, Some(*value)),
             other => {
-                return Completion::Fail {
-                    reason: format!("[client.http-kv] has no request for the operation `{}`", other.kind()),
-                };
+                let reason = format!("[client.http-kv] has no request for the operation `{}`", other.kind());
+                return Completion::Fail { reason };
             }
         };
         let requests = &self.requests;

@@ -11,22 +11,19 @@ use checkers::trace::{DiagnosticEvent, Role, Term, TraceEvent};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-use super::status::{Status, StatusPoller};
+use super::status::{StatusEndpoint, StatusPoller};
 use crate::{LogLine, NodeSpec, Observe, Translator};
 
 /// How to recognize the leader: patterns for the lines of a log, or for the responses of a status endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [leader]")]
-pub struct Leader {
+pub struct LeaderTable {
     /// The output stream to which the node writes its log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<Stream>,
+    pub log: Option<OutputStream>,
     /// The status endpoint to poll instead of reading a log.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub status: Option<Status>,
+    pub status: Option<StatusEndpoint>,
     /// A pattern for the name of the Raft group in a line, for systems with several Raft groups. The first capture
     /// group that matches is the name of the Raft group. Lines that do not match this pattern are ignored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// A pattern for lines that contain the current term of the node. The first capture group that matches is the term.
     pub term: String,
@@ -35,21 +32,18 @@ pub struct Leader {
     /// A pattern for the line that the node logs when it becomes follower.
     pub follower: String,
     /// A pattern for the line that the node logs when it becomes candidate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub candidate: Option<String>,
     /// A pattern for the line that the node logs when it becomes pre-candidate, that is, when it requests pre-votes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pre_candidate: Option<String>,
     /// A pattern for the line that the node logs when it discards its Raft state without a restart. Its terms then begin
     /// again.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset: Option<String>,
 }
 
 /// An output stream of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Stream {
+pub enum OutputStream {
     /// Standard error. This is the default.
     Stderr,
     /// Standard output.
@@ -59,7 +53,9 @@ pub enum Stream {
 /// The compiled patterns of the table `[leader]` in a description file.
 #[derive(Clone, Debug)]
 pub(crate) struct Patterns {
-    source: Source,
+    /// The patterns are applied to the responses of `status`, or else to this stream.
+    stream: Option<OutputStream>,
+    status: Option<StatusEndpoint>,
     group: Option<Regex>,
     /// The main group, which is the Raft group that was the first to elect a leader in this run. The main group is the
     /// same for all nodes. Faults target the leader of the main group, and leadership is measured only in the main
@@ -71,13 +67,6 @@ pub(crate) struct Patterns {
     roles: Vec<(Role, Regex)>,
 }
 
-/// The text that the patterns are applied to.
-#[derive(Clone, Debug)]
-enum Source {
-    Log(Stream),
-    Status(Status),
-}
-
 /// The line that the harness appends to the log before each start of the node.
 const START_MARKER: &str = "--- started by the harness ---";
 
@@ -86,28 +75,22 @@ pub(crate) fn pattern(field: &str, text: &str) -> Result<Regex, String> {
     Regex::new(text).map_err(|error| format!("{field}: {error}"))
 }
 
-impl Leader {
+/// Like [`pattern`], for a pattern that must capture `what`, as `example` does.
+pub(crate) fn capturing(field: &str, text: &str, what: &str, example: &str) -> Result<Regex, String> {
+    let problem =
+        format!("{field}: `{text}` has no capture group; put the {what} in parentheses, as in `{example}`");
+    Some(pattern(field, text)?).filter(|pattern| pattern.captures_len() > 1).ok_or(problem)
+}
+
+impl LeaderTable {
     pub(crate) fn compile(&self) -> Result<Patterns, String> {
-        let term = pattern("leader.term", &self.term)?;
-        if term.captures_len() < 2 {
-            return Err(format!(
-                r"leader.term: `{}` has no capture group; put the term in parentheses, as in `term=(\d+)`",
-                self.term
-            ));
+        let term = capturing("leader.term", &self.term, "term", r"term=(\d+)")?;
+        let group =
+            self.group.as_ref().map(|text| capturing("leader.group", text, "name", r"region_id=(\d+)"));
+        let group = group.transpose()?;
+        if self.status.is_some() && self.log.is_some() {
+            return Err("leader: `log` and `status` exclude each other; remove one of them".to_owned());
         }
-        let group = self.group.as_ref().map(|text| pattern("leader.group", text)).transpose()?;
-        if let Some(group) = group.as_ref().filter(|group| group.captures_len() < 2) {
-            return Err(format!(
-                r"leader.group: `{group}` has no capture group; put the name in parentheses, as in `region_id=(\d+)`"
-            ));
-        }
-        let source = match (&self.status, self.log) {
-            (Some(_), Some(_)) => {
-                return Err("leader: `log` and `status` exclude each other; remove one of them".to_owned());
-            }
-            (Some(status), None) => Source::Status(status.clone()),
-            (None, log) => Source::Log(log.unwrap_or(Stream::Stderr)),
-        };
         let roles = [
             ("leader.leader", Role::Leader, Some(&self.leader)),
             ("leader.pre_candidate", Role::PreCandidate, self.pre_candidate.as_ref()),
@@ -118,27 +101,25 @@ impl Leader {
         let roles = roles.map(|(field, role, text)| Ok((role, pattern(field, text)?)));
         let roles = roles.collect::<Result<_, String>>()?;
         let reset = self.reset.as_ref().map(|text| pattern("leader.reset", text)).transpose()?;
-        Ok(Patterns { source, group, main_group: Arc::default(), term, reset, roles })
+        let (stream, status) = (self.log, self.status.clone());
+        Ok(Patterns { stream, status, group, main_group: Arc::default(), term, reset, roles })
     }
 }
 
 impl Patterns {
     /// Returns the file whose lines the patterns are applied to.
     fn log(&self, node: &NodeSpec) -> PathBuf {
-        match self.source {
-            Source::Log(Stream::Stderr) => node.stderr(),
-            Source::Log(Stream::Stdout) => node.stdout(),
-            Source::Status(_) => node.trace.with_file_name("status.log"),
+        match self.stream {
+            _ if self.status.is_some() => node.trace.with_file_name("status.log"),
+            Some(OutputStream::Stdout) => node.stdout(),
+            Some(OutputStream::Stderr) | None => node.stderr(),
         }
     }
 
     /// Returns the kinds of events that are reliable enough for checkers. Status responses are not reliable enough for
     /// any checker; see [`super::status`].
     pub(crate) fn trace_coverage(&self) -> TraceCoverage {
-        match self.source {
-            Source::Log(_) => TraceCoverage::Leadership,
-            Source::Status(_) => TraceCoverage::Nothing,
-        }
+        if self.status.is_some() { TraceCoverage::Nothing } else { TraceCoverage::Leadership }
     }
 
     /// Appends the start marker to the log.
@@ -150,22 +131,20 @@ impl Patterns {
 
     pub(crate) fn observe(&self, node: &NodeSpec) -> Observe {
         let log = self.log(node);
-        let poller = match &self.source {
-            Source::Log(_) => None,
-            Source::Status(Status { port, path }) => {
-                Some(StatusPoller::start((node.address, *port).into(), path.clone(), log.clone()))
-            }
+        let start = |StatusEndpoint { port, path }| {
+            StatusPoller::start((node.address, port).into(), path, log.clone())
         };
-        Observe::Log { log, translator: Box::new(Reader { poller, ..self.reader() }) }
+        let poller = self.status.clone().map(start);
+        Observe::Log { log, translator: Box::new(PatternReader { poller, ..self.reader() }) }
     }
 
-    fn reader(&self) -> Reader {
-        Reader { patterns: self.clone(), groups: HashMap::new(), poller: None }
+    fn reader(&self) -> PatternReader {
+        PatternReader { patterns: self.clone(), groups: HashMap::new(), poller: None }
     }
 }
 
 /// The translator for the log that a node writes over all of its restarts.
-struct Reader {
+struct PatternReader {
     patterns: Patterns,
     /// The state of the node in each Raft group, according to the log. The key is
     /// `None` if the system has only one Raft group.
@@ -228,7 +207,7 @@ impl GroupState {
     }
 }
 
-impl Translator for Reader {
+impl Translator for PatternReader {
     fn read(&mut self, line: &str) -> LogLine {
         let patterns = &self.patterns;
         let mut events = Vec::new();
@@ -285,8 +264,8 @@ fn captured<'a>(pattern: &Regex, line: &'a str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn leader() -> Leader {
-        Leader {
+    fn leader() -> LeaderTable {
+        LeaderTable {
             log: None,
             status: None,
             group: None,
@@ -338,9 +317,9 @@ mod tests {
     /// reported falsely that "n2 was elected 2 times in term 1".
     #[test]
     fn terms_of_different_groups_are_independent() {
-        let patterns = Leader { group: Some(r"\[(\w+)\]".to_owned()), ..leader() };
+        let patterns = LeaderTable { group: Some(r"\[(\w+)\]".to_owned()), ..leader() };
         let patterns = patterns.compile().expect("the patterns are valid");
-        let read = |reader: &mut Reader, lines: &[&str]| {
+        let read = |reader: &mut PatternReader, lines: &[&str]| {
             let events = lines.iter().flat_map(|line| reader.read(line).events);
             events.map(|event| format!("{event:?}")).collect::<Vec<_>>()
         };
@@ -348,14 +327,14 @@ mod tests {
         let lines = ["[a] T1", "[a] I lead", "[b] T1", "[b] I lead", "T7 I lead", "[b] I follow", "[a] T2"];
         let expected = [
             "Role { role: Leader, term: 1 }",
-            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 1 })"#,
+            r#"Diagnostic(GroupRole { group: "b", role: LeaderTable, term: 1 })"#,
             r#"Diagnostic(GroupRole { group: "b", role: Follower, term: 1 })"#,
             "Term { term: 2 }",
         ];
         assert_eq!(read(&mut n1, &lines), expected);
         // The main group `a`, which the first node has determined, is also the main group of the second node.
         let expected = [
-            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 2 })"#,
+            r#"Diagnostic(GroupRole { group: "b", role: LeaderTable, term: 2 })"#,
             "Term { term: 3 }",
             "Role { role: Leader, term: 3 }",
         ];
@@ -381,14 +360,15 @@ mod tests {
 
     #[test]
     fn an_error_names_the_invalid_pattern() {
-        let problem = Leader { leader: "(".to_owned(), ..leader() }
+        let problem = LeaderTable { leader: "(".to_owned(), ..leader() }
             .compile()
             .expect_err("the parenthesis is not closed");
         assert!(problem.starts_with("leader.leader: "), "{problem}");
-        let problem =
-            Leader { term: "term".to_owned(), ..leader() }.compile().expect_err("the pattern has no group");
+        let problem = LeaderTable { term: "term".to_owned(), ..leader() }
+            .compile()
+            .expect_err("the pattern has no group");
         assert!(problem.contains("put the term in parentheses"), "{problem}");
-        let problem = Leader { group: Some("region".to_owned()), ..leader() }
+        let problem = LeaderTable { group: Some("region".to_owned()), ..leader() }
             .compile()
             .expect_err("the pattern has no group");
         assert!(

@@ -33,7 +33,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::timeout;
 
-use super::Argument;
+use super::CommandArgument;
 use crate::protocol::{BoxFuture, Client, ClientOptions};
 use serde_json::Value as Json;
 
@@ -45,15 +45,13 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 #[serde(deny_unknown_fields, expecting = "the table [client.lines]")]
 pub struct LinesOptions {
     /// The program and its arguments.
-    pub command: Vec<Argument>,
+    pub command: Vec<CommandArgument>,
     /// The operations that the client program supports. By default, all operations are allowed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operations: Option<Vec<OpKind>>,
     /// The environment variables of the client program, in addition to those of the harness.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// The client port of each node, to which `harness up` forwards connections.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// The shell commands that `harness up` suggests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -100,7 +98,7 @@ const READY: &str = r#"{"type":"ready"}"#;
 
 /// The line that the client program reads for each operation.
 #[derive(Serialize)]
-struct Request<'a> {
+struct RequestLine<'a> {
     /// The type of the object, on which the reply to a read depends.
     object: &'static str,
     #[serde(flatten)]
@@ -160,12 +158,8 @@ impl LinesClient {
                 Err(reason) => return Completion::Fail { reason },
             },
         };
-        let completion = match timeout(
-            self.options.timeout,
-            running.ask(self.options.object, op, &mut self.second_responses),
-        )
-        .await
-        {
+        let asked = running.ask(self.options.object, op, &mut self.second_responses);
+        let completion = match timeout(self.options.timeout, asked).await {
             Ok(Ok(completion)) => completion,
             Ok(Err(reason)) => return uncertain(op, reason),
             Err(_) => return uncertain(op, "timeout".to_owned()),
@@ -192,7 +186,7 @@ impl Running {
         op: &Op,
         second_responses: &mut Vec<SecondResponse>,
     ) -> Result<Completion, String> {
-        let request = Request { object: object.name(), op };
+        let request = RequestLine { object: object.name(), op };
         let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
         let failed = |error: io::Error| format!("cannot exchange data with the client program: {error}");
         self.input.write_all(line.as_bytes()).await.map_err(failed)?;
@@ -213,10 +207,7 @@ impl Running {
                 "{INVALID_RESPONSE}: cannot parse the response `{response}` of the client program: {error}"
             )
         })?;
-        let reply = match &completion {
-            Completion::Ok(reply) => Some(reply),
-            Completion::Fail { .. } | Completion::Info { .. } => None,
-        };
+        let reply = if let Completion::Ok(reply) = &completion { Some(reply) } else { None };
         if !op.can_end(&completion) || !object.supports(op, reply) {
             return Err(format!(
                 "{INVALID_RESPONSE}: the client program wrote `{response}`, which is not a valid response to `{}` on a {}",

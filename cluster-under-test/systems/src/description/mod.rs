@@ -14,11 +14,11 @@ use crate::node::settings::{Settings, TIMEOUT_MAX_MS};
 use crate::protocol::redis::RedisOptions;
 use crate::shell;
 use http_kv::HttpKvOptions;
-use leader::{Leader, pattern};
+use leader::{LeaderTable, pattern};
 use lines::LinesOptions;
-use log::Log;
+use log::LogTable;
 use prepare::Prepare;
-use values::{CLIENT_PLACEHOLDERS, EXAMPLE_PLACEHOLDERS, MEMBER_PLACEHOLDERS, NODE_PLACEHOLDERS};
+use values::{CLIENT_PLACEHOLDERS, EXAMPLE_PLACEHOLDERS, MEMBER_PLACEHOLDERS, node_placeholders};
 
 pub(crate) mod bundled;
 pub(crate) mod http_kv;
@@ -54,29 +54,25 @@ pub struct Description {
     /// A description of the system in one line.
     pub about: String,
     /// The version of the system in reports. The default version consists of the first digits of the program's SHA-256.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The versions that can be downloaded, beginning with the default version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub download: Vec<Package>,
     /// The defaults of options of a run.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defaults: Option<RunDefaults>,
     /// The settings that the user sets with `--param`. The name of each parameter is a placeholder in `[node]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: Parameters,
     /// How a node is started.
-    pub node: Node,
+    pub node: NodeTable,
     /// The default settings of the nodes, which command-line options override.
     #[serde(default)]
     pub settings: NodeSettings,
     /// Where the leader can be observed. Without the table `[leader]`, faults cannot target the leader, and the
     /// checkers that need data about leaders are skipped.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leader: Option<Leader>,
+    pub leader: Option<LeaderTable>,
     /// How the operations in the system's own log are listed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub log: Option<Log>,
+    pub log: Option<LogTable>,
     /// The faults that the harness never injects, because the system cannot recover from them without an operator. Each
     /// key is the name of a fault, and its value is the reason for the exclusion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,9 +87,9 @@ pub struct Description {
 /// How a node is started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [node]")]
-pub struct Node {
+pub struct NodeTable {
     /// The program and its arguments.
-    pub command: Vec<Argument>,
+    pub command: Vec<CommandArgument>,
     /// The environment variables of the node, in addition to `PATH`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
@@ -115,7 +111,6 @@ pub struct Node {
     pub restart: bool,
     /// A pattern for the line that the node logs when one of its threads panics. The default recognizes the panics of Rust
     /// and Go, and uncaught exceptions in threads of Java and Python.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub panic: Option<String>,
     /// The time limit for the boot, in seconds. The boot fails if a node does not serve clients within this time.
     #[serde(default = "default_boot_limit_s")]
@@ -140,7 +135,7 @@ pub struct RunDefaults {
     untagged,
     expecting = "an argument must be a string, or a list of strings such as [\"--join\", \"{earlier}\"]"
 )]
-pub enum Argument {
+pub enum CommandArgument {
     /// A single argument.
     One(String),
     /// Several arguments, which are all omitted if one of their placeholders is empty. For example,
@@ -154,23 +149,17 @@ pub enum Argument {
 #[serde(deny_unknown_fields, expecting = "the table [settings]")]
 pub struct NodeSettings {
     /// The default of `--heartbeat`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_ms: Option<u64>,
     /// The default of `--election-timeout`. The durations of faults are multiples of the election timeout.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub election_ms: Option<u64>,
     /// The time within which a connected majority serves clients again after a fault begins, in milliseconds. The default
     /// is 12 election timeouts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover_ms: Option<u64>,
     /// The default of `--snapshot-entries`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
     /// The default of `--pre-vote`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pre_vote: Option<bool>,
     /// The default of `--check-quorum`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_quorum: Option<bool>,
 }
 
@@ -262,9 +251,9 @@ impl DescriptionFile {
     /// Lists the programs that a run executes and the files that the run writes, as text for the user. `program` is the
     /// program of the nodes.
     pub fn commands(&self, program: &Path) -> Vec<String> {
-        let Node { command, env, files, .. } = &self.description.node;
-        let arguments = |command: &[Argument]| {
-            let texts = command.iter().flat_map(Argument::texts).map(shell::quoted);
+        let NodeTable { command, env, files, .. } = &self.description.node;
+        let arguments = |command: &[CommandArgument]| {
+            let texts = words(command).map(shell::quoted);
             texts.skip(1).map(|text| format!(" {text}")).collect::<String>()
         };
         let variable =
@@ -275,20 +264,18 @@ impl DescriptionFile {
         let mut first = shell::quoted(program);
         if !self.description.download.is_empty() {
             commands.push(format!("{{program}} is {first}"));
-            first = command.iter().flat_map(Argument::texts).next().map(shell::quoted).unwrap_or_default();
+            first = words(command).next().map(shell::quoted).unwrap_or_default();
         }
         commands.push(format!("each node runs {first}{}", arguments(command)));
         commands.extend(env.iter().map(variable));
         commands.extend(files.keys().map(|path| format!("  after writing the file {}", shell::quoted(path))));
         if let Protocol::Lines(LinesOptions { command, env, .. }) = &self.description.client {
-            let program =
-                command.iter().flat_map(Argument::texts).next().map(shell::quoted).unwrap_or_default();
+            let program = words(command).next().map(shell::quoted).unwrap_or_default();
             commands.push(format!("clients run {program}{}", arguments(command)));
             commands.extend(env.iter().map(variable));
         }
         commands.extend(self.description.tools().map(|(field, command)| {
-            let words = command.iter().flat_map(Argument::texts).map(shell::quoted);
-            format!("{field} runs {}", words.collect::<Vec<_>>().join(" "))
+            format!("{field} runs {}", words(command).map(shell::quoted).collect::<Vec<_>>().join(" "))
         }));
         commands
     }
@@ -296,7 +283,7 @@ impl DescriptionFile {
 
 impl Description {
     /// Checks the description. An error message begins with the name of the invalid field.
-    pub(crate) fn check(&self) -> std::result::Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         check_directory_name("name", &self.name)?;
 
         if let Some(version) = &self.version {
@@ -314,10 +301,10 @@ impl Description {
                 "node.boot_limit_s: {boot_limit_s} is out of range; use 1 to {BOOT_LIMIT_MAX_S} seconds"
             ));
         }
-        let Node { command, env, files, member, .. } = &self.node;
+        let NodeTable { command, env, files, member, .. } = &self.node;
         self.check_parameters()?;
         let parameters = self.parameters.keys().map(String::as_str);
-        let placeholders = NODE_PLACEHOLDERS.iter().copied().chain(parameters).collect::<Vec<_>>();
+        let placeholders = node_placeholders().into_iter().chain(parameters).collect::<Vec<_>>();
         check_command("node.command", command, &placeholders)?;
         let texts = env.iter().map(|(name, text)| (format!("node.env.{name}"), text));
         let contents = files.iter().map(|(path, text)| (format!("node.files.{path:?}"), text));
@@ -329,7 +316,7 @@ impl Description {
             check_command("node.prepare.command", command, &placeholders)?;
             check_placeholders("node.prepare.creates", creates, &placeholders)?;
         }
-        if let Some(Log { command }) = &self.log {
+        if let Some(LogTable { command }) = &self.log {
             check_command("log.command", command, &[CLIENT_PLACEHOLDERS, &["data"]].concat())?;
         }
         check_placeholders("node.member", member, MEMBER_PLACEHOLDERS)?;
@@ -374,9 +361,9 @@ impl Description {
         }
     }
 
-    fn check_parameters(&self) -> std::result::Result<(), String> {
+    fn check_parameters(&self) -> Result<(), String> {
         for (name, Parameter { values, default, .. }) in &self.parameters {
-            if NODE_PLACEHOLDERS.contains(&name.as_str()) {
+            if node_placeholders().contains(&name.as_str()) {
                 return Err(format!(
                     "parameters.{name}: {{{name}}} is a built-in placeholder; choose another name"
                 ));
@@ -395,7 +382,7 @@ impl Description {
     }
 
     /// Returns the commands that prepare the data of a node or read its log, with the names of their fields.
-    pub(crate) fn tools(&self) -> impl Iterator<Item = (&'static str, &[Argument])> {
+    pub(crate) fn tools(&self) -> impl Iterator<Item = (&'static str, &[CommandArgument])> {
         let prepare = self.node.prepare.iter().map(|prepare| ("node.prepare.command", &prepare.command[..]));
         prepare.chain(self.log.iter().map(|log| ("log.command", &log.command[..])))
     }
@@ -403,7 +390,7 @@ impl Description {
     /// Returns whether the commands, the environment or the files of a node contain this placeholder.
     pub(crate) fn uses_placeholder(&self, name: &str) -> bool {
         let prepare = self.node.prepare.iter().flat_map(|prepare| &prepare.command);
-        let arguments = self.node.command.iter().chain(prepare).flat_map(Argument::texts);
+        let arguments = self.node.command.iter().chain(prepare).flat_map(CommandArgument::texts);
         let others = self.node.env.values().chain(self.node.files.values());
         arguments.chain(others).any(|text| text::names(text).any(|used| used == name))
     }
@@ -426,7 +413,7 @@ impl Description {
     }
 }
 
-impl Argument {
+impl CommandArgument {
     pub(crate) fn texts(&self) -> &[String] {
         match self {
             Self::One(text) => std::slice::from_ref(text),
@@ -435,7 +422,11 @@ impl Argument {
     }
 }
 
-fn check_directory_name(field: &str, name: &str) -> std::result::Result<(), String> {
+fn words(command: &[CommandArgument]) -> impl Iterator<Item = &String> {
+    command.iter().flat_map(CommandArgument::texts)
+}
+
+fn check_directory_name(field: &str, name: &str) -> Result<(), String> {
     if is_plain_name(name) {
         return Ok(());
     }
@@ -445,21 +436,16 @@ fn check_directory_name(field: &str, name: &str) -> std::result::Result<(), Stri
     ))
 }
 
-fn check_command(
-    field: &str,
-    command: &[Argument],
-    placeholders: &[&str],
-) -> std::result::Result<(), String> {
-    if !matches!(command, [Argument::One(program), ..] if !program.is_empty()) {
+fn check_command(field: &str, command: &[CommandArgument], placeholders: &[&str]) -> Result<(), String> {
+    if !matches!(command, [CommandArgument::One(program), ..] if !program.is_empty()) {
         return Err(format!(
             "{field}: the first element must be the program, as a string: [\"./server\", \"--id\", \"{{id}}\"]"
         ));
     }
-    let mut texts = command.iter().flat_map(Argument::texts);
-    texts.try_for_each(|text| check_placeholders(field, text, placeholders))
+    words(command).try_for_each(|text| check_placeholders(field, text, placeholders))
 }
 
-fn check_placeholders(field: &str, text: &str, placeholders: &[&str]) -> std::result::Result<(), String> {
+fn check_placeholders(field: &str, text: &str, placeholders: &[&str]) -> Result<(), String> {
     text::unknown(text, placeholders).map_or(Ok(()), |problem| Err(format!("{field}: {problem}")))
 }
 

@@ -8,15 +8,15 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
-use super::Argument;
-use super::values::Values;
+use super::CommandArgument;
+use super::values::Placeholders;
 
 /// A command that runs before a start of a node, if its result does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table [[node.prepare]]")]
 pub struct Prepare {
     /// The program and its arguments.
-    pub command: Vec<Argument>,
+    pub command: Vec<CommandArgument>,
     /// A file or directory that the command creates.
     pub creates: String,
     /// The nodes that run the command.
@@ -37,7 +37,7 @@ pub enum Nodes {
     Others,
 }
 
-impl Values<'_> {
+impl Placeholders<'_> {
     /// Returns a command that runs the necessary preparations, and then `start`.
     pub(crate) fn prepared(&self, start: Command) -> io::Result<Command> {
         let mut script = Vec::new();
@@ -57,7 +57,7 @@ impl Values<'_> {
         }
         std::fs::create_dir_all(&self.node.data_dir)?;
         script.push(format!("exec {}", words(&start)));
-        let mut shell = self.command("node.prepare", &[Argument::One("/bin/sh".to_owned())])?;
+        let mut shell = self.command("node.prepare", &[CommandArgument::One("/bin/sh".to_owned())])?;
         shell.arg("-c").arg(script.join(" && "));
         Ok(shell)
     }

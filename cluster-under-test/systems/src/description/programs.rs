@@ -5,8 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::values::Values;
-use super::{Argument, DescriptionFile};
+use super::values::Placeholders;
+use super::{CommandArgument, DescriptionFile, words};
 use crate::error::{Error, Result};
 use crate::node::program::{Program, sha256};
 
@@ -33,14 +33,7 @@ impl DescriptionFile {
 
     /// Returns the program of the nodes as the description writes it.
     pub fn first_word(&self) -> PathBuf {
-        self.description
-            .node
-            .command
-            .iter()
-            .flat_map(Argument::texts)
-            .next()
-            .map(PathBuf::from)
-            .unwrap_or_default()
+        words(&self.description.node.command).next().map(PathBuf::from).unwrap_or_default()
     }
 
     /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and those that the
@@ -48,15 +41,9 @@ impl DescriptionFile {
     pub fn own_files(&self) -> Vec<PathBuf> {
         let text = serde_json::to_string(&self.description).expect("a description has only string keys");
         let Ok(directory) = self.directory() else { return Vec::new() };
-        let words = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
-        let names = words.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
-        let arguments = self
-            .description
-            .node
-            .command
-            .iter()
-            .flat_map(Argument::texts)
-            .flat_map(|text| text.split([' ', '=', ':']));
+        let parts = text.split(|c: char| c.is_whitespace() || "\"'\\=;:".contains(c));
+        let names = parts.filter_map(|word| word.strip_prefix("{here}/").or(word.strip_prefix("./")));
+        let arguments = words(&self.description.node.command).flat_map(|text| text.split([' ', '=', ':']));
         let names =
             names.chain(arguments.filter(|word| word.starts_with('/') && !word.starts_with("/proc/")));
         names.map(|name| directory.join(name)).filter(|path| path.is_file()).collect()
@@ -97,10 +84,10 @@ impl DescriptionFile {
     pub(crate) fn find(
         &self,
         field: &str,
-        command: &[Argument],
+        command: &[CommandArgument],
         program: Option<&Program>,
     ) -> Result<PathBuf> {
-        let Some(Argument::One(name)) = command.first() else {
+        let Some(CommandArgument::One(name)) = command.first() else {
             unreachable!("check() rejects a command without a program")
         };
         let name = super::fill(name, |placeholder| self.value(placeholder, program));
@@ -125,20 +112,20 @@ impl DescriptionFile {
     }
 }
 
-impl Values<'_> {
+impl Placeholders<'_> {
     /// Creates the command that starts the node.
     pub(crate) fn node_command(&self) -> io::Result<Command> {
         let description = &self.file.description;
         let mut command = description.node.command.clone();
         if description.download.is_empty() {
             // The plan contains the path of the first element, which `--binary` may have replaced.
-            command[0] = Argument::One("{program}".to_owned());
+            command[0] = CommandArgument::One("{program}".to_owned());
         }
         self.command("node.command", &command)
     }
 
     /// Creates a command with the working directory and the environment of the node.
-    pub(crate) fn command(&self, field: &str, arguments: &[Argument]) -> io::Result<Command> {
+    pub(crate) fn command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         let program = self.node.program.as_ref();
         let path =
             self.file.find(field, arguments, program).map_err(|error| io::Error::other(error.message))?;

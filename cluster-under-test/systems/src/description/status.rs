@@ -21,7 +21,7 @@ use crate::protocol::http::ask_blocking;
 /// The status endpoint of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table such as { port = 8080, path = \"/status\" }")]
-pub struct Status {
+pub struct StatusEndpoint {
     /// The HTTP port.
     pub port: u16,
     /// The path of the GET request.

@@ -3,34 +3,15 @@
 use std::path::Path;
 
 use super::text::{fill, names};
-use super::{Argument, DescriptionFile};
+use super::{CommandArgument, DescriptionFile};
 use crate::NodeSpec;
 use crate::node::settings::Settings;
 
 /// The placeholders that are valid in `[node]`.
-pub(crate) const NODE_PLACEHOLDERS: &[&str] = &[
-    "id",
-    "node",
-    "address",
-    "nodes",
-    "members",
-    "others",
-    "earlier",
-    "first",
-    "data",
-    "files",
-    "here",
-    "root",
-    "program",
-    "version",
-    "trace",
-    "seed",
-    "heartbeat_ms",
-    "election_ms",
-    "snapshot_entries",
-    "pre_vote",
-    "check_quorum",
-];
+pub(crate) fn node_placeholders() -> Vec<&'static str> {
+    let settings = ["heartbeat_ms", "election_ms", "snapshot_entries", "pre_vote", "check_quorum"];
+    [CLIENT_PLACEHOLDERS, &["first", "data", "trace", "seed"], &settings].concat()
+}
 /// The placeholders that are valid in the command and the environment of a client program.
 pub(crate) const CLIENT_PLACEHOLDERS: &[&str] = &[
     "id", "node", "address", "nodes", "members", "others", "earlier", "files", "here", "root", "program",
@@ -49,14 +30,14 @@ fn absolute(path: &Path) -> String {
 
 /// The data from which the value of every placeholder is derived.
 #[derive(Clone, Copy)]
-pub(crate) struct Values<'a> {
+pub(crate) struct Placeholders<'a> {
     pub(crate) file: &'a DescriptionFile,
     pub(crate) node: &'a NodeSpec,
     /// The settings of the nodes. `None` for a client program, whose command cannot contain placeholders for settings.
     pub(crate) settings: Option<&'a Settings>,
 }
 
-impl Values<'_> {
+impl Placeholders<'_> {
     /// Replaces every placeholder in the text.
     pub(crate) fn fill(&self, text: &str) -> String {
         fill(text, |name| self.get(name))
@@ -64,13 +45,13 @@ impl Values<'_> {
 
     /// Replaces the placeholders in the arguments of a command. A group of arguments is omitted if one of its
     /// placeholders is empty.
-    pub(crate) fn arguments(&self, command: &[Argument]) -> Vec<String> {
+    pub(crate) fn arguments(&self, command: &[CommandArgument]) -> Vec<String> {
         let mut filled = Vec::new();
         for argument in command {
             let is_empty = |name: &str| self.get(name).is_some_and(|value| value.is_empty());
             let is_omitted = match argument {
-                Argument::One(_) => false,
-                Argument::Group(texts) => texts.iter().flat_map(|text| names(text)).any(is_empty),
+                CommandArgument::One(_) => false,
+                CommandArgument::Group(texts) => texts.iter().flat_map(|text| names(text)).any(is_empty),
             };
             if !is_omitted {
                 filled.extend(argument.texts().iter().map(|text| self.fill(text)));

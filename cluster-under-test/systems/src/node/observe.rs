@@ -7,7 +7,7 @@ use checkers::trace::{Digest, LogIndex, TraceEvent};
 
 /// The digest of a node's state, as the node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct StateDigest {
     /// The node.
     pub node: NodeId,
     /// The index at which the node had this state. Each system numbers its states differently.

@@ -139,7 +139,7 @@ impl Assignments {
         Self(base.0.clone().into_iter().chain(self.0.clone()).collect())
     }
 
-    /// Returns the text that the nodes get for a parameter. A plan that is older than the parameter gets the default.
+    /// Returns the text that the nodes get for a parameter. A parameter without a value gets its default.
     pub(crate) fn resolve(&self, declared: &Parameters, name: &str, nodes: usize) -> Option<String> {
         let parameter = declared.get(name)?;
         parameter.values.resolve(self.0.get(name).unwrap_or(&parameter.default), nodes)

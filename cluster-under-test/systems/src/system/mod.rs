@@ -17,7 +17,7 @@ use crate::description::DescriptionFile;
 use crate::error::{Error, Result};
 use crate::names;
 use crate::node::NodeSpec;
-use crate::node::observe::{Observe, State};
+use crate::node::observe::{Observe, StateDigest};
 use crate::node::package::Package;
 use crate::node::parameters::{Assignments, Parameter, Parameters};
 use crate::node::program::Program;
@@ -76,16 +76,16 @@ pub trait System: Sync {
     }
     /// Returns the committed operations in the system's own log on this node, with their positions. The list is empty if
     /// the adapter cannot read the log of this system. An error contains the reason.
-    fn logged(&self, _node: &NodeSpec) -> std::result::Result<Vec<(LogIndex, Op)>, String> {
+    fn logged(&self, _node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, String> {
         Ok(Vec::new())
     }
 }
 
 /// A function that runs a program to get its version. If the file is not a program of the system, the error explains
 /// why.
-pub type VersionOf = fn(&Path) -> std::result::Result<String, String>;
+pub type VersionOf = fn(&Path) -> Result<String, String>;
 /// A function that requests a digest of the state from each node. If a node does not respond, the error explains why.
-pub type AskStates = fn(&[&NodeSpec]) -> std::result::Result<Vec<State>, String>;
+pub type AskStates = fn(&[&NodeSpec]) -> Result<Vec<StateDigest>, String>;
 
 /// Facts about a system that do not depend on a running node.
 #[derive(Clone, Copy)]
@@ -238,10 +238,10 @@ pub trait Members: Sync {
     /// Returns what a node does after it was removed.
     fn removed(&self) -> Removed;
     /// Returns the members that the node `asked` reports. If the request fails, the error explains why.
-    fn list(&self, asked: &NodeSpec) -> std::result::Result<BTreeMap<NodeId, Suffrage>, String>;
+    fn list(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, Suffrage>, String>;
     /// Requests that the cluster adds, promotes or removes `node`, or transfers the leadership to `node`. Even if this
     /// method returns an error, the cluster may have made the change.
-    fn change(&self, asked: &NodeSpec, change: Change, node: &NodeSpec) -> std::result::Result<(), String>;
+    fn change(&self, asked: &NodeSpec, change: Change, node: &NodeSpec) -> Result<(), String>;
 }
 
 /// What a node does after it was removed from the cluster.

@@ -25,7 +25,7 @@ use nemesis::net::Network;
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::{NodeSpec, State, System};
+use systems::{NodeSpec, StateDigest, System};
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
@@ -220,7 +220,7 @@ impl Cluster {
                 return Ok(());
             }
         };
-        for State { node, index, digest } in states {
+        for StateDigest { node, index, digest } in states {
             self.append_to_trace(node, [DiagnosticEvent::State { index, state: digest }])?;
         }
         Ok(())

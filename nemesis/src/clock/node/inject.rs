@@ -189,11 +189,11 @@ impl<'a> MemoryLayout<'a> {
     }
 }
 
-trait InStep<T> {
+trait InInjectionStep<T> {
     fn in_step(self, step: &str) -> io::Result<T>;
 }
 
-impl<T> InStep<T> for io::Result<T> {
+impl<T> InInjectionStep<T> for io::Result<T> {
     fn in_step(self, step: &str) -> io::Result<T> {
         self.map_err(|error| io::Error::new(error.kind(), format!("failed to {step}: {error}")))
     }

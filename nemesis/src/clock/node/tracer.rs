@@ -60,13 +60,13 @@ pub(super) struct Tracer {
     page: Arc<Page>,
     exit_status: Arc<SharedExitStatus>,
     nudger: Nudger,
-    threads: HashMap<Pid, Thread>,
+    threads: HashMap<Pid, TracedThread>,
     timers: Timers,
 }
 
 /// The state of a traced thread.
 #[derive(Debug, Default)]
-struct Thread {
+struct TracedThread {
     /// The process of the thread, if it was already determined.
     process: Option<Pid>,
     /// The current wait of the thread, or its last wait.
@@ -75,7 +75,7 @@ struct Thread {
     in_exec: bool,
 }
 
-impl Thread {
+impl TracedThread {
     /// Whether the thread must stop at the end of its current system call.
     fn must_stop_at_syscall_exit(&self) -> bool {
         self.in_exec || self.wait.is_some_and(|wait| wait.is_rewritten || wait.timer.is_some())
@@ -89,7 +89,7 @@ impl Tracer {
         exit_status: Arc<SharedExitStatus>,
         nudger: Nudger,
     ) -> Self {
-        let threads = HashMap::from([(leader, Thread::default())]);
+        let threads = HashMap::from([(leader, TracedThread::default())]);
         Self { leader, page, exit_status, nudger, threads, timers: Timers::default() }
     }
 
@@ -144,7 +144,9 @@ impl Tracer {
             }
             // Install the hook only after the exec system call has returned, because the kernel writes the result of
             // the call to a register.
-            (libc::PTRACE_EVENT_EXEC, _) => *thread = Thread { in_exec: true, ..Thread::default() },
+            (libc::PTRACE_EVENT_EXEC, _) => {
+                *thread = TracedThread { in_exec: true, ..TracedThread::default() }
+            }
             (0, SYSTEM_CALL_STOP) => {
                 if std::mem::take(&mut thread.in_exec) {
                     hook_again(tracee, descriptor);
@@ -183,7 +185,7 @@ impl Tracer {
             _ => {}
         }
         self.timers.adjust(&self.page);
-        let stops_at_exit = self.threads.get(&pid).is_some_and(Thread::must_stop_at_syscall_exit);
+        let stops_at_exit = self.threads.get(&pid).is_some_and(TracedThread::must_stop_at_syscall_exit);
         request(if stops_at_exit { libc::PTRACE_SYSCALL } else { libc::PTRACE_CONT }, pid, deliver)
     }
 

@@ -103,14 +103,14 @@ impl Vdso {
     }
 }
 
-struct Header {
+struct ElfHeader {
     kind: u32,
     offset: usize,
     address: u64,
     length: usize,
 }
 
-fn headers(image: &[u8]) -> Result<impl Iterator<Item = Header> + '_, &'static str> {
+fn headers(image: &[u8]) -> Result<impl Iterator<Item = ElfHeader> + '_, &'static str> {
     let machine = bytes_at(image, 18).map(u16::from_le_bytes);
     if !image.starts_with(&ELF_MAGIC_64) || machine != Some(MACHINE_X86_64) {
         return Err("it is not a library for x86-64");
@@ -121,7 +121,7 @@ fn headers(image: &[u8]) -> Result<impl Iterator<Item = Header> + '_, &'static s
     let starts: Range<usize> = 0..usize::from(count);
     Ok(starts.filter_map(move |nth| {
         let at = start + nth * PROGRAM_HEADER_BYTES;
-        Some(Header {
+        Some(ElfHeader {
             kind: u32_at(image, at)?,
             offset: u64_at(image, at + 8)? as usize,
             address: u64_at(image, at + 16)?,

@@ -15,11 +15,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
-use checkers::history::Source::{ClockProbe, File, Nemesis, Processes};
+use checkers::history::Source::{ClockProbe, File, Nemesis};
 
 use super::context::{FaultContext, Proof};
 use super::error::{FaultError, FaultResult};
-use super::process::running;
+use super::process::running_target;
 use super::{InjectionParams, Needs};
 use crate::clock::probe::{ClockReading, Probe};
 use crate::clock::{Change, Clock};
@@ -66,10 +66,7 @@ pub(super) fn skew(
     changes: &[(Clock, Change)],
 ) -> FaultResult {
     for &node in injection.targets {
-        if running(cx.cluster, node)?.is_none() {
-            cx.proof.note(Processes.saw("down").on(node));
-            continue;
-        }
+        let Some(_) = running_target(cx, node)? else { continue };
         let clocks = cx.cluster.clocks().ok_or(Needs::Clocks)?;
         if let Some((clock, _)) = changes.iter().find(|(clock, _)| clocks.is_skewed(node, *clock)) {
             cx.proof
@@ -88,11 +85,7 @@ pub(super) fn skew(
             clocks.skew(node, clock, change)?;
         }
         let mapped = clocks.is_hooked(node)?;
-        let seen = if mapped {
-            "every process maps the control page"
-        } else {
-            "a process does not map the control page"
-        };
+        let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
         cx.proof.require(mapped, File.saw(seen).of("/proc/*/maps").on(node));
         for (&(clock, change), before) in changes.iter().zip(before) {
             let seen = probed(node, require_skewed(&mut probe, clock, change, before, node, &mut cx.proof))?;
@@ -152,10 +145,9 @@ fn restore_one(
     let mut probe = clocks.probe(node)?;
     match clock {
         Clock::Realtime => {
-            let period = match skewed.map(|skewed| skewed.change) {
-                Some(Change::Strobe { period, .. }) => period,
-                Some(Change::Step { .. } | Change::Rate { .. }) | None => Duration::ZERO,
-            };
+            let change = skewed.map(|skewed| skewed.change);
+            let period =
+                if let Some(Change::Strobe { period, .. }) = change { period } else { Duration::ZERO };
             // A strobing clock shows the correct time for one period and the wrong time for the next period. So the
             // clock is checked for two periods, to detect a strobe that is still active.
             let until = Instant::now() + 2 * period;
@@ -167,18 +159,15 @@ fn restore_one(
                 }
                 thread::sleep(Duration::from_millis(1));
             };
-            proof.require(
-                is_correct,
-                ClockProbe.saw(format!("off by {} after the heal", in_ms(offset))).of(clock).on(node),
-            );
+            let observation =
+                ClockProbe.saw(format!("off by {} after the heal", in_ms(offset))).of(clock).on(node);
+            proof.require(is_correct, observation);
         }
         Clock::Monotonic => {
             let (rate, _) = probed(node, rate(&mut probe, clock))?;
             let seen = format!("runs at {} after the heal", in_percent(rate));
-            proof.require(
-                contains(rate, 100.0) && is_precise(rate, 100.0),
-                ClockProbe.saw(seen).of(clock).on(node),
-            );
+            let observation = ClockProbe.saw(seen).of(clock).on(node);
+            proof.require(contains(rate, 100.0) && is_precise(rate, 100.0), observation);
         }
     }
     Ok(())
@@ -268,10 +257,9 @@ fn require_skewed_wait(
             // The wait must not end early. On a fast clock, the wait must end before the requested duration has passed
             // in real time.
             let in_time = took >= WAIT.mul_f64(0.999) && (percent < 100 || took < requested);
-            proof.require(
-                in_time,
-                ClockProbe.saw(format!("{requested:.1?} took {took:.1?}")).of("monotonic, a wait").on(node),
-            );
+            let observation =
+                ClockProbe.saw(format!("{requested:.1?} took {took:.1?}")).of("monotonic, a wait").on(node);
+            proof.require(in_time, observation);
         }
         Change::Step { .. } | Change::Strobe { .. } => {}
     }

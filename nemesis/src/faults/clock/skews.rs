@@ -1,7 +1,7 @@
 //! The clock faults: their parameters, and the changes of the clocks that result from them.
 
 use crate::clock::{Change, Clock, Level};
-use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::target::Target;
 
 /// The defaults of the clock faults. The leader is the first target, because its clock determines when its lease expires
@@ -12,13 +12,10 @@ const CLOCKS: Fault = Fault {
 };
 
 /// The parameter that selects the clocks to skew.
-const CLOCK: Param = Param {
-    name: "clock",
-    about: "realtime: the time of day; monotonic: the clock of timeouts and waits; or both",
-    // The value `both` affects every system, no matter which clock the system uses. The value `realtime` is not drawn,
-    // because the fault `clock-strobe` always skews this clock.
-    range: Range::Choice { words: &["realtime", "monotonic", "both"], usual: &["both", "monotonic"] },
-};
+// The value `both` affects every system, no matter which clock the system uses. The value `realtime` is not drawn,
+// because the fault `clock-strobe` always skews this clock.
+const CLOCK: Param = Param::choice("clock", &["realtime", "monotonic", "both"], &["both", "monotonic"])
+    .about("realtime: the time of day; monotonic: the clock of timeouts and waits; or both");
 
 /// Steps clocks, like an operator who sets a clock.
 ///
@@ -30,15 +27,8 @@ pub(crate) const CLOCK_STEP: Fault = Fault {
     about: "step the clocks of the target nodes by an offset",
     params: &[
         CLOCK,
-        Param {
-            name: "offset_ms",
-            about: "the offset of the time of day; the monotonic clock always steps forward by this time",
-            range: Range::Number {
-                min: -86_400_000,
-                max: 86_400_000,
-                usual: &[-60_000, -5_000, -500, 500, 5_000, 60_000],
-            },
-        },
+        Param::number("offset_ms", [-86_400_000, 86_400_000], &[-60_000, -5_000, -500, 500, 5_000, 60_000])
+            .about("the offset of the time of day; the monotonic clock always steps forward by this time"),
     ],
     mechanism: Mechanism::Skew(|params| {
         let offset_ns = params.number("offset_ms") * 1_000_000;
@@ -57,13 +47,10 @@ pub(crate) const CLOCK_RATE: Fault = Fault {
     about: "make the clocks of the target nodes run faster or slower",
     params: &[
         CLOCK,
-        Param {
-            name: "rate_percent",
-            about: "the rate of the clocks; 100 is the correct rate",
+        Param::number("rate_percent", [10, 1_500], &[10, 25, 400, 1_500])
             // The usual rates are far from 100, so that the election timeouts of two nodes differ by more than the
             // randomization of these timeouts.
-            range: Range::Number { min: 10, max: 1_500, usual: &[10, 25, 400, 1_500] },
-        },
+            .about("the rate of the clocks; 100 is the correct rate"),
     ],
     mechanism: Mechanism::Skew(|params| at_rate(params, params.number("rate_percent"))),
     ..CLOCKS
@@ -91,16 +78,10 @@ pub(crate) const CLOCK_STROBE: Fault = Fault {
     name: "clock-strobe",
     about: "switch the time of day of the target nodes between the correct time and an offset, repeatedly",
     params: &[
-        Param {
-            name: "offset_ms",
-            about: "the offset of the time of day",
-            range: Range::Number { min: -86_400_000, max: 86_400_000, usual: &[-5_000, -200, 200, 5_000] },
-        },
-        Param {
-            name: "period_ms",
-            about: "the time between two changes of the clock",
-            range: Range::Number { min: 1, max: 10_000, usual: &[10, 100, 500] },
-        },
+        Param::number("offset_ms", [-86_400_000, 86_400_000], &[-5_000, -200, 200, 5_000])
+            .about("the offset of the time of day"),
+        Param::number("period_ms", [1, 10_000], &[10, 100, 500])
+            .about("the time between two changes of the clock"),
     ],
     mechanism: Mechanism::Skew(|params| {
         let (offset_ns, period) = (params.number("offset_ms") * 1_000_000, params.millis("period_ms"));

@@ -22,7 +22,7 @@ use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::process::kill::{kill, start};
 use crate::faults::process::running;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Params, Range};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Params};
 
 /// The time limit within which the nodes must make the required number of syncs.
 const SYNCS_WITHIN: Duration = Duration::from_secs(3);
@@ -44,11 +44,8 @@ pub(crate) const LOST_WRITE: Fault = Fault {
     ..DISK
 };
 
-const SYNCS: Param = Param {
-    name: "syncs",
-    about: "the minimum number of syncs without effect before the power is cut",
-    range: Range::Number { min: 1, max: 1_000_000, usual: &[1, 10, 100] },
-};
+const SYNCS: Param = Param::number("syncs", [1, 1_000_000], &[1, 10, 100])
+    .about("the minimum number of syncs without effect before the power is cut");
 
 /// Flips one bit in one file of each target.
 pub(crate) const BIT_FLIP: Fault = Fault {

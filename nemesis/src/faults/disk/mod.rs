@@ -41,25 +41,15 @@ const DISK: Fault = Fault {
     ..Fault::on(Needs::Disks)
 };
 
-const PATH: Param = Param {
-    name: "path",
-    about: "the files: a pattern with * and ? for the file name or, if it contains a slash, for the path in the data directory",
-    range: Range::Text(&["*"]),
-};
+const PATH: Param = Param::new("path", Range::Text(&["*"])).about("the files: a pattern with * and ? for the file name or, if it contains a slash, for the path in the data directory");
 
-const NTH: Param = Param {
-    name: "nth",
-    about: "the number of the first matching operation that is affected, counted from the injection",
-    range: Range::Number { min: 1, max: 1_000_000, usual: &[1, 2, 7] },
-};
+const NTH: Param = Param::number("nth", [1, 1_000_000], &[1, 2, 7])
+    .about("the number of the first matching operation that is affected, counted from the injection");
 
-const MODE: Param = Param {
-    name: "mode",
-    about: "ext4: any fsync makes file names durable; strict: only an fsync of their directory does, as POSIX permits",
-    // Systems may rely on the behavior of ext4, XFS and btrfs. So the mode `strict` is used only if the user selects
-    // it.
-    range: Range::Choice { words: &["ext4", "strict"], usual: &["ext4"] },
-};
+// Systems may rely on the behavior of ext4, XFS and btrfs. So the mode `strict` is used only if the user selects
+// it.
+const MODE: Param = Param::choice("mode", &["ext4", "strict"], &["ext4"])
+.about("ext4: any fsync makes file names durable; strict: only an fsync of their directory does, as POSIX permits");
 
 fn mode(params: &Params) -> Mode {
     if params.word("mode") == "strict" { Mode::Strict } else { Mode::Ext4 }

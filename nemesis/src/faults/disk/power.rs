@@ -22,7 +22,7 @@ use crate::disk::{Action, Losses, Mode, Operation, Rule, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::process::kill::kill;
-use crate::faults::{Fault, Mechanism, Param, Params, Range};
+use crate::faults::{Fault, Mechanism, Param, Params};
 use crate::target::Target;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
@@ -87,33 +87,23 @@ pub(crate) const DISK_CRASH: Fault = Fault {
     ..BEFORE_OPERATION
 };
 
-const SURVIVE: Param = Param {
-    name: "survive_percent",
-    about: "the probability with which each unsynced unit reaches the disk",
-    range: Range::Number { min: 0, max: 100, usual: &[20, 50, 80] },
-};
+const SURVIVE: Param = Param::number("survive_percent", [0, 100], &[20, 50, 80])
+    .about("the probability with which each unsynced unit reaches the disk");
 
-const UNIT: Param = Param {
-    name: "unit",
-    about: "the unit that is written completely or not at all: a page of 4096 bytes or a sector of 512 bytes",
-    range: Range::Word(&["page", "sector"]),
-};
+const UNIT: Param = Param::word("unit", &["page", "sector"]).about(
+    "the unit that is written completely or not at all: a page of 4096 bytes or a sector of 512 bytes",
+);
 
-const OPERATION: Param = Param {
-    name: "operation",
-    about: "the operation before which the node is killed",
-    // Only frequent operations are drawn. If the chosen operation does not occur in time, the fault is skipped.
-    range: Range::Choice {
-        words: &["write", "fsync", "fsync-dir", "truncate", "create", "rename", "unlink"],
-        usual: &["write", "fsync"],
-    },
-};
+// Only frequent operations are drawn. If the chosen operation does not occur in time, the fault is skipped.
+const OPERATION: Param = Param::choice(
+    "operation",
+    &["write", "fsync", "fsync-dir", "truncate", "create", "rename", "unlink"],
+    &["write", "fsync"],
+)
+.about("the operation before which the node is killed");
 
-const UNSYNCED: Param = Param {
-    name: "unsynced",
-    about: "lost: unsynced data is lost, as in a power loss; kept: it is kept, as with a kill",
-    range: Range::Word(&["lost", "kept"]),
-};
+const UNSYNCED: Param = Param::word("unsynced", &["lost", "kept"])
+    .about("lost: unsynced data is lost, as in a power loss; kept: it is kept, as with a kill");
 
 fn before(operation: Operation, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
     let freeze = Some(from_nth(params, operation, Action::Freeze, Some(1)));

@@ -19,7 +19,7 @@ use crate::cluster::{ActiveFault, Answer};
 use crate::disk::{Action, FaultyDisk, Operation, Pattern, Probe, Rule};
 use crate::faults::context::{FaultContext, Proof};
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 
 /// The minimum of the parameter `delay_ms`.
 const DELAY_MIN: Duration = Duration::from_millis(10);
@@ -73,36 +73,22 @@ pub(crate) const SLOW_FSYNC: Fault = Fault {
     ..DISK
 };
 
-const OPERATION: Param = Param {
-    name: "operation",
-    about: "the operation that fails",
-    // `read` is not drawn, because running nodes rarely read from the disk, so the fault would have no effect.
-    range: Range::Choice { words: &["read", "write", "fsync"], usual: &["write", "fsync"] },
-};
+// `read` is not drawn, because running nodes rarely read from the disk, so the fault would have no effect.
+const OPERATION: Param = Param::choice("operation", &["read", "write", "fsync"], &["write", "fsync"])
+    .about("the operation that fails");
 
-const TIMES: Param = Param {
-    name: "times",
-    about: "the number of operations that fail; 0: all",
-    range: Range::Number { min: 0, max: 1_000_000, usual: &[0, 1, 3] },
-};
+const TIMES: Param =
+    Param::number("times", [0, 1_000_000], &[0, 1, 3]).about("the number of operations that fail; 0: all");
 
-const PERCENT: Param = Param {
-    name: "percent",
-    about: "the probability with which each of them fails",
-    range: Range::Number { min: 1, max: 100, usual: &[100, 20] },
-};
+const PERCENT: Param =
+    Param::number("percent", [1, 100], &[100, 20]).about("the probability with which each of them fails");
 
-const PAGES: Param = Param {
-    name: "pages",
-    about: "clean: the next sync succeeds without writing the unsynced pages, as on Linux; dirty: it writes them",
-    range: Range::Word(&["clean", "dirty"]),
-};
+const PAGES: Param = Param::word("pages", &["clean", "dirty"]).about(
+    "clean: the next sync succeeds without writing the unsynced pages, as on Linux; dirty: it writes them",
+);
 
-const DELAY: Param = Param {
-    name: "delay_ms",
-    about: "the additional time of each fsync",
-    range: Range::Number { min: 10, max: 10_000, usual: &[50, 200, 800] },
-};
+const DELAY: Param =
+    Param::number("delay_ms", [10, 10_000], &[50, 200, 800]).about("the additional time of each fsync");
 
 fn with_occurrences(params: &Params, operation: Operation, action: Action) -> Rule {
     from_nth(params, operation, action, Some(params.get(TIMES.name)).filter(|&times| times > 0))

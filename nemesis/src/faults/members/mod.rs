@@ -6,8 +6,8 @@ use checkers::history::Source::{MemberList, Nemesis, Processes};
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
 use super::process::kill::send_sigkill;
-use super::process::running;
-use super::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Range};
+use super::process::running_target;
+use super::{Fault, InjectionParams, Mechanism, Model, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
 use crate::target::Target;
@@ -35,12 +35,6 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     ..Fault::on(Needs::Membership)
 };
 
-const STAY: Param = Param {
-    name: "stay",
-    about: "removed: the nodes are no members until the heal; learner: they are added as learners at once",
-    range: Range::Choice { words: &["removed", "learner"], usual: &["removed"] },
-};
-
 /// Replaces a node by an empty one: removes the node from the cluster, kills it, deletes its data, and adds it as a new
 /// member.
 ///
@@ -50,6 +44,8 @@ const STAY: Param = Param {
 /// second vote impossible. So this fault is opt-in, and a violation in a run with this fault does not prove a bug in
 /// the system. The checkers do not report the loss of the deleted data itself, but they report a node that votes twice
 /// in a term.
+const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
+    .about("removed: the nodes are no members until the heal; learner: they are added as learners at once");
 pub(crate) const WIPE: Fault = Fault {
     name: "wipe",
     about: "remove the target nodes from the cluster, delete their data, then add them as new members",
@@ -87,10 +83,7 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
 
 fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
-        let Some((identity, _)) = running(cx.cluster, node)? else {
-            cx.proof.note(Processes.saw("already down").on(node));
-            continue;
-        };
+        let Some((identity, _)) = running_target(cx, node)? else { continue };
         cx.active.removed.insert(node);
         remove(cx, node)?;
         if cx.proof.is_missing() {

@@ -1,7 +1,7 @@
 //! The packet faults: their parameters, and the rule for the switch that results from them.
 
 use super::{DIRECTION, RAMP};
-use crate::faults::{Fault, Mechanism, Needs, Param, Params, Range};
+use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::net::{Flap, Rule, Spread};
 use crate::target::Target;
 
@@ -26,26 +26,14 @@ pub(crate) const DELAY: Fault = Fault {
     name: "delay",
     about: "delay packets on the links of the target nodes",
     params: &[
-        Param {
-            name: "delay_ms",
-            about: "the mean delay of a packet",
-            range: Range::Number { min: 10, max: 10_000, usual: &[20, 50, 100] },
-        },
-        Param {
-            name: "jitter_ms",
-            about: "the variation of the delay: the maximum deviation if uniform, otherwise the standard deviation",
-            range: Range::Number { min: 0, max: 10_000, usual: &[0, 5, 20] },
-        },
-        Param {
-            name: "spread",
-            about: "the distribution of the delays; with pareto, few packets are very late",
-            range: Range::Word(&["uniform", "normal", "pareto"]),
-        },
-        Param {
-            name: "order",
-            about: "any: packets may overtake each other; fifo: they stay in order",
-            range: Range::Word(&["any", "fifo"]),
-        },
+        Param::number("delay_ms", [10, 10_000], &[20, 50, 100]).about("the mean delay of a packet"),
+        Param::number("jitter_ms", [0, 10_000], &[0, 5, 20]).about(
+            "the variation of the delay: the maximum deviation if uniform, otherwise the standard deviation",
+        ),
+        Param::word("spread", &["uniform", "normal", "pareto"])
+            .about("the distribution of the delays; with pareto, few packets are very late"),
+        Param::word("order", &["any", "fifo"])
+            .about("any: packets may overtake each other; fifo: they stay in order"),
         DIRECTION,
         RAMP,
     ],
@@ -75,16 +63,9 @@ pub(crate) const LOSS: Fault = Fault {
     name: "loss",
     about: "drop packets at random on the links of the target nodes, individually or in bursts",
     params: &[
-        Param {
-            name: "percent",
-            about: "the percentage of packets that are dropped",
-            range: Range::Number { min: 1, max: 100, usual: &[5, 10, 20] },
-        },
-        Param {
-            name: "burst",
-            about: "the mean number of packets dropped in succession; 1: each packet independently",
-            range: Range::Number { min: 1, max: 10, usual: &[1, 1, 4] },
-        },
+        Param::number("percent", [1, 100], &[5, 10, 20]).about("the percentage of packets that are dropped"),
+        Param::number("burst", [1, 10], &[1, 1, 4])
+            .about("the mean number of packets dropped in succession; 1: each packet independently"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule {
@@ -102,11 +83,8 @@ pub(crate) const DUPLICATE: Fault = Fault {
     name: "duplicate",
     about: "duplicate packets on the links of the target nodes",
     params: &[
-        Param {
-            name: "percent",
-            about: "the percentage of packets that are duplicated",
-            range: Range::Number { min: 1, max: 100, usual: &[5, 20, 50] },
-        },
+        Param::number("percent", [1, 100], &[5, 20, 50])
+            .about("the percentage of packets that are duplicated"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule { duplicate: share(params), ..Rule::OPEN }),
@@ -121,17 +99,10 @@ pub(crate) const REORDER: Fault = Fault {
     name: "reorder",
     about: "hold back some packets on the links of the target nodes, so that later packets overtake them",
     params: &[
-        Param {
-            name: "percent",
-            about: "the percentage of packets that are held back",
+        Param::number("percent", [1, 50], &[5, 10, 25])
             // The maximum is 50, because few packets are overtaken if most packets are held back.
-            range: Range::Number { min: 1, max: 50, usual: &[5, 10, 25] },
-        },
-        Param {
-            name: "gap_ms",
-            about: "the time for which they are held back",
-            range: Range::Number { min: 2, max: 1000, usual: &[5, 10, 20] },
-        },
+            .about("the percentage of packets that are held back"),
+        Param::number("gap_ms", [2, 1000], &[5, 10, 20]).about("the time for which they are held back"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule {
@@ -151,11 +122,7 @@ pub(crate) const CORRUPT: Fault = Fault {
     name: "corrupt",
     about: "corrupt packets on the links of the target nodes; the receivers detect the wrong checksum and discard them",
     params: &[
-        Param {
-            name: "percent",
-            about: "the percentage of packets that are corrupted",
-            range: Range::Number { min: 1, max: 100, usual: &[2, 5, 10] },
-        },
+        Param::number("percent", [1, 100], &[2, 5, 10]).about("the percentage of packets that are corrupted"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule { corrupt: share(params), ..Rule::OPEN }),
@@ -174,11 +141,8 @@ pub(crate) const CORRUPT_DATA: Fault = Fault {
     about: "corrupt data on the links of the target nodes and correct the checksums, so that programs receive it",
     opt_in_reason: Some("only systems with checksums in their own messages can detect the corrupt data"),
     params: &[
-        Param {
-            name: "percent",
-            about: "the percentage of packets whose data is corrupted",
-            range: Range::Number { min: 1, max: 100, usual: &[1, 2, 5] },
-        },
+        Param::number("percent", [1, 100], &[1, 2, 5])
+            .about("the percentage of packets whose data is corrupted"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule { alter: share(params), ..Rule::OPEN }),
@@ -193,12 +157,9 @@ pub(crate) const BANDWIDTH: Fault = Fault {
     name: "bandwidth",
     about: "limit the bandwidth of the links of the target nodes; packets are queued, and dropped if the queue is full",
     params: &[
-        Param {
-            name: "kbit_s",
-            about: "the bandwidth of each link in each direction, including IP headers",
+        Param::number("kbit_s", [64, 20_000], &[1000, 4000, 16_000])
             // If the bandwidth were higher, a limited link could not be distinguished from a busy machine.
-            range: Range::Number { min: 64, max: 20_000, usual: &[1000, 4000, 16_000] },
-        },
+            .about("the bandwidth of each link in each direction, including IP headers"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| {
@@ -217,16 +178,9 @@ pub(crate) const FLAP: Fault = Fault {
     name: "flap",
     about: "take the links of the target nodes down and up again, repeatedly",
     params: &[
-        Param {
-            name: "down_ms",
-            about: "the time for which a link is down",
-            range: Range::Number { min: 10, max: 2000, usual: &[100, 200, 300] },
-        },
-        Param {
-            name: "up_ms",
-            about: "the time for which it is up before it goes down again",
-            range: Range::Number { min: 10, max: 2000, usual: &[300, 500] },
-        },
+        Param::number("down_ms", [10, 2000], &[100, 200, 300]).about("the time for which a link is down"),
+        Param::number("up_ms", [10, 2000], &[300, 500])
+            .about("the time for which it is up before it goes down again"),
         DIRECTION,
     ],
     mechanism: Mechanism::Impair(|params| Rule {

@@ -40,18 +40,12 @@ const ATTEMPTS_MAX: u32 = 3;
 const HEALED_WITHIN: Duration = Duration::from_secs(2);
 
 /// The parameter that selects the direction of the affected links.
-const DIRECTION: Param = Param {
-    name: "direction",
-    about: "out: packets from the target nodes; in: packets to them; or both",
-    range: Range::Word(&["both", "out", "in"]),
-};
+const DIRECTION: Param = Param::word("direction", &["both", "out", "in"])
+    .about("out: packets from the target nodes; in: packets to them; or both");
 
 /// The parameter that makes a delay grow gradually.
-const RAMP: Param = Param {
-    name: "ramp_ms",
-    about: "the time in which the delay grows from zero to its full value",
-    range: Range::Optional(600_000),
-};
+const RAMP: Param = Param::new("ramp_ms", Range::Optional(600_000))
+    .about("the time in which the delay grows from zero to its full value");
 
 /// The time between two increases of a delay during its ramp.
 const RAMP_STEP: Duration = Duration::from_millis(20);
@@ -78,10 +72,9 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     apply(cx, &affected, own, ramp(injection.params))?;
     cx.proof.note(SwitchRules.saw(show(&affected)));
     if before.is_empty() {
-        cx.proof.require(
-            false,
-            LinkProbe.saw("another fault has cut all of these links, so they cannot be measured"),
-        );
+        let observation =
+            LinkProbe.saw("another fault has cut all of these links, so they cannot be measured");
+        cx.proof.require(false, observation);
     }
     for attempt in 1..=ATTEMPTS_MAX {
         let measured = measure::impaired(cx, &own, &before)?;

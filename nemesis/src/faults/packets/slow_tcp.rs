@@ -14,7 +14,7 @@ use crate::cluster::{ActiveFault, ClusterError, Links};
 use crate::faults::context::{FaultContext, Proof};
 use crate::faults::error::FaultResult;
 use crate::faults::partitions::client_links;
-use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param, Range};
+use crate::faults::{Fault, InjectionParams, Mechanism, Needs, Param};
 use crate::net::Tcp;
 use crate::target::Target;
 
@@ -25,16 +25,9 @@ pub(crate) const SLOW_TCP: Fault = Fault {
     group: "packets",
     targets: &[Target::Leader, Target::All, Target::One],
     params: &[
-        Param {
-            name: "rto_min_ms",
-            about: "the minimum retransmission timeout",
-            range: Range::Number { min: 500, max: 60_000, usual: &[1000, 3000] },
-        },
-        Param {
-            name: "initial_window",
-            about: "the congestion window of new and idle connections, in segments",
-            range: Range::Number { min: 1, max: 10, usual: &[1, 2] },
-        },
+        Param::number("rto_min_ms", [500, 60_000], &[1000, 3000]).about("the minimum retransmission timeout"),
+        Param::number("initial_window", [1, 10], &[1, 2])
+            .about("the congestion window of new and idle connections, in segments"),
     ],
     mechanism: Mechanism::Custom(slow_tcp, None),
     ..Fault::on(Needs::Links)

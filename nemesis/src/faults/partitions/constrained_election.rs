@@ -18,12 +18,12 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::IndexedRandom;
 
-use super::{Service, all_links, cut, nodes_outside_core, touches};
+use super::{ExpectedService, all_links, cut, nodes_outside_core, touches};
 use crate::Rng;
 use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Range};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param};
 use crate::net::Link;
 use crate::target::Target;
 
@@ -31,11 +31,8 @@ pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
     name: "constrained-election",
     about: "isolate the target node; the only node connected to a majority lacks recently committed entries",
     targets: &[Target::Leader, Target::One],
-    params: &[Param {
-        name: "lag_ms",
-        about: "how long the node is isolated while the others commit entries",
-        range: Range::Number { min: 0, max: 10_000, usual: &[300, 600] },
-    }],
+    params: &[Param::number("lag_ms", [0, 10_000], &[300, 600])
+        .about("how long the node is isolated while the others commit entries")],
     nodes_min: 3,
     affected_nodes: |size, targets| {
         nodes_outside_core(|nodes, targets, rng| plan(nodes, targets, rng).then, size, targets)
@@ -45,18 +42,18 @@ pub(crate) const CONSTRAINED_ELECTION: Fault = Fault {
 };
 
 /// The links to cut first, and the links to cut after that.
-struct Plan {
+struct CutPhases {
     first: BTreeSet<Link>,
     then: BTreeSet<Link>,
 }
 
 fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Model {
-    let Plan { first, then } = plan(nodes, injection.targets, rng);
+    let CutPhases { first, then } = plan(nodes, injection.targets, rng);
     Model::CutInTurn(first, injection.params.millis("lag_ms"), then)
 }
 
 fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    let Plan { first, then } = plan(&cx.cluster.nodes(), injection.targets, rng);
+    let CutPhases { first, then } = plan(&cx.cluster.nodes(), injection.targets, rng);
     // The links that must be opened after the second set of links was cut. Links that another fault has cut must not be
     // opened.
     let links = cx.cluster.links().ok_or(Needs::Links)?;
@@ -66,7 +63,7 @@ fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
     cx.wait(injection.params.millis("lag_ms"));
     // The second set of links is cut before the first set is opened, so that the isolated node cannot catch up in
     // between.
-    super::inject(cx, injection, Service::Uncertain, &then)?;
+    super::inject(cx, injection, ExpectedService::Uncertain, &then)?;
     let mut opened = ActiveFault::default();
     opened.cut.extend(opens.iter().filter_map(|link| cx.active.cut.remove_entry(link)));
     let mut heal = FaultContext::new(cx.cluster, &mut opened);
@@ -75,12 +72,12 @@ fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
     Ok(())
 }
 
-fn plan(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> Plan {
+fn plan(nodes: &[NodeId], targets: &[NodeId], rng: &mut Rng) -> CutPhases {
     let rest = nodes.iter().filter(|node| !targets.contains(node)).collect::<Vec<_>>();
     let Some(&&behind) = rest.choose(rng) else {
-        return Plan { first: BTreeSet::new(), then: BTreeSet::new() };
+        return CutPhases { first: BTreeSet::new(), then: BTreeSet::new() };
     };
-    Plan {
+    CutPhases {
         first: all_links(nodes).filter(|link| touches(&[behind], link)).collect(),
         then: all_links(nodes).filter(|link| touches(targets, link) || !touches(&[behind], link)).collect(),
     }
@@ -94,7 +91,7 @@ mod tests {
     fn only_the_node_that_was_isolated_first_is_connected_to_a_majority() {
         let nodes = (1..=5).map(NodeId).collect::<Vec<_>>();
         for seed in 0..20 {
-            let Plan { first, then } = plan(&nodes, &[NodeId(3)], &mut Rng::new(seed, 0));
+            let CutPhases { first, then } = plan(&nodes, &[NodeId(3)], &mut Rng::new(seed, 0));
             let connected = |cuts: &BTreeSet<Link>, node: NodeId| {
                 nodes.iter().filter(|&&other| !cuts.contains(&Link::new(node, other))).count()
             };

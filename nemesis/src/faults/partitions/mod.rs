@@ -55,7 +55,7 @@ pub(super) type Cuts = fn(&[NodeId], &[NodeId], &mut Rng) -> BTreeSet<Link>;
 
 /// Whether a correct system must still serve clients while the links are cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Service {
+pub(super) enum ExpectedService {
     /// Nodes that are connected to a majority must continue to serve clients, if necessary after an election.
     Majority,
     /// Whether a leader can be elected depends on the logs, the current leader, PreVote and CheckQuorum. A long outage
@@ -69,17 +69,17 @@ pub(super) enum Service {
 pub(super) fn inject(
     cx: &mut FaultContext<'_>,
     injection: &InjectionParams<'_>,
-    service: Service,
+    service: ExpectedService,
     cuts: &BTreeSet<Link>,
 ) -> FaultResult {
     cut(cx, cuts)?;
     if !cx.active.cut.is_empty() && injection.links.is_none() {
         cx.proof.note(Shape.saw(match service {
-            Service::Majority => "nodes that are connected to a majority can serve clients",
-            Service::Uncertain => {
+            ExpectedService::Majority => "nodes that are connected to a majority can serve clients",
+            ExpectedService::Uncertain => {
                 "whether a leader can be elected depends on the logs and settings; an outage is permitted"
             }
-            Service::Unavailable => "no leader can be elected; an outage is permitted",
+            ExpectedService::Unavailable => "no leader can be elected; an outage is permitted",
         }));
     }
     Ok(())
@@ -116,10 +116,8 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
     }
     for link in controls {
         let arrived = links.probe(link, CONTROL_ARRIVAL)?;
-        cx.proof.require(
-            arrived,
-            LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).of(format!("{link}, not cut")),
-        );
+        let observation = LinkProbe.saw(outcome(arrived, CONTROL_ARRIVAL)).of(format!("{link}, not cut"));
+        cx.proof.require(arrived, observation);
         if !arrived {
             break;
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use checkers::history::NodeId;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::{Service, all_links, both_ways, client_links, is_among};
+use super::{ExpectedService, all_links, both_ways, client_links, is_among};
 use crate::Rng;
 use crate::faults::{Fault, Mechanism, Needs};
 use crate::net::{Endpoint, Link};
@@ -30,7 +30,7 @@ pub(crate) const PARTITION: Fault = Fault {
     name: "partition",
     about: "cut the target nodes off from all other nodes, in both directions; clients still reach all nodes",
     takes_links: true,
-    mechanism: Mechanism::Cut(Service::Majority, |nodes, targets, _| {
+    mechanism: Mechanism::Cut(ExpectedService::Majority, |nodes, targets, _| {
         all_links(nodes).filter(|link| is_among(targets, link.from) != is_among(targets, link.to)).collect()
     }),
     ..SHAPE
@@ -45,7 +45,7 @@ pub(crate) const PARTITION: Fault = Fault {
 pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
     name: "partition-one-way",
     about: "drop all packets from the target nodes to other nodes; packets to the target nodes still arrive",
-    mechanism: Mechanism::Cut(Service::Uncertain, |nodes, targets, _| {
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| is_among(targets, link.from) && !is_among(targets, link.to)).collect()
     }),
     ..SHAPE
@@ -61,7 +61,7 @@ pub(crate) const PARTITION_ONE_WAY: Fault = Fault {
 pub(crate) const PARTITION_DEAF: Fault = Fault {
     name: "partition-deaf",
     about: "drop all packets from other nodes to the target nodes; packets from the target nodes still arrive",
-    mechanism: Mechanism::Cut(Service::Uncertain, |nodes, targets, _| {
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, |nodes, targets, _| {
         all_links(nodes).filter(|link| !is_among(targets, link.from) && is_among(targets, link.to)).collect()
     }),
     ..SHAPE
@@ -93,7 +93,7 @@ pub(crate) const PARTITION_RING: Fault = Fault {
     about: "cut links so that every node receives messages from a majority, but no two nodes from the same one",
     targets: &[Target::All],
     nodes_min: 3,
-    mechanism: Mechanism::Cut(Service::Uncertain, ring),
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, ring),
     ..SHAPE
 };
 
@@ -129,7 +129,7 @@ pub(crate) const PARTITION_BRIDGE: Fault = Fault {
     about: "split the other nodes into two halves that are connected only through the target nodes",
     targets: &[Target::One, Target::Leader],
     nodes_min: 3,
-    mechanism: Mechanism::Cut(Service::Uncertain, bridge),
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, bridge),
     ..SHAPE
 };
 
@@ -159,7 +159,7 @@ pub(crate) const PARTITION_CHAIN: Fault = Fault {
     about: "cut the link between the target node and one other node; both stay connected to all other nodes",
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
-    mechanism: Mechanism::Cut(Service::Majority, chain),
+    mechanism: Mechanism::Cut(ExpectedService::Majority, chain),
     ..SHAPE
 };
 
@@ -188,7 +188,7 @@ pub(crate) const PARTITION_HUB: Fault = Fault {
     about: "connect three nodes with each other, and every other node to only one of them",
     targets: &[Target::All],
     nodes_min: 5,
-    mechanism: Mechanism::Cut(Service::Uncertain, hub),
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, hub),
     ..SHAPE
 };
 
@@ -227,7 +227,7 @@ pub(crate) const PARTITION_STAR: Fault = Fault {
     about: "connect all nodes only to one central node, which is not the target",
     targets: &[Target::Leader, Target::One],
     nodes_min: 3,
-    mechanism: Mechanism::Cut(Service::Uncertain, star),
+    mechanism: Mechanism::Cut(ExpectedService::Uncertain, star),
     ..SHAPE
 };
 
@@ -247,7 +247,7 @@ pub(crate) const PARTITION_HALVES: Fault = Fault {
     name: "partition-halves",
     about: "split the cluster into two halves without a majority; if the number of nodes is odd, one node is isolated",
     targets: &[Target::All],
-    mechanism: Mechanism::Cut(Service::Unavailable, halves),
+    mechanism: Mechanism::Cut(ExpectedService::Unavailable, halves),
     ..SHAPE
 };
 
@@ -269,7 +269,7 @@ pub(super) fn halves(nodes: &[NodeId], _: &[NodeId], rng: &mut Rng) -> BTreeSet<
 pub(crate) const PARTITION_ISLAND: Fault = Fault {
     name: "partition-island",
     about: "cut the target nodes off from all other nodes and from clients, in both directions",
-    mechanism: Mechanism::Cut(Service::Majority, |nodes, targets, _| {
+    mechanism: Mechanism::Cut(ExpectedService::Majority, |nodes, targets, _| {
         let to_other_nodes =
             all_links(nodes).filter(|link| is_among(targets, link.from) != is_among(targets, link.to));
         to_other_nodes.chain(client_links(targets)).collect()
@@ -287,6 +287,6 @@ pub(crate) const PARTITION_CLIENTS: Fault = Fault {
     about: "cut the target nodes off from clients, in both directions; all nodes stay connected with each other",
     targets: &[Target::Leader, Target::One],
     nodes_min: 1,
-    mechanism: Mechanism::Cut(Service::Majority, |_, targets, _| client_links(targets).collect()),
+    mechanism: Mechanism::Cut(ExpectedService::Majority, |_, targets, _| client_links(targets).collect()),
     ..SHAPE
 };

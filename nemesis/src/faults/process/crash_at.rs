@@ -14,7 +14,7 @@ use checkers::history::NodeId;
 use checkers::history::Source::{Processes, Waitid};
 use rand::seq::SliceRandom;
 
-use super::{all_running, require_ended, running};
+use super::{all_running, require_ended, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Failpoints};
 use crate::faults::context::FaultContext;
@@ -27,21 +27,12 @@ pub(crate) const CRASH_AT: Fault = Fault {
     about: "crash the target nodes at a chosen point in their code, then restart them",
     targets: &[Target::Leader, Target::One],
     params: &[
-        Param {
-            name: "point",
-            about: "the name of the failpoint; `any` is a random one that working nodes reach",
-            range: Range::Text(&[ANY]),
-        },
-        Param {
-            name: "nth",
-            about: "crash when the point is reached for the nth time",
-            range: Range::Number { min: 1, max: 1_000_000, usual: &[1, 3, 20] },
-        },
-        Param {
-            name: "wait_ms",
-            about: "how long to wait until the point is reached",
-            range: Range::Number { min: 100, max: 60_000, usual: &[1_000] },
-        },
+        Param::new("point", Range::Text(&[ANY]))
+            .about("the name of the failpoint; `any` is a random one that working nodes reach"),
+        Param::number("nth", [1, 1_000_000], &[1, 3, 20])
+            .about("crash when the point is reached for the nth time"),
+        Param::number("wait_ms", [100, 60_000], &[1_000])
+            .about("how long to wait until the point is reached"),
     ],
     waits_for_writes: true,
     takes_down: true,
@@ -77,10 +68,7 @@ fn crash_at(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     };
     for &node in injection.targets {
         points.shuffle(rng);
-        let Some((identity, _)) = running(cx.cluster, node)? else {
-            cx.proof.note(Processes.saw("already down").on(node));
-            continue;
-        };
+        let Some((identity, _)) = running_target(cx, node)? else { continue };
         let all = all_running(cx.cluster, node)?.into_iter().map(|(process, _)| process).collect::<Vec<_>>();
         cx.active.armed.insert(node);
         let (first, others) = points.split_at(1);

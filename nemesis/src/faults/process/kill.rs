@@ -5,12 +5,12 @@ use std::mem::take;
 use checkers::history::NodeId;
 use checkers::history::Source::{Processes, Waitid};
 
-use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running};
+use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Storm};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param, Range};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param};
 use crate::os::proc::Identity;
 use crate::target::Target;
 
@@ -36,11 +36,8 @@ pub(crate) const KILL: Fault = Fault {
 pub(crate) const RESTART_STORM: Fault = Fault {
     name: "restart-storm",
     about: "kill the target nodes with SIGKILL and restart them at once, repeatedly",
-    params: &[Param {
-        name: "period_ms",
-        about: "the time between two restarts of a node",
-        range: Range::Number { min: 50, max: 60_000, usual: &[200, 500, 1_200] },
-    }],
+    params: &[Param::number("period_ms", [50, 60_000], &[200, 500, 1_200])
+        .about("the time between two restarts of a node")],
     takes_down: true,
     mechanism: Mechanism::Custom(begin_storm, Some(|_, _, _| Model::Restart)),
     repeat: Some(continue_storm),
@@ -57,10 +54,7 @@ fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
 
 fn begin_storm(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
     for &node in injection.targets {
-        if running(cx.cluster, node)?.is_none() {
-            cx.proof.note(Processes.saw("already down").on(node));
-            continue;
-        }
+        let Some(_) = running_target(cx, node)? else { continue };
         cx.active.storms.insert(node, Storm::default());
         restart(cx, node)?;
     }
@@ -103,10 +97,7 @@ pub(in crate::faults) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault
 
 /// Kills a node if it is running, and records it for the heal.
 pub(in crate::faults) fn kill(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
-    let Some((process, _)) = running(cx.cluster, node)? else {
-        cx.proof.note(Processes.saw("already down").on(node));
-        return Ok(());
-    };
+    let Some((process, _)) = running_target(cx, node)? else { return Ok(()) };
     cx.active.killed.insert(node, process);
     send_sigkill(cx, node, process)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use checkers::history::Source::{File, Nemesis};
+use checkers::history::Source::{File, Nemesis, Processes};
 use checkers::history::{NodeId, Observation};
 use nix::unistd::Pid;
 
@@ -36,6 +36,18 @@ pub(super) fn running(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Op
         // process is then the main process of the node.
         ended = Some(pid);
     }
+}
+
+/// Like [`running`]. If the node is down, the receipt records this.
+pub(super) fn running_target(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+) -> FaultResult<Option<(Identity, Stat)>> {
+    let process = running(cx.cluster, node)?;
+    if process.is_none() {
+        cx.proof.note(Processes.saw("already down").on(node));
+    }
+    Ok(process)
 }
 
 /// The state of this process in `/proc`; `None` if it has ended.

@@ -12,7 +12,7 @@ use checkers::history::NodeId;
 use checkers::history::Source::{File, Processes};
 use nix::unistd::Pid;
 
-use super::{PROCESS, all_running, heal_each, in_stat, running};
+use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Paused};
 use crate::faults::context::FaultContext;
@@ -35,10 +35,7 @@ const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
 
 fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
-        let Some((identity, stat)) = running(cx.cluster, node)? else {
-            cx.proof.note(Processes.saw("down").on(node));
-            continue;
-        };
+        let Some((identity, stat)) = running_target(cx, node)? else { continue };
         if stat.is_stopped() && stays_stopped(cx.cluster, node)? {
             cx.proof.note(in_stat(node, identity, "already paused"));
             continue;

@@ -12,22 +12,19 @@ use checkers::history::NodeId;
 use checkers::history::Source::{File, Nemesis, Processes};
 
 use super::pause::resume;
-use super::{PROCESS, all_running, heal_each, in_stat, running};
+use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Slowed};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param, Range};
+use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param};
 use crate::os::Throttle;
 
 pub(crate) const SLOW: Fault = Fault {
     name: "slow",
     about: "limit the CPU time of the target nodes by alternating SIGSTOP and SIGCONT many times per second",
-    params: &[Param {
-        name: "percent",
-        about: "the percentage of the time for which the target nodes run",
-        range: Range::Number { min: 1, max: 90, usual: &[10, 25, 50] },
-    }],
+    params: &[Param::number("percent", [1, 90], &[10, 25, 50])
+        .about("the percentage of the time for which the target nodes run")],
     mechanism: Mechanism::Custom(slow, Some(|_, injection, _| Model::Slow(injection.params.get("percent")))),
     ..PROCESS
 };
@@ -46,10 +43,7 @@ const SAMPLING_MAX: Duration = Duration::from_secs(3);
 fn slow(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     let percent = injection.params.get("percent");
     for &node in injection.targets {
-        let Some((identity, stat)) = running(cx.cluster, node)? else {
-            cx.proof.note(Processes.saw("down").on(node));
-            continue;
-        };
+        let Some((identity, stat)) = running_target(cx, node)? else { continue };
         if stat.is_stopped() {
             cx.proof.note(in_stat(node, identity, "already stopped"));
             continue;

@@ -28,7 +28,7 @@ const PORT: u16 = 7000;
 pub(crate) const NODE: &str = "echo";
 
 tests!(
-    EACH_WEATHER = Links, Each(WEATHER):
+    EACH_IMPAIRMENTS = Links, Each(IMPAIRMENTS):
     impairment_that_stays_after_the_heal_is_indeterminate,
     impairment_without_one_direction_is_indeterminate,
     impairment_that_does_nothing_is_indeterminate,
@@ -233,7 +233,7 @@ impl Links for Nodes {
 
 /// The faults of the group `packets`, which impair packets. With these parameters, their effect is measurable within a
 /// short time.
-const WEATHER: &[&str] = &[
+const IMPAIRMENTS: &[&str] = &[
     "delay:delay_ms=50:jitter_ms=0:direction=both",
     "delay:delay_ms=40:jitter_ms=20:spread=uniform:order=any:direction=out",
     "delay:delay_ms=40:jitter_ms=10:spread=normal:order=fifo:direction=in",
@@ -291,7 +291,7 @@ fn a_partition_heals_over_a_link_with_a_ramped_delay(sandbox: &Sandbox) {
 fn every_impairment_is_tested(_: &Sandbox) {
     for fault in FAULTS.iter().filter(|fault| fault.group == "packets" && fault.takes_links) {
         let is_it = |impairment: &&str| impairment.split(':').next() == Some(fault.name);
-        assert!(WEATHER.iter().any(is_it), "{} is not in the list", fault.name);
+        assert!(IMPAIRMENTS.iter().any(is_it), "{} is not in the list", fault.name);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Golden stories that run Raft cores on a small deterministic network. For random schedules, see `harness test --simulated`.
 
-mod judge;
+mod monitor;
 mod network;
 mod print;
 mod stories;

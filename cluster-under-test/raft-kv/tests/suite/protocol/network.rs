@@ -11,7 +11,7 @@ use raft_kv::raft::{
     Change, Config, Envelope, Input, NodeId, Output, Payload, Raft, Recovered, RequestId, Term, Write,
 };
 
-use super::judge::Judge;
+use super::monitor::SafetyMonitor;
 
 /// The duration of a tick on a node's clock, in ms.
 pub(crate) const TICK_MS: u64 = 10;
@@ -56,7 +56,7 @@ pub(crate) struct Network {
     pub(crate) late: Vec<Envelope>,
     /// The cut links, as (from, to). Cut links lose all messages.
     pub(crate) cuts: BTreeSet<(NodeId, NodeId)>,
-    pub(crate) judge: Judge,
+    pub(crate) monitor: SafetyMonitor,
     /// The events since the last command.
     pub(crate) events: Vec<Event>,
     /// The requests that wait for a reply, and their names in the story. The name of a proposal is its command.
@@ -72,7 +72,7 @@ impl Network {
             in_flight: Vec::new(),
             late: Vec::new(),
             cuts: BTreeSet::new(),
-            judge: Judge::default(),
+            monitor: SafetyMonitor::default(),
             events: Vec::new(),
             requests: BTreeMap::new(),
             config,
@@ -122,7 +122,7 @@ impl Network {
         config.seed = config.seed.wrapping_mul(31).wrapping_add(node.incarnation);
         let (raft, outputs) = Raft::new(config, rules, node.disk.clone());
         node.raft = Some(raft);
-        self.judge.restarted(id);
+        self.monitor.restarted(id);
         self.carry_out(id, outputs);
     }
 
@@ -182,7 +182,7 @@ impl Network {
     /// Reads the state as a client of node `id`. `name` identifies the read.
     pub(crate) fn read(&mut self, id: NodeId, name: &str) {
         let request = self.request(id, name);
-        self.judge.read_begins(request);
+        self.monitor.read_begins(request);
         self.step(id, Input::Read { request });
     }
 
@@ -259,7 +259,7 @@ impl Network {
                 | Output::Members(_)
                 | Output::Trace(_) => {}
             }
-            self.judge.output(id, node, &output);
+            self.monitor.output(id, node, &output);
             self.events.push(Event::Output { node: id, term, output });
             for request in settled {
                 if let Some(command) = self.requests.remove(&request) {
@@ -268,11 +268,11 @@ impl Network {
             }
             for (request, command) in answers {
                 if self.requests.remove(&request).is_some() {
-                    self.judge.answered(&command);
+                    self.monitor.answered(&command);
                     self.events.push(Event::Answer { node: id, term, command });
                 }
             }
-            self.events.extend(self.judge.take_anomalies().into_iter().map(Event::Anomaly));
+            self.events.extend(self.monitor.take_anomalies().into_iter().map(Event::Anomaly));
         }
     }
 }

@@ -10,7 +10,7 @@ use raft_kv::raft::{
 };
 use raft_kv::trace::{SnapshotOrigin, TraceEvent, TransferPhase};
 
-use super::judge::name;
+use super::monitor::name;
 use super::network::{Event, Network};
 
 /// The printed lines that are needed to omit repetitions.

@@ -28,7 +28,7 @@ use raft_kv::bugs;
 use raft_kv::raft::rules::{PAPER, Rules};
 use raft_kv::raft::{Change, Config, Envelope, Input, Member, Message, NodeId, Suffrage};
 
-use super::judge::name;
+use super::monitor::name;
 use super::network::{Event, Network, Node, TICK_MS};
 use super::print::{Printer, role_name};
 use std::fmt::Write as _;
@@ -273,8 +273,8 @@ fn run_command(
         "restart" => nodes(args)?.into_iter().for_each(|id| network.restart(id)),
         "state" => return Ok(network.nodes.values().map(state_line).collect()),
         "compare" => {
-            network.judge.compare_logs(network.nodes.values());
-            network.events.extend(network.judge.take_anomalies().into_iter().map(Event::Anomaly));
+            network.monitor.compare_logs(network.nodes.values());
+            network.events.extend(network.monitor.take_anomalies().into_iter().map(Event::Anomaly));
         }
         unknown => return Err(format!("there is no command {unknown}").into()),
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use checkers::trace::Digest;
 
 use super::admin::{run, tool};
-use crate::{NodeSpec, State};
+use crate::{NodeSpec, StateDigest};
 use serde_json::Value as Json;
 
 /// The time within which a node must return its hash. This time limit is long, because a node may reject requests for a
@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// # Errors
 ///
 /// Fails if there is no `etcdctl` in the directory of the program, or if a node does not respond.
-pub(super) fn states(nodes: &[&NodeSpec], port: u16) -> Result<Vec<State>, String> {
+pub(super) fn states(nodes: &[&NodeSpec], port: u16) -> Result<Vec<StateDigest>, String> {
     let deadline = Instant::now() + TIMEOUT;
     let ask_until_deadline = |node: &NodeSpec, revision: u64| loop {
         match ask(node, port, revision) {
@@ -39,7 +39,7 @@ pub(super) fn states(nodes: &[&NodeSpec], port: u16) -> Result<Vec<State>, Strin
         let hashes =
             nodes.iter().map(|node| ask_until_deadline(node, common)).collect::<Result<Vec<_>, _>>()?;
         if hashes.iter().all(|hash| hash.compacted == hashes[0].compacted) {
-            let state = |(node, hash): (&&NodeSpec, Hash)| State {
+            let state = |(node, hash): (&&NodeSpec, Hash)| StateDigest {
                 node: node.id,
                 index: common,
                 digest: hash.digest,

@@ -195,7 +195,7 @@ fn catch_up_option(version: &str) -> Option<&'static str> {
     }
 }
 
-fn version_of(program: &Path) -> std::result::Result<String, String> {
+fn version_of(program: &Path) -> Result<String, String> {
     let output = Command::new(program)
         .arg("--version")
         .output()

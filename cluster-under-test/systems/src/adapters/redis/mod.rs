@@ -186,7 +186,7 @@ impl System for Redis {
     }
 }
 
-fn version_of(program: &Path) -> std::result::Result<String, String> {
+fn version_of(program: &Path) -> Result<String, String> {
     let output = redis(program, SERVER)
         .arg("--version")
         .output()

@@ -198,7 +198,7 @@ impl System for ZooKeeper {
 }
 
 /// Gets the version of `zookeeper.jar`. The libraries that ZooKeeper needs must be in the same directory.
-fn version_of(program: &Path) -> std::result::Result<String, String> {
+fn version_of(program: &Path) -> Result<String, String> {
     let output = Command::new(java()?)
         .arg("-cp")
         .arg(class_path(program)?)
@@ -248,7 +248,7 @@ fn configuration(node: &NodeSpec, settings: &Settings) -> String {
 }
 
 /// Finds `java` on `PATH`.
-fn java() -> std::result::Result<PathBuf, String> {
+fn java() -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).map(|dir| dir.join("java")).find(|java| java.is_file());
     found.ok_or_else(|| {
@@ -258,7 +258,7 @@ fn java() -> std::result::Result<PathBuf, String> {
 }
 
 /// Returns the class path, which consists of `zookeeper.jar` and the libraries in its directory.
-fn class_path(program: &Path) -> std::result::Result<String, String> {
+fn class_path(program: &Path) -> Result<String, String> {
     let dir = program.parent().unwrap_or(Path::new(""));
     let jar = |name: &str| {
         let jar = dir.join(name);
@@ -270,7 +270,7 @@ fn class_path(program: &Path) -> std::result::Result<String, String> {
             jar.display()
         ))
     };
-    Ok(JARS.iter().map(|name| jar(name)).collect::<std::result::Result<Vec<_>, _>>()?.join(":"))
+    Ok(JARS.iter().map(|name| jar(name)).collect::<Result<Vec<_>, _>>()?.join(":"))
 }
 
 /// Returns the shell command that starts ZooKeeper's command-line client directly with Java, without `zkCli.sh`.

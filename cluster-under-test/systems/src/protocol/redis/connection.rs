@@ -15,22 +15,22 @@ const LENGTH_MAX: usize = 64 << 20;
 
 /// A reply of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum RedisReply {
     /// A simple string such as `+OK`, or a bulk string.
     Text(String),
     Number(i64),
-    List(Vec<Answer>),
+    List(Vec<RedisReply>),
     /// A null reply: the value does not exist.
     Nil,
     /// An error such as `-READONLY You can't write …`.
     Refused(String),
 }
 
-pub(super) struct Connection {
+pub(super) struct RedisConnection {
     stream: BufReader<TcpStream>,
 }
 
-impl Connection {
+impl RedisConnection {
     pub(super) async fn open(address: SocketAddr, deadline: Instant) -> Result<Self, String> {
         let connected = timeout_at(deadline, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| format!("timeout while connecting to {address}"))?;
@@ -48,7 +48,11 @@ impl Connection {
 
     /// Sends a command and waits for its reply. After an error, the connection must not be used again: a late reply
     /// would be mistaken for the reply to the next command.
-    pub(super) async fn ask(&mut self, words: &[&str], deadline: Instant) -> Result<Answer, RequestError> {
+    pub(super) async fn ask(
+        &mut self,
+        words: &[&str],
+        deadline: Instant,
+    ) -> Result<RedisReply, RequestError> {
         let command = encode(words);
         // A server executes only complete commands, so a command that was not written completely has no effect.
         let written = timeout_at(deadline, self.stream.write_all(&command)).await;
@@ -71,30 +75,30 @@ fn encode(words: &[&str]) -> Vec<u8> {
 }
 
 /// Reads a complete reply. If the reply is a list, each item of the list is a reply itself.
-fn answer<'a, S: AsyncBufRead + Send + Unpin>(stream: &'a mut S) -> BoxFuture<'a, io::Result<Answer>> {
+fn answer<'a, S: AsyncBufRead + Send + Unpin>(stream: &'a mut S) -> BoxFuture<'a, io::Result<RedisReply>> {
     Box::pin(async move {
         let (kind, rest) = line(stream).await?;
         match kind {
-            '+' => Ok(Answer::Text(rest)),
-            '-' => Ok(Answer::Refused(rest)),
-            ':' => rest.parse().map(Answer::Number).map_err(|_| invalid_reply(&rest)),
+            '+' => Ok(RedisReply::Text(rest)),
+            '-' => Ok(RedisReply::Refused(rest)),
+            ':' => rest.parse().map(RedisReply::Number).map_err(|_| invalid_reply(&rest)),
             '$' => {
-                let Some(length) = length(&rest)? else { return Ok(Answer::Nil) };
+                let Some(length) = length(&rest)? else { return Ok(RedisReply::Nil) };
                 // The server sends a line break of two bytes after the string.
                 let mut bytes = vec![0; length + 2];
                 stream.read_exact(&mut bytes).await?;
                 bytes.truncate(length);
                 String::from_utf8(bytes)
-                    .map(Answer::Text)
+                    .map(RedisReply::Text)
                     .map_err(|_| invalid_reply("a string that is not UTF-8"))
             }
             '*' => {
-                let Some(length) = length(&rest)? else { return Ok(Answer::Nil) };
+                let Some(length) = length(&rest)? else { return Ok(RedisReply::Nil) };
                 let mut items = Vec::new();
                 for _ in 0..length {
                     items.push(answer(stream).await?);
                 }
-                Ok(Answer::List(items))
+                Ok(RedisReply::List(items))
             }
             kind => Err(invalid_reply(&format!("{kind}{rest}"))),
         }
@@ -131,21 +135,21 @@ fn invalid_reply(what: &str) -> io::Error {
 mod tests {
     use super::*;
 
-    async fn read(bytes: &str) -> io::Result<Answer> {
+    async fn read(bytes: &str) -> io::Result<RedisReply> {
         answer(&mut BufReader::new(bytes.as_bytes())).await
     }
 
     #[tokio::test]
     async fn complete_replies_are_parsed() {
-        let text = |text: &str| Answer::Text(text.to_owned());
+        let text = |text: &str| RedisReply::Text(text.to_owned());
         assert_eq!(read("+OK\r\n").await.ok(), Some(text("OK")));
-        assert_eq!(read(":-7\r\n").await.ok(), Some(Answer::Number(-7)));
+        assert_eq!(read(":-7\r\n").await.ok(), Some(RedisReply::Number(-7)));
         assert_eq!(read("$5\r\na\r\nbc\r\n").await.ok(), Some(text("a\r\nbc")));
-        assert_eq!(read("$-1\r\n").await.ok(), Some(Answer::Nil));
-        assert_eq!(read("*-1\r\n").await.ok(), Some(Answer::Nil));
-        let nested = Answer::List(vec![text("3"), Answer::List(vec![Answer::Nil])]);
+        assert_eq!(read("$-1\r\n").await.ok(), Some(RedisReply::Nil));
+        assert_eq!(read("*-1\r\n").await.ok(), Some(RedisReply::Nil));
+        let nested = RedisReply::List(vec![text("3"), RedisReply::List(vec![RedisReply::Nil])]);
         assert_eq!(read("*2\r\n$1\r\n3\r\n*1\r\n$-1\r\n").await.ok(), Some(nested));
-        assert_eq!(read("-ERR no\r\n").await.ok(), Some(Answer::Refused("ERR no".to_owned())));
+        assert_eq!(read("-ERR no\r\n").await.ok(), Some(RedisReply::Refused("ERR no".to_owned())));
     }
 
     #[tokio::test]

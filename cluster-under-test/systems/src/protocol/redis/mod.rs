@@ -40,7 +40,7 @@ use tokio::time::Instant;
 
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, fail, info};
-use connection::{Answer, Connection};
+use connection::{RedisConnection, RedisReply};
 
 mod connection;
 
@@ -123,11 +123,11 @@ pub(crate) struct RedisClient {
     options: ClientOptions,
     deadline: Instant,
     /// The connection to the server that was the master when the client last checked.
-    master: Option<Connection>,
+    master: Option<RedisConnection>,
     /// The connection on which the sentinel reports a new master.
-    master_changes: Option<Connection>,
+    master_changes: Option<RedisConnection>,
     /// The connection to the server of the node, for serializable reads.
-    local: Option<Connection>,
+    local: Option<RedisConnection>,
 }
 
 impl RedisClient {
@@ -189,7 +189,7 @@ impl RedisClient {
             Object::List | Object::Queue => self.ask(&["LRANGE", key, "0", "-1"]).await?,
         };
         let reply = match &answer {
-            Answer::List(items) => {
+            RedisReply::List(items) => {
                 let values = items.iter().map(|item| number(item).flatten()).collect::<Option<_>>();
                 values.map(|values| Reply::ReadList { values })
             }
@@ -199,16 +199,16 @@ impl RedisClient {
     }
 
     /// Sends a command that does not change any key.
-    async fn ask(&mut self, words: &[&str]) -> OpResult<Answer> {
+    async fn ask(&mut self, words: &[&str]) -> OpResult<RedisReply> {
         let mut connection = match self.options.reads {
-            Reads::Serializable => match self.local.take().filter(Connection::is_quiet) {
+            Reads::Serializable => match self.local.take().filter(RedisConnection::is_quiet) {
                 Some(local) => local,
                 None => self.connect(SERVER_PORT).await?,
             },
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
         match connection.ask(words, self.deadline).await {
-            Ok(Answer::Refused(reason)) => fail(reason),
+            Ok(RedisReply::Refused(reason)) => fail(reason),
             Ok(answer) => {
                 let kept = if self.options.reads == Reads::Serializable {
                     &mut self.local
@@ -227,11 +227,11 @@ impl RedisClient {
     async fn update(
         &mut self,
         words: &[&str],
-        read: impl FnOnce(&Answer) -> Option<Reply>,
+        read: impl FnOnce(&RedisReply) -> Option<Reply>,
     ) -> OpResult<Reply> {
         let mut connection = self.master().await?;
         let reply = match connection.ask(words, self.deadline).await {
-            Ok(Answer::Refused(reason)) => {
+            Ok(RedisReply::Refused(reason)) => {
                 let was_rejected = REJECTIONS.contains(&reason.split(' ').next().unwrap_or_default());
                 return if was_rejected { fail(reason) } else { info(reason) };
             }
@@ -253,15 +253,16 @@ impl RedisClient {
     /// Removes the connection to the master from the client and returns it, or opens a new connection. If the system
     /// has no sentinels, returns a connection to the server of the client's node. After a successful command, the
     /// caller stores the connection in the client again.
-    async fn master(&mut self) -> OpResult<Connection> {
-        let known = self.master.take().filter(Connection::is_quiet);
+    async fn master(&mut self) -> OpResult<RedisConnection> {
+        let known = self.master.take().filter(RedisConnection::is_quiet);
         if let Server::Own(port) = self.server {
             return match known {
                 Some(server) => Ok(server),
                 None => self.connect(port).await,
             };
         }
-        if let Some(master) = known.filter(|_| self.master_changes.as_ref().is_some_and(Connection::is_quiet))
+        if let Some(master) =
+            known.filter(|_| self.master_changes.as_ref().is_some_and(RedisConnection::is_quiet))
         {
             return Ok(master);
         }
@@ -279,9 +280,11 @@ impl RedisClient {
             Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason)),
         };
         let Some(address) = address else { return fail("the sentinel does not report a master") };
-        let mut master = Connection::open(address, self.deadline).await.or_else(fail)?;
+        let mut master = RedisConnection::open(address, self.deadline).await.or_else(fail)?;
         match master.ask(&["ROLE"], self.deadline).await {
-            Ok(Answer::List(role)) if role.first() == Some(&Answer::Text("master".to_owned())) => Ok(master),
+            Ok(RedisReply::List(role)) if role.first() == Some(&RedisReply::Text("master".to_owned())) => {
+                Ok(master)
+            }
             Ok(_) => fail(format!("{address} is not a master")),
             Err(error) => fail(error.reason),
         }
@@ -291,7 +294,7 @@ impl RedisClient {
     async fn wait_for_all_replicas(&mut self) -> OpResult<()> {
         let mut sentinel = self.connect(SENTINEL_PORT).await?;
         let replicas = match sentinel.ask(&["SENTINEL", "REPLICAS", MASTER_NAME], self.deadline).await {
-            Ok(Answer::List(replicas)) => replicas.len(),
+            Ok(RedisReply::List(replicas)) => replicas.len(),
             other => return fail(format!("request to the sentinel failed: {other:?}")),
         };
         let mut master = self.master().await?;
@@ -299,19 +302,19 @@ impl RedisClient {
     }
 
     /// Opens a connection to this port of the client's node.
-    async fn connect(&self, port: u16) -> OpResult<Connection> {
-        Connection::open((self.node, port).into(), self.deadline).await.or_else(fail)
+    async fn connect(&self, port: u16) -> OpResult<RedisConnection> {
+        RedisConnection::open((self.node, port).into(), self.deadline).await.or_else(fail)
     }
 }
 
 /// Waits until at least `replicas` replicas have acknowledged all writes that were sent on this connection.
-async fn wait(connection: &mut Connection, replicas: i64, deadline: Instant) -> OpResult<()> {
+async fn wait(connection: &mut RedisConnection, replicas: i64, deadline: Instant) -> OpResult<()> {
     let left = deadline.saturating_duration_since(Instant::now());
     // A timeout of 0 ms would mean that `WAIT` never times out.
     let left_ms = left.as_millis().max(1).to_string();
     match connection.ask(&["WAIT", &replicas.to_string(), &left_ms], deadline).await {
-        Ok(Answer::Number(acknowledged)) if acknowledged >= replicas => Ok(()),
-        Ok(Answer::Number(acknowledged)) => {
+        Ok(RedisReply::Number(acknowledged)) if acknowledged >= replicas => Ok(()),
+        Ok(RedisReply::Number(acknowledged)) => {
             info(format!("{acknowledged} of {replicas} replicas acknowledged the write in time"))
         }
         Ok(other) => info(format!("unexpected reply to WAIT: {other:?}")),
@@ -320,16 +323,16 @@ async fn wait(connection: &mut Connection, replicas: i64, deadline: Instant) -> 
 }
 
 /// Parses the value of a key. Returns `None` if the value is not a number, and `Some(None)` if the key does not exist.
-fn number(answer: &Answer) -> Option<Option<Value>> {
+fn number(answer: &RedisReply) -> Option<Option<Value>> {
     match answer {
-        Answer::Nil => Some(None),
-        Answer::Text(text) => text.parse().ok().map(Some),
-        Answer::Number(_) | Answer::List(_) | Answer::Refused(_) => None,
+        RedisReply::Nil => Some(None),
+        RedisReply::Text(text) => text.parse().ok().map(Some),
+        RedisReply::Number(_) | RedisReply::List(_) | RedisReply::Refused(_) => None,
     }
 }
 
-fn swapped(answer: &Answer) -> Option<Reply> {
-    let Answer::List(items) = answer else { return None };
+fn swapped(answer: &RedisReply) -> Option<Reply> {
+    let RedisReply::List(items) = answer else { return None };
     match &items[..] {
         [_] => Some(Reply::Swapped),
         [_, seen] => Some(Reply::NotSwapped { seen: number(seen)? }),
@@ -337,10 +340,10 @@ fn swapped(answer: &Answer) -> Option<Reply> {
     }
 }
 
-fn address(answer: &Answer) -> Option<SocketAddr> {
-    let Answer::List(items) = answer else { return None };
+fn address(answer: &RedisReply) -> Option<SocketAddr> {
+    let RedisReply::List(items) = answer else { return None };
     match &items[..] {
-        [Answer::Text(ip), Answer::Text(port)] => {
+        [RedisReply::Text(ip), RedisReply::Text(port)] => {
             Some((ip.parse::<Ipv4Addr>().ok()?, port.parse().ok()?).into())
         }
         _ => None,

@@ -17,7 +17,7 @@
 use checkers::history::{Completion, Reply, Value};
 
 use super::session::RequestError;
-use super::wire::{Rejection, Request};
+use super::wire::{Rejection, ZkRequest};
 use super::{OpResult, ZooKeeperClient, fail, path, read_failure};
 
 /// Returns the path of the znode with this number.
@@ -55,14 +55,14 @@ impl ZooKeeperClient {
             None => self.create_candidate(key).await?,
         };
         let unreadable = || RequestError::Lost("invalid response".to_owned());
-        let names = self.ask(&Request::children(&path(key))).await?.names().ok_or_else(unreadable)?;
+        let names = self.ask(&ZkRequest::children(&path(key))).await?.names().ok_or_else(unreadable)?;
         let predecessor =
             names.iter().filter_map(|name| number(name)).filter(|&other| other < own_number).max();
         let Some(predecessor) = predecessor else {
-            self.session.write_all(&[Request::check(&node(key, own_number), None)], self.deadline).await?;
+            self.session.write_all(&[ZkRequest::check(&node(key, own_number), None)], self.deadline).await?;
             return Ok(Some(own_number));
         };
-        match self.ask(&Request::watch(&node(key, predecessor))).await {
+        match self.ask(&ZkRequest::watch(&node(key, predecessor))).await {
             Ok(_) => self.session.wait_for_notification(self.deadline).await.map(|()| None),
             Err(RequestError::Rejected(Rejection::NoNode)) => Ok(None),
             Err(error) => Err(error),
@@ -71,10 +71,10 @@ impl ZooKeeperClient {
 
     /// Creates the candidate's znode and returns its number.
     async fn create_candidate(&mut self, key: &str) -> Result<Value, RequestError> {
-        let request = Request::create_numbered(&format!("/{key}/n_"));
+        let request = ZkRequest::create_numbered(&format!("/{key}/n_"));
         let mut made = self.ask(&request).await;
         if let Err(RequestError::Rejected(Rejection::NoNode)) = made {
-            made = match self.ask(&Request::create(&path(key), b"")).await {
+            made = match self.ask(&ZkRequest::create(&path(key), b"")).await {
                 Ok(_) | Err(RequestError::Rejected(Rejection::NodeExists)) => self.ask(&request).await,
                 failed => failed,
             };
@@ -98,7 +98,7 @@ impl ZooKeeperClient {
         let Some(&own_number) = self.candidacies.get(key) else {
             return fail("this client is not a candidate in the election");
         };
-        match self.ask(&Request::delete(&node(key, own_number))).await {
+        match self.ask(&ZkRequest::delete(&node(key, own_number))).await {
             Ok(_) => {
                 self.candidacies.remove(key);
                 Ok(Reply::Resigned)

@@ -48,7 +48,7 @@ use tokio::time::Instant;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, SESSION, apply, fail};
 use session::{RequestError, Session};
-use wire::{Answer, Node, Rejection, Request};
+use wire::{Rejection, ZkReply, ZkRequest, Znode};
 
 mod election;
 mod session;
@@ -143,9 +143,9 @@ impl ZooKeeperClient {
             }
             Op::Dequeue { key } => self.dequeue(key).await,
             Op::Acquire { key } => {
-                self.update(&Request::create(&path(key), b"")).await.map(|()| Reply::Acquire)
+                self.update(&ZkRequest::create(&path(key), b"")).await.map(|()| Reply::Acquire)
             }
-            Op::Release { key } => self.update(&Request::delete(&path(key))).await.map(|()| Reply::Release),
+            Op::Release { key } => self.update(&ZkRequest::delete(&path(key))).await.map(|()| Reply::Release),
             Op::Campaign { key } => self.campaign(key).await,
             Op::Resign { key } => self.resign(key).await,
             Op::Txn { ops } => self.transact(ops).await,
@@ -156,19 +156,19 @@ impl ZooKeeperClient {
         }
     }
 
-    async fn ask(&mut self, request: &Request) -> Result<Answer, RequestError> {
+    async fn ask(&mut self, request: &ZkRequest) -> Result<ZkReply, RequestError> {
         self.session.ask(request, self.deadline).await
     }
 
-    async fn update(&mut self, request: &Request) -> OpResult<()> {
+    async fn update(&mut self, request: &ZkRequest) -> OpResult<()> {
         self.ask(request).await.map(drop).map_err(write_failure)
     }
 
     /// Makes the server catch up with the leader, if the read consistency `reads` requires a current state.
     async fn catch_up(&mut self, reads: Reads) -> OpResult<()> {
         let caught_up = match reads {
-            Reads::ReadIndex => self.session.write_all(&[Request::check("/", None)], self.deadline).await,
-            Reads::Lease => self.ask(&Request::sync()).await.map(drop),
+            Reads::ReadIndex => self.session.write_all(&[ZkRequest::check("/", None)], self.deadline).await,
+            Reads::Lease => self.ask(&ZkRequest::sync()).await.map(drop),
             Reads::Serializable => Ok(()),
         };
         caught_up.map_err(read_failure)
@@ -176,7 +176,7 @@ impl ZooKeeperClient {
 
     /// Reads a znode from the local state of the server.
     async fn get<T: DeserializeOwned>(&mut self, key: &str) -> OpResult<NodeValue<T>> {
-        match self.ask(&Request::get(&path(key))).await {
+        match self.ask(&ZkRequest::get(&path(key))).await {
             Ok(answer) => match answer.node() {
                 Some(node) => held(key, Some(node)),
                 None => fail(INVALID_RESPONSE),
@@ -201,7 +201,7 @@ impl ZooKeeperClient {
                 Ok(Reply::ReadList { values: self.get(key).await?.value.unwrap_or_default() })
             }
             Object::Set => {
-                let names = match self.ask(&Request::children(&path(key))).await {
+                let names = match self.ask(&ZkRequest::children(&path(key))).await {
                     Ok(answer) => answer.names(),
                     Err(RequestError::Rejected(Rejection::NoNode)) => Some(Vec::new()),
                     Err(error) => return Err(read_failure(error)),
@@ -213,7 +213,7 @@ impl ZooKeeperClient {
     }
 
     async fn write(&mut self, key: &str, value: Option<Value>) -> OpResult<()> {
-        match self.ask(&Request::set(&path(key), &json(&value), None)).await {
+        match self.ask(&ZkRequest::set(&path(key), &json(&value), None)).await {
             Ok(_) => Ok(()),
             Err(RequestError::Rejected(Rejection::NoNode)) => self.replace(key, None, &value).await,
             Err(error) => Err(write_failure(error)),
@@ -224,8 +224,8 @@ impl ZooKeeperClient {
     async fn replace(&mut self, key: &str, version: Option<i32>, value: &impl Serialize) -> OpResult<()> {
         let (path, data) = (path(key), json(value));
         let write = match version {
-            None => Request::create(&path, &data),
-            Some(_) => Request::set(&path, &data, version),
+            None => ZkRequest::create(&path, &data),
+            Some(_) => ZkRequest::set(&path, &data, version),
         };
         self.update(&write).await
     }
@@ -257,7 +257,7 @@ impl ZooKeeperClient {
 
     async fn add(&mut self, key: &str, value: Value) -> OpResult<Reply> {
         let set = path(key);
-        let element = Request::create(&format!("{set}/{value}"), b"");
+        let element = ZkRequest::create(&format!("{set}/{value}"), b"");
         match self.ask(&element).await {
             Ok(_) => return Ok(Reply::Add),
             Err(RequestError::Rejected(Rejection::NoNode)) => (),
@@ -265,7 +265,7 @@ impl ZooKeeperClient {
         }
         // A missing set is the same as an empty set, so creating the set has no visible effect. Another client may have
         // created the set in the meantime.
-        match self.ask(&Request::create(&set, b"")).await {
+        match self.ask(&ZkRequest::create(&set, b"")).await {
             Ok(_) | Err(RequestError::Rejected(_)) => self.update(&element).await.map(|()| Reply::Add),
             Err(error) => Err(read_failure(error)),
         }
@@ -276,8 +276,8 @@ impl ZooKeeperClient {
         let appends = ops.iter().filter(|op| matches!(op, MicroOp::Append { .. }));
         let written = appends.map(MicroOp::key).collect::<BTreeSet<_>>();
         self.catch_up(if written.is_empty() { self.options.reads } else { Reads::ReadIndex }).await?;
-        let gets = keys.iter().map(|key| Request::get(&path(key))).collect::<Vec<_>>();
-        let nodes = self.ask(&Request::get_all(&gets)).await.map_err(read_failure)?.nodes();
+        let gets = keys.iter().map(|key| ZkRequest::get(&path(key))).collect::<Vec<_>>();
+        let nodes = self.ask(&ZkRequest::get_all(&gets)).await.map_err(read_failure)?.nodes();
         let Some(nodes) = nodes.filter(|nodes| nodes.len() == keys.len()) else {
             return fail(INVALID_RESPONSE);
         };
@@ -290,11 +290,11 @@ impl ZooKeeperClient {
         let done = ops.iter().map(|op| apply(op, &mut lists)).collect();
         if !written.is_empty() {
             let step = |(key, version): (&str, Option<i32>)| match version {
-                Some(_) if written.contains(key) => Request::set(&path(key), &json(&lists[key]), version),
-                Some(_) => Request::check(&path(key), version),
+                Some(_) if written.contains(key) => ZkRequest::set(&path(key), &json(&lists[key]), version),
+                Some(_) => ZkRequest::check(&path(key), version),
                 // A check cannot require that a znode does not exist, so create the znode instead. A missing list is
                 // the same as an empty list.
-                None => Request::create(&path(key), &json(&lists[key])),
+                None => ZkRequest::create(&path(key), &json(&lists[key])),
             };
             let steps = versions.into_iter().map(step).collect::<Vec<_>>();
             self.session.write_all(&steps, self.deadline).await.map_err(write_failure)?;
@@ -303,8 +303,8 @@ impl ZooKeeperClient {
     }
 }
 
-fn held<T: DeserializeOwned>(key: &str, node: Option<Node>) -> OpResult<NodeValue<T>> {
-    let Some(Node { data, version }) = node else { return Ok(NodeValue { version: None, value: None }) };
+fn held<T: DeserializeOwned>(key: &str, node: Option<Znode>) -> OpResult<NodeValue<T>> {
+    let Some(Znode { data, version }) = node else { return Ok(NodeValue { version: None, value: None }) };
     match serde_json::from_slice(&data) {
         Ok(value) => Ok(NodeValue { version: Some(version), value }),
         Err(error) => fail(format!("{INVALID_RESPONSE}: the value of {key}: {error}")),

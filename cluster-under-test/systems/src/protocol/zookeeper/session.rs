@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use super::wire::{self, Answer, Rejection, Request, SessionId};
+use super::wire::{self, Rejection, SessionId, ZkReply, ZkRequest};
 
 /// The timeout of sessions outside elections, in milliseconds. A session expires if the client sends no request during
 /// this timeout. The timeout outside elections is long, because nothing depends on the expiry of these sessions.
@@ -30,12 +30,12 @@ pub(super) struct Session {
     timeout_ms: i32,
     /// The ID of the session. `None` if the session cannot be resumed on a new connection.
     id: Option<SessionId>,
-    open: Option<Connection>,
+    open: Option<ZkConnection>,
     /// The number of the last request.
     number: i32,
 }
 
-struct Connection {
+struct ZkConnection {
     stream: TcpStream,
     /// Received bytes that are not a complete response yet.
     received: Vec<u8>,
@@ -86,12 +86,12 @@ impl Session {
     }
 
     /// Returns the open connection, or opens a new connection and a session.
-    async fn connection(&mut self, deadline: Instant) -> Result<Connection, RequestError> {
-        if let Some(connection) = self.open.take_if(Connection::is_open) {
+    async fn connection(&mut self, deadline: Instant) -> Result<ZkConnection, RequestError> {
+        if let Some(connection) = self.open.take_if(ZkConnection::is_open) {
             return Ok(connection);
         }
         let known = self.id.clone().unwrap_or_default();
-        let opened = timeout_at(deadline, Connection::open(self.server, self.timeout_ms, &known)).await;
+        let opened = timeout_at(deadline, ZkConnection::open(self.server, self.timeout_ms, &known)).await;
         let unsent = |error: io::Error| RequestError::Unsent(format!("cannot open a session: {error}"));
         match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(unsent)? {
             (connection, Some(id)) => {
@@ -109,7 +109,11 @@ impl Session {
     }
 
     /// Sends one request and waits for its response.
-    pub(super) async fn ask(&mut self, request: &Request, deadline: Instant) -> Result<Answer, RequestError> {
+    pub(super) async fn ask(
+        &mut self,
+        request: &ZkRequest,
+        deadline: Instant,
+    ) -> Result<ZkReply, RequestError> {
         let mut connection = self.connection(deadline).await?;
         self.number = self.number.wrapping_add(1).max(1);
         let number = self.number;
@@ -152,10 +156,10 @@ impl Session {
     /// Sends several writes as one atomic transaction.
     pub(super) async fn write_all(
         &mut self,
-        steps: &[Request],
+        steps: &[ZkRequest],
         deadline: Instant,
     ) -> Result<(), RequestError> {
-        match self.ask(&Request::write_all(steps), deadline).await?.all_written() {
+        match self.ask(&ZkRequest::write_all(steps), deadline).await?.all_written() {
             Some(written) => written.map_err(|error| {
                 let request_error = request_error(error);
                 if matches!(request_error, RequestError::Expired) {
@@ -169,7 +173,7 @@ impl Session {
 }
 
 /// Client and server send frames. A frame consists of the length of its data in bytes, followed by the data.
-impl Connection {
+impl ZkConnection {
     /// Opens a connection and a session. The returned session ID is `None` if the session has expired or was rejected.
     async fn open(
         server: SocketAddr,
@@ -202,9 +206,9 @@ impl Connection {
 
     /// Returns the error code (0 for success) and the response to the request with this number. Late responses to
     /// earlier requests are skipped.
-    async fn response_to(&mut self, number: i32) -> io::Result<(i32, Answer)> {
+    async fn response_to(&mut self, number: i32) -> io::Result<(i32, ZkReply)> {
         loop {
-            match Answer::read(&self.receive().await?) {
+            match ZkReply::read(&self.receive().await?) {
                 Some((answered, error, answer)) if answered == number => return Ok((error, answer)),
                 Some(_) => (),
                 None => return Err(io::Error::other("invalid response")),

@@ -4,7 +4,7 @@
 //! In this module, functions that parse a response return `None` if the response is invalid.
 
 /// A request, with its type in the protocol and its encoded fields.
-pub(super) struct Request {
+pub(super) struct ZkRequest {
     kind: i32,
     fields: Vec<u8>,
 }
@@ -77,7 +77,7 @@ pub(super) fn connect(timeout_ms: i32, SessionId { number, password }: &SessionI
 /// Parses the response to [`connect`]. Returns `None` if the timeout in the response is 0, because the session has
 /// expired or was rejected.
 pub(super) fn connected(answer: &[u8]) -> Option<SessionId> {
-    let mut answer = Reader(answer);
+    let mut answer = ZkReader(answer);
     let _version = answer.int()?;
     if answer.int()? <= 0 {
         return None;
@@ -86,7 +86,7 @@ pub(super) fn connected(answer: &[u8]) -> Option<SessionId> {
     Some(SessionId { number, password: answer.bytes()?.try_into().ok()? })
 }
 
-impl Request {
+impl ZkRequest {
     fn new(kind: i32) -> Self {
         Self { kind, fields: Vec::new() }
     }
@@ -154,7 +154,7 @@ impl Request {
         Self::new(SYNC).bytes(b"/")
     }
 
-    /// Creates an operation for [`Request::write_all`] that succeeds only if the znode has this version. If `version`
+    /// Creates an operation for [`ZkRequest::write_all`] that succeeds only if the znode has this version. If `version`
     /// is `None`, the znode only has to exist.
     pub(super) fn check(path: &str, version: Option<i32>) -> Self {
         Self::new(CHECK).bytes(path.as_bytes()).int(version.unwrap_or(ANY_VERSION))
@@ -165,7 +165,7 @@ impl Request {
         Self::list(WRITE_ALL, steps)
     }
 
-    /// Returns a request that reads several znodes at the same moment, each as with [`Request::get`].
+    /// Returns a request that reads several znodes at the same moment, each as with [`ZkRequest::get`].
     pub(super) fn get_all(steps: &[Self]) -> Self {
         Self::list(GET_ALL, steps)
     }
@@ -188,45 +188,45 @@ impl Request {
 
 /// The body of a response.
 #[derive(Debug)]
-pub(super) struct Answer(Vec<u8>);
+pub(super) struct ZkReply(Vec<u8>);
 
 /// The data and the version of a znode.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct Znode {
     pub(super) data: Vec<u8>,
     pub(super) version: i32,
 }
 
-impl Answer {
+impl ZkReply {
     /// Parses a response into the number of the request, the error code (0 for success) and the body.
     pub(super) fn read(answer: &[u8]) -> Option<(i32, i32, Self)> {
-        let mut reader = Reader(answer);
+        let mut reader = ZkReader(answer);
         let number = reader.int()?;
         let _transaction = reader.take(8)?;
         let error = reader.int()?;
         Some((number, error, Self(reader.0.to_vec())))
     }
 
-    /// Parses the response to [`Request::get`].
-    pub(super) fn node(&self) -> Option<Node> {
-        Reader(&self.0).node()
+    /// Parses the response to [`ZkRequest::get`].
+    pub(super) fn node(&self) -> Option<Znode> {
+        ZkReader(&self.0).node()
     }
 
-    /// Parses the response to [`Request::create`] and returns the path of the new znode.
+    /// Parses the response to [`ZkRequest::create`] and returns the path of the new znode.
     pub(super) fn path(&self) -> Option<String> {
-        String::from_utf8(Reader(&self.0).bytes()?.to_vec()).ok()
+        String::from_utf8(ZkReader(&self.0).bytes()?.to_vec()).ok()
     }
 
-    /// Parses the response to [`Request::children`].
+    /// Parses the response to [`ZkRequest::children`].
     pub(super) fn names(&self) -> Option<Vec<String>> {
-        let mut reader = Reader(&self.0);
+        let mut reader = ZkReader(&self.0);
         let names = reader.int()?;
         (0..names).map(|_| String::from_utf8(reader.bytes()?.to_vec()).ok()).collect()
     }
 
-    /// Parses the response to [`Request::get_all`]. A znode that does not exist is `None`.
-    pub(super) fn nodes(&self) -> Option<Vec<Option<Node>>> {
-        let mut reader = Reader(&self.0);
+    /// Parses the response to [`ZkRequest::get_all`]. A znode that does not exist is `None`.
+    pub(super) fn nodes(&self) -> Option<Vec<Option<Znode>>> {
+        let mut reader = ZkReader(&self.0);
         let mut nodes = Vec::new();
         while let Some(kind) = reader.step()? {
             nodes.push(match kind {
@@ -238,9 +238,9 @@ impl Answer {
         Some(nodes)
     }
 
-    /// Parses the response to [`Request::write_all`]: success, or the error code of the operation that failed.
+    /// Parses the response to [`ZkRequest::write_all`]: success, or the error code of the operation that failed.
     pub(super) fn all_written(&self) -> Option<Result<(), i32>> {
-        let mut reader = Reader(&self.0);
+        let mut reader = ZkReader(&self.0);
         let mut errors = Vec::new();
         while let Some(kind) = reader.step()? {
             if kind != ERROR {
@@ -257,9 +257,9 @@ impl Answer {
 }
 
 /// The bytes of a response that have not been parsed yet.
-struct Reader<'a>(&'a [u8]);
+struct ZkReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ZkReader<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -276,10 +276,10 @@ impl<'a> Reader<'a> {
         self.take(usize::try_from(length).expect("the length is not negative"))
     }
 
-    fn node(&mut self) -> Option<Node> {
+    fn node(&mut self) -> Option<Znode> {
         let data = self.bytes()?.to_vec();
-        let version = Reader(&self.take(STAT)?[STAT_VERSION..]).int()?;
-        Some(Node { data, version })
+        let version = ZkReader(&self.take(STAT)?[STAT_VERSION..]).int()?;
+        Some(Znode { data, version })
     }
 
     /// Parses the header of the next result in a list, and returns the type of the result. Returns `Some(None)` at the
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_request_has_its_number_kind_and_fields() {
-        let sent = Request::set("/r1", b"7", Some(2)).numbered(9);
+        let sent = ZkRequest::set("/r1", b"7", Some(2)).numbered(9);
         assert_eq!(sent, [&ints(&[9, SET, 3])[..], b"/r1", &ints(&[1]), b"7", &ints(&[2])].concat());
     }
 
@@ -336,26 +336,26 @@ mod tests {
     #[test]
     fn a_node_is_read_with_its_version() {
         let bytes = [ints(&[9]), vec![0; 8], ints(&[0]), node(b"7", 3)].concat();
-        let (number, error, answer) = Answer::read(&bytes).expect("the response is valid");
+        let (number, error, answer) = ZkReply::read(&bytes).expect("the response is valid");
         assert_eq!((number, error), (9, 0));
-        assert_eq!(answer.node(), Some(Node { data: b"7".to_vec(), version: 3 }));
-        assert_eq!(Answer(b"\0\0".to_vec()).node(), None, "the response is incomplete");
+        assert_eq!(answer.node(), Some(Znode { data: b"7".to_vec(), version: 3 }));
+        assert_eq!(ZkReply(b"\0\0".to_vec()).node(), None, "the response is incomplete");
     }
 
     #[test]
     fn a_list_of_nodes_may_contain_missing_ones() {
         let missing = step(ERROR, &ints(&[-101]));
-        let lists = Answer([step(GET, &node(b"[1]", 0)), missing, end()].concat());
-        assert_eq!(lists.nodes(), Some(vec![Some(Node { data: b"[1]".to_vec(), version: 0 }), None]));
-        let denied = Answer([step(ERROR, &ints(&[-102])), end()].concat());
+        let lists = ZkReply([step(GET, &node(b"[1]", 0)), missing, end()].concat());
+        assert_eq!(lists.nodes(), Some(vec![Some(Znode { data: b"[1]".to_vec(), version: 0 }), None]));
+        let denied = ZkReply([step(ERROR, &ints(&[-102])), end()].concat());
         assert_eq!(denied.nodes(), None, "only NoNode means that a node does not exist");
     }
 
     #[test]
     fn a_failed_transaction_returns_the_error_of_the_operation_that_failed() {
         let failed = [0, -103, -2].map(|error| step(ERROR, &ints(&[error]))).concat();
-        assert_eq!(Answer([failed, end()].concat()).all_written(), Some(Err(-103)));
-        assert_eq!(Answer([step(CHECK, &[]), end()].concat()).all_written(), Some(Ok(())));
-        assert_eq!(Answer(end()).all_written(), None);
+        assert_eq!(ZkReply([failed, end()].concat()).all_written(), Some(Err(-103)));
+        assert_eq!(ZkReply([step(CHECK, &[]), end()].concat()).all_written(), Some(Ok(())));
+        assert_eq!(ZkReply(end()).all_written(), None);
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the outputs of all nodes and reports violations of Raft's guarantees.
 //!
-//! The judge checks the guarantees in Figure 3 of the Raft paper, and that reads return all acknowledged writes. The
-//! judge uses only the outputs of the protocol core and shares no code with it. The judge therefore does not repeat the
+//! The monitor checks the guarantees in Figure 3 of the Raft paper, and that reads return all acknowledged writes. The
+//! monitor uses only the outputs of the protocol core and shares no code with it. The monitor therefore does not repeat the
 //! core's mistakes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use super::network::Node;
 
 /// The outputs seen so far, and the anomalies found in them.
 #[derive(Debug, Default)]
-pub(crate) struct Judge {
+pub(crate) struct SafetyMonitor {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
     applied: BTreeMap<Index, Entry>,
@@ -28,7 +28,7 @@ pub(crate) struct Judge {
     pub(crate) kinds: BTreeSet<&'static str>,
 }
 
-impl Judge {
+impl SafetyMonitor {
     pub(crate) fn read_begins(&mut self, request: RequestId) {
         self.reads.insert(request, self.answered.clone());
     }
