@@ -16,7 +16,6 @@ mod evidence;
 pub mod explain;
 pub mod finding;
 pub mod history;
-pub mod judge;
 pub mod linearizable;
 mod liveness;
 pub mod model;
@@ -25,8 +24,8 @@ pub mod text;
 
 #[doc(hidden)]
 pub use check::story;
-pub use check::{CHECKERS, check};
-pub use client::{Append, Sequential, Staleness, transactions};
+pub use check::{CHECKERS, check, completed, survive};
+pub use client::{Isolated, Sequential, Staleness, transactions};
 pub use coverage::situations::{self, SITUATIONS};
 pub use evidence::summary::Summary;
 pub use evidence::{

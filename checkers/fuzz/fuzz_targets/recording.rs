@@ -4,14 +4,13 @@
 #![no_main]
 
 use history_checker::Budget;
-use history_checker::history::Recording;
-use history_checker::judge::{Question, judge};
+use history_import::{Question, Recording, judge, to_edn};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(recording) = Recording::read(&[("history".to_owned(), bytes.to_vec())]) else { return };
+    let Ok(recording) = Recording::read(&mut &*bytes, "history") else { return };
     let budget = Budget { configurations: 10_000, ..Budget::default() };
-    judge(&recording, &Question { budget, ..Question::default() }).expect("the default question fits every model");
-    let again = Recording::parse(&recording.to_edn(), "export").expect("our export can be read");
-    assert_eq!(again.len(), recording.len());
+    let assessment = judge(recording, &Question { budget, ..Question::default() }).expect("the default question fits");
+    let again = Recording::parse(&to_edn(&assessment.evidence.history), "export");
+    assert_eq!(again.map_or(0, |again| again.operation_count()), assessment.evidence.history.operations().len());
 });

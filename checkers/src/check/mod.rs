@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod story;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use crate::coverage::Coverage;
 use crate::evidence::Evidence;
 use crate::evidence::receipts::failed_heal;
@@ -46,7 +48,7 @@ pub const CHECKERS: &[&dyn Checker] = &[
     &Linearizable,
     &client::Sequential,
     &client::Staleness,
-    &client::Append,
+    &client::Isolated,
     &client::Watch,
     // Needless or missing elections and messages, which can interrupt the service.
     &raft::ReadQuorum,
@@ -66,9 +68,12 @@ pub const CHECKERS: &[&dyn Checker] = &[
 /// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
 /// The last finding, which is that of `coverage` for a run, lists its promise as not checked.
 pub fn check(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    let applying = checkers.iter().filter(|checker| checker.applies(evidence));
     let restorations = restorations(&evidence.history);
-    let all = applying.map(|&checker| check_clusters(checker, evidence, &restorations, budget));
+    let all = checkers.iter().filter_map(|&checker| {
+        let check =
+            || checker.applies(evidence).then(|| check_clusters(checker, evidence, &restorations, budget));
+        survive(checker.name(), &check).unwrap_or_else(|finding| Some(*finding))
+    });
     let (skipped, mut findings) = all.partition::<Vec<_>, _>(|finding| finding.is_skipped);
     if let Some(last) = findings.last_mut() {
         last.not_checked.extend(skipped.into_iter().flat_map(|finding| finding.not_checked));
@@ -76,17 +81,34 @@ pub fn check(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> 
     completed(evidence, findings)
 }
 
+/// Runs a check. If it panics, returns an unknown finding of `checker`, so that the other checkers can still report.
+///
+/// # Errors
+///
+/// Fails with this finding.
+pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding>> {
+    catch_unwind(AssertUnwindSafe(check)).map_err(|panic| {
+        let message =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        let summary = format!(
+            "the checker panicked ({}); this is a bug in harness, please report it",
+            message.unwrap_or("no message")
+        );
+        Box::new(Finding::named(checker, Verdict::Unknown, summary))
+    })
+}
+
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
-pub(crate) fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
+pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     discount_outages(&evidence.history, &mut findings);
     diagnosis::order(evidence, &mut findings);
-    diagnosis::refine_titles(evidence, &mut findings);
+    diagnosis::refine_kinds(evidence, &mut findings);
     cause::add(evidence, &mut findings);
     findings.into_iter().map(Finding::escaped).collect()
 }
 
 /// The checkers that judge the operations of each cluster separately.
-const OF_EACH_CLUSTER: [&str; 3] = ["linearizable", "append", "watch"];
+const OF_EACH_CLUSTER: [&str; 3] = ["linearizable", "transactions", "watch"];
 
 /// The checker that needs the final reads, which only the last cluster answers.
 const OF_LAST_CLUSTER: &str = "lost-writes";

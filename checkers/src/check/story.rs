@@ -223,9 +223,10 @@ impl<'a> Words<'a> {
                 let name = self.next().to_owned();
                 expectations.faults.push(ExpectedFault { name, times: self.number() });
             }
-            "unavailable" => expectations.unavailable_max_ms = Some(self.number()),
-            "majority-serves" => {
+            what @ ("unavailable" | "majority-serves") => {
                 let limit_ms = self.number();
+                expectations.unavailable_max_ms =
+                    expectations.unavailable_max_ms.or((what == "unavailable").then_some(limit_ms));
                 let times = ServiceTimes { limit_ms, answer_ms: 1000, operation_timeout_ms: 2000 };
                 expectations.majority_service = MajorityService::Required(times);
             }
@@ -328,7 +329,7 @@ impl<'a> Words<'a> {
                 });
                 let (nodes, cut) = self.nodes_and_cut(&fault);
                 let effect = match phase {
-                    FaultPhase::Inject if cut.is_empty() => FaultEffect::of_named(&fault, &nodes, &receipt),
+                    FaultPhase::Inject if cut.is_empty() => effect_of(&fault, &nodes),
                     FaultPhase::Inject => FaultEffect { cut, ..FaultEffect::default() },
                     FaultPhase::Heal => FaultEffect::default(),
                 };
@@ -690,5 +691,28 @@ impl<'a> Words<'a> {
             "exit" => TraceEvent::Diagnostic(DiagnosticEvent::Exit),
             _ => self.fail("a trace event"),
         }
+    }
+}
+
+/// Returns the effect that the name of a fault stands for in a story.
+fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
+    let nodes = || nodes.iter().copied().collect::<std::collections::BTreeSet<_>>();
+    let none = FaultEffect::default;
+    match fault {
+        "kill" | "disk-crash" | "crash-at" => FaultEffect { down: nodes(), ..none() },
+        "power-loss" | "torn-write" => FaultEffect { down: nodes(), lost_unsynced: nodes(), ..none() },
+        "lost-write" => FaultEffect { down: nodes(), faulty_disk: nodes(), ..none() },
+        "wipe" => FaultEffect { down: nodes(), wiped: nodes(), removed: nodes(), ..none() },
+        "pause" => FaultEffect { stopped: nodes(), ..none() },
+        "pause-clients" | "partition-clients" => FaultEffect { unreachable: nodes(), ..none() },
+        "remove-member" | "replace-member" => FaultEffect { removed: nodes(), ..none() },
+        "slow" | "restart-storm" | "delay" | "loss" | "duplicate" | "reorder" | "corrupt"
+        | "corrupt-data" | "bandwidth" | "flap" => FaultEffect { impaired: nodes(), ..none() },
+        "slow-fsync" | "fsync-error" | "bit-flip" => FaultEffect { faulty_disk: nodes(), ..none() },
+        _ if fault.starts_with("partition") => FaultEffect { impaired: nodes(), ..none() },
+        _ if fault.starts_with("clock-") => FaultEffect { skewed: nodes(), ..none() },
+        _ if fault.starts_with("disk-") => FaultEffect { faulty_disk: nodes(), ..none() },
+        _ if fault.starts_with("link-") => FaultEffect { impaired: nodes(), ..none() },
+        _ => none(),
     }
 }

@@ -1,22 +1,21 @@
 //! At-least-once delivery: a queue returns every acknowledged element, and only elements that were enqueued.
 //!
 //! A message broker delivers a message again if its consumer has disconnected. So elements may be returned twice and in
-//! any order, and a queue may appear empty for a while. An element is lost only if the final reads of a complete run
-//! ended with an empty queue. A dequeue with an unknown outcome may have taken one element. If such dequeues can explain
-//! all missing elements, the verdict is unknown.
-
-use std::collections::BTreeMap;
+//! any order, and a queue may appear empty for a while. An element is lost only if the queue was emptied after its
+//! enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain any number. If they can explain
+//! all missing elements, the verdict is unknown. These are the rules of the checker `total-queue` of Jepsen.
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::by_key;
-use crate::history::{History, Op, Operation, Phase, Reply, Value};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder};
+use crate::history::{History, Op, Operation, Phase, Reply, Time, by_key};
+use crate::linearizable::queue::{Duplicates, Queue};
 use crate::text::count;
 
-/// The maximum number of elements that an anomaly lists.
+/// The maximum number of lost elements whose enqueues an anomaly lists.
 const LISTED_MAX: usize = 5;
 
-pub(crate) struct Delivery;
+/// The checker of at-least-once delivery.
+pub struct Delivery;
 
 impl Checker for Delivery {
     fn name(&self) -> &'static str {
@@ -32,105 +31,85 @@ impl Checker for Delivery {
     }
 
     fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let (mut anomalies, mut doubt) = (Vec::new(), None);
+        let mut report = FindingBuilder::new(&evidence.history);
         let (mut delivered, mut repeated) = (0, 0);
-        for (key, operations) in by_key(history.operations()) {
-            let queue = Queue::of(&operations);
-            delivered += queue.dequeued.len();
-            repeated += queue.repeated;
-            let unexpected = queue.unexpected();
-            if !unexpected.is_empty() {
-                let what = format!("dequeued from {key}, but not enqueued");
-                anomalies.push(anomaly(history, "unexpected element", &what, &unexpected));
+        for operations in by_key(evidence.history.operations()).values() {
+            let queue = Queue::of(operations);
+            for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {
+                delivered += 1;
+                repeated += element.dequeues.len().saturating_sub(element.enqueues.len().max(1));
             }
-            let missing = queue.missing();
-            if missing.is_empty() {
-                continue;
-            }
-            if !is_drained(history, &operations) {
-                doubt = Some(format!("the run ended before {key} was empty"));
-            } else if missing.len() <= queue.uncertain {
-                let (missing, uncertain) =
-                    (count(missing.len(), "element"), count(queue.uncertain, "dequeue"));
-                doubt =
-                    Some(format!("{key} did not return {missing}, but {uncertain} had an unknown outcome"));
-            } else {
-                let what = format!("acknowledged, but never dequeued from {key}");
-                anomalies.push(anomaly(history, "lost element", &what, &missing));
-            }
+            queue.check_sources(Duplicates::Allowed, &mut report);
+            check_lost(&queue, emptied(&evidence.history, operations), &mut report);
         }
-        let doubt =
-            doubt.or_else(|| (delivered == 0).then(|| "not checked: no element was dequeued".to_owned()));
-        if let Some(doubt) = doubt.filter(|_| anomalies.is_empty()) {
-            return Finding::new(self, Verdict::Unknown, doubt);
+        if delivered == 0 {
+            report.undecided("no element was dequeued, so there is nothing to check");
         }
+        report.checked("elements", delivered);
+        report.checked("duplicates", repeated);
         let valid =
             format!("none of {} was lost; {}", count(delivered, "element"), count(repeated, "duplicate"));
-        let found = anomalies.len();
-        Finding::from_anomalies(self, anomalies, found, valid)
-            .with_checked("elements", delivered)
-            .with_checked("duplicates", repeated)
+        report.finish(self.name(), &valid)
     }
 }
 
-/// The operations on one queue of unique elements.
-#[derive(Default)]
-struct Queue<'a> {
-    /// The enqueue of each element, unless it failed.
-    enqueued: BTreeMap<Value, &'a Operation>,
-    /// A dequeue of each element that the queue returned.
-    dequeued: BTreeMap<Value, &'a Operation>,
-    /// The number of dequeues that returned an element again.
-    repeated: usize,
-    /// The number of dequeues with an unknown outcome.
-    uncertain: usize,
+/// Returns the operation that emptied the queue at the end. In a run, this is the last reply of the final reads if it shows
+/// an empty queue. Other tools drain the queue, or else record an empty queue as a failed dequeue.
+fn emptied<'a>(history: &History, operations: &[&'a Operation]) -> Option<&'a Operation> {
+    let mut backwards = operations.iter().rev().copied();
+    if !history.is_imported() {
+        let start = history.phase_start(Phase::End).and(history.phase_start(Phase::FinalReads))?;
+        let last = backwards.find(|operation| operation.reply().is_some())?;
+        return (last.invoked_at >= start && last.reply() == Some(&Reply::Dequeue { value: None }))
+            .then_some(last);
+    }
+    let has_drains = operations.iter().any(|operation| matches!(operation.op, Op::Drain { .. }));
+    backwards.find(|operation| match operation.op {
+        Op::Drain { .. } => operation.reply().is_some(),
+        Op::Dequeue { .. } => !has_drains && !operation.is_uncertain(),
+        _ => false,
+    })
 }
 
-impl<'a> Queue<'a> {
-    fn of(operations: &[&'a Operation]) -> Self {
-        let mut queue = Self::default();
-        for &operation in operations.iter().filter(|operation| !operation.failed()) {
-            if let Op::Enqueue { value, .. } = operation.op {
-                queue.enqueued.insert(value, operation);
-            } else if let Some(&Reply::Dequeue { value: Some(value) }) = operation.reply() {
-                queue.repeated += usize::from(queue.dequeued.insert(value, operation).is_some());
-            } else if operation.reply().is_none() {
-                queue.uncertain += 1;
-            }
-        }
-        queue
+fn check_lost(queue: &Queue<'_>, emptied: Option<&Operation>, report: &mut FindingBuilder<'_>) {
+    let until = emptied.map_or(Time::MAX, |emptied| emptied.invoked_at);
+    let mut lost = Vec::new();
+    for element in &queue.elements {
+        let due = element.enqueues.iter().filter(|enqueue| enqueue.returned().is_some_and(|at| at < until));
+        lost.extend(due.skip(element.dequeues.len()).map(|&enqueue| (element.value, enqueue)));
     }
-
-    fn unexpected(&self) -> Vec<(&Value, &&'a Operation)> {
-        self.dequeued.iter().filter(|(value, _)| !self.enqueued.contains_key(value)).collect()
-    }
-
-    fn missing(&self) -> Vec<(&Value, &&'a Operation)> {
-        let acknowledged = self.enqueued.iter().filter(|(_, enqueue)| enqueue.reply().is_some());
-        acknowledged.filter(|(value, _)| !self.dequeued.contains_key(value)).collect()
-    }
-}
-
-/// Returns whether the run is complete, and the last reply in its final reads shows an empty queue.
-fn is_drained(history: &History, operations: &[&Operation]) -> bool {
-    let (Some(start), Some(_)) = (history.phase_start(Phase::FinalReads), history.phase_start(Phase::End))
-    else {
-        return false;
+    let Some(&(first, _)) = lost.first() else { return };
+    let Some(emptied) = emptied else {
+        return report.undecided("the queue was never emptied, so elements can still be in the queue");
     };
-    let mut final_reads = operations.iter().rev().take_while(|operation| operation.invoked_at >= start);
-    final_reads.find_map(|operation| operation.reply()) == Some(&Reply::Dequeue { value: None })
+    let missing = report.history.values().and_more(first, lost.len());
+    let open = queue.open.len() + queue.open_drains.len();
+    let uncertain = format!("{} with an unknown outcome can have taken", count(open, "dequeue"));
+    if !queue.open_drains.is_empty() || open >= lost.len() {
+        return report.undecided(&format!("{missing} did not come out, but {uncertain} them"));
+    }
+    let proof: Vec<_> = lost.iter().take(LISTED_MAX).map(|&(_, enqueue)| enqueue).chain([emptied]).collect();
+    report.checked("lost elements", lost.len());
+    report.anomaly(AnomalyKind::LostElement, &proof, &|| {
+        let taken = (open > 0).then(|| format!("{uncertain} one element each"));
+        std::iter::once(format!("acknowledged, but never dequeued: {missing}")).chain(taken).collect()
+    });
 }
 
-fn anomaly(history: &History, title: &str, what: &str, elements: &[(&Value, &&Operation)]) -> Anomaly {
-    let listed = || elements.iter().take(LISTED_MAX);
-    let values = listed().map(|(value, _)| value.to_string()).collect::<Vec<_>>().join(", ");
-    let more = if elements.len() > LISTED_MAX { ", …" } else { "" };
-    Anomaly {
-        title: title.to_owned(),
-        text: vec![format!("{} {what}: {values}{more}", count(elements.len(), "element"))],
-        events: listed()
-            .filter_map(|(_, operation)| Some(history.locate(operation.complete_event?)))
-            .collect(),
+/// Checks queues that may return their elements in any order, but each at most as often as it was enqueued. Elements can
+/// stay in such a queue forever, and a dequeue may find no element although the queue has some.
+pub fn unordered_queue(history: &History) -> Finding {
+    let mut report = FindingBuilder::new(history);
+    let mut dequeued = 0;
+    for operations in by_key(history.operations()).values() {
+        let queue = Queue::of(operations);
+        dequeued += queue.elements.iter().map(|element| element.dequeues.len()).sum::<usize>();
+        queue.check_sources(Duplicates::Forbidden, &mut report);
     }
+    if dequeued == 0 {
+        report.undecided("no dequeue returned an element, so there is nothing to check");
+    }
+    report.checked("dequeued elements", dequeued);
+    let valid = format!("all dequeued elements had been enqueued before ({})", count(dequeued, "element"));
+    report.finish("unordered-queue", &valid)
 }

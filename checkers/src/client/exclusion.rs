@@ -7,7 +7,7 @@
 
 use crate::evidence::claims::{Belief, Believers, Elected};
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::{EventIndex, History, Operation, Reply, Time};
 use crate::text::{count, seconds};
 
@@ -64,11 +64,11 @@ fn anomaly(history: &History, belief: &Belief, end: EventIndex, resigned_at: Tim
         text.push(format!("and {} more", count(others.len() - OTHERS_MAX, "leader")));
     }
     let events = std::iter::once(elected).chain(others.iter().take(OTHERS_MAX)).map(|elected| elected.event);
-    Anomaly {
-        title: "two leaders at the same time".to_owned(),
+    Anomaly::new(
+        AnomalyKind::TwoLeadersAtTheSameTime,
         text,
-        events: events.chain([end]).map(|event| history.locate(event)).collect(),
-    }
+        events.chain([end]).map(|event| history.locate(event)).collect(),
+    )
 }
 
 /// The maximum number of other leaders that an anomaly lists. While a process is paused for a long time, hundreds of

@@ -5,28 +5,32 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
 
 /// A graph over the nodes 0 to n − 1. Each edge has a reason.
-pub(crate) struct Graph<E> {
+pub struct Graph<E> {
     edges: Vec<Vec<(usize, E)>>,
 }
 
 /// One edge of a path or cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Step<E> {
-    pub(crate) from: usize,
-    pub(crate) to: usize,
-    pub(crate) reason: E,
+pub struct Step<E> {
+    /// The node that must come first.
+    pub from: usize,
+    /// The node that must come later.
+    pub to: usize,
+    /// The label of the edge.
+    pub reason: E,
 }
 
 /// Marks a missing node.
 const NONE: usize = usize::MAX;
 
 impl<E: Copy + PartialEq> Graph<E> {
-    pub(crate) fn new(nodes: usize) -> Self {
+    /// Creates a graph without edges.
+    pub fn new(nodes: usize) -> Self {
         Graph { edges: vec![Vec::new(); nodes] }
     }
 
     /// Adds a node and returns its number.
-    pub(crate) fn add_node(&mut self) -> usize {
+    pub fn add_node(&mut self) -> usize {
         self.edges.push(Vec::new());
         self.edges.len() - 1
     }
@@ -37,12 +41,12 @@ impl<E: Copy + PartialEq> Graph<E> {
     }
 
     /// Returns the number of edges.
-    pub(crate) fn edge_count(&self) -> usize {
+    pub fn edge_count(&self) -> usize {
         self.edges.iter().map(Vec::len).sum()
     }
 
     /// Adds the edge "`from` comes before `to`". Edges from a node to itself are ignored.
-    pub(crate) fn add(&mut self, from: usize, to: usize, reason: E) {
+    pub fn add(&mut self, from: usize, to: usize, reason: E) {
         // Compare the new edge only with the last four edges of the node, because equal edges are usually added shortly
         // after each other. A duplicate edge does no harm.
         let mut recent = self.edges[from].iter().rev().take(4);
@@ -53,7 +57,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns the strongly connected components with at least two nodes, considering only the `allowed` edges. Uses
     /// Tarjan's algorithm with an explicit stack. The components and their nodes are sorted.
-    pub(crate) fn components(&self, allowed: impl Fn(E) -> bool) -> Vec<Vec<usize>> {
+    pub fn components(&self, allowed: impl Fn(E) -> bool) -> Vec<Vec<usize>> {
         let count = self.edges.len();
         let (mut order, mut low) = (vec![NONE; count], vec![0; count]);
         let mut on_stack = vec![false; count];
@@ -107,7 +111,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns the shortest path of `allowed` edges from one node to another. Examines at most `work` edges and
     /// subtracts the number of examined edges from `work`.
-    pub(crate) fn path(
+    pub fn path(
         &self,
         from: usize,
         to: usize,
@@ -142,7 +146,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns a short cycle of `allowed` edges in a component. In a large component, the search does not start at
     /// every node, so a shorter cycle may exist.
-    pub(crate) fn cycle(
+    pub fn cycle(
         &self,
         component: &[usize],
         allowed: impl Fn(E) -> bool,
@@ -165,7 +169,7 @@ impl<E: Copy + PartialEq> Graph<E> {
 
     /// Returns all nodes in an order that respects every edge; `None` if the graph has a cycle. If several nodes can
     /// come next, the node with the lowest number comes first.
-    pub(crate) fn order(&self) -> Option<Vec<usize>> {
+    pub fn order(&self) -> Option<Vec<usize>> {
         let mut predecessors = vec![0_usize; self.edges.len()];
         self.edges.iter().flatten().for_each(|&(to, _)| predecessors[to] += 1);
         let mut ready: BinaryHeap<Reverse<usize>> =
@@ -184,7 +188,7 @@ impl<E: Copy + PartialEq> Graph<E> {
     }
 
     /// Returns the edges that start at a node.
-    pub(crate) fn edges(&self, node: usize) -> &[(usize, E)] {
+    pub fn edges(&self, node: usize) -> &[(usize, E)] {
         &self.edges[node]
     }
 }

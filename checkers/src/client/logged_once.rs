@@ -8,11 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::hash::FastMap;
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{DiagnosticEvent, LogIndex, Trace, TraceEvent};
 use crate::history::{NodeId, Op, Operation};
 use crate::text::{count, names};
+use rustc_hash::FxHashMap;
 
 pub(crate) struct LoggedOnce;
 
@@ -38,14 +38,14 @@ impl Checker for LoggedOnce {
         if !has_logs(evidence) {
             return Finding::skipped(self, "no `log.command` listed the committed operations");
         }
-        let mut invoked: FastMap<&Op, Vec<&Operation>> = FastMap::default();
+        let mut invoked: FxHashMap<&Op, Vec<&Operation>> = FxHashMap::default();
         for operation in evidence.history.operations() {
             invoked.entry(&operation.op).or_default().push(operation);
         }
         let (mut repeated, mut entries) = (BTreeMap::new(), 0);
         // Each log is counted on its own, because the nodes of some systems number their entries independently.
         for trace in &evidence.traces {
-            let mut log: FastMap<&Op, BTreeSet<LogIndex>> = FastMap::default();
+            let mut log: FxHashMap<&Op, BTreeSet<LogIndex>> = FxHashMap::default();
             for (index, op) in logged(trace) {
                 log.entry(op).or_default().insert(index);
             }
@@ -103,22 +103,22 @@ fn anomaly(
     let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
     let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
     let (invoked, times) = (often(operations.len()), indexes.len());
-    let (title, failed) = if times > operations.len() {
-        ("operation repeated in the log", String::new())
+    let (kind, failed) = if times > operations.len() {
+        (AnomalyKind::OperationRepeatedInTheLog, String::new())
     } else {
         let failed = operations.iter().filter(|operation| operation.failed()).count();
-        ("failed operation in the log", format!(" and it failed {}", often(failed)))
+        (AnomalyKind::FailedOperationInTheLog, format!(" and it failed {}", often(failed)))
     };
     let times = often(times);
     let indexes = indexes.iter().map(LogIndex::to_string).collect::<Vec<_>>().join(", ");
     let events =
         operations.iter().flat_map(|operation| [Some(operation.invoke_event), operation.complete_event]);
-    Anomaly {
-        title: title.to_owned(),
-        text: vec![
+    Anomaly::new(
+        kind,
+        vec![
             format!("clients invoked {op}{key} {invoked}{failed}, but the log of {node} contains it {times}"),
             format!("committed at index {indexes}"),
         ],
-        events: events.flatten().map(|event| evidence.history.locate(event)).collect(),
-    }
+        events.flatten().map(|event| evidence.history.locate(event)).collect(),
+    )
 }

@@ -25,11 +25,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::by_key;
-use crate::history::{NodeId, Op, Operation, Phase, Reply, Time, Value, elements, show};
-use crate::model::Object;
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
 use crate::text::{count, seconds};
+use rustc_hash::FxHashSet;
 
 pub(crate) struct LostWrites;
 
@@ -47,7 +46,7 @@ impl Checker for LostWrites {
         // A system with a weaker guarantee may answer the final reads with an old state.
         !expected.trace_coverage.is_everything()
             && expected.consistency == Consistency::Linearizable
-            && matches!(Object::of(&evidence.history), Object::Register | Object::Set | Object::List)
+            && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
     }
 
@@ -123,18 +122,18 @@ pub(crate) fn written(operation: &Operation) -> Option<Option<Value>> {
 }
 
 /// What a read shows about the writes before it.
-pub(crate) enum Shown<'a> {
+pub(crate) enum Shown {
     /// The elements of the object.
-    Elements(&'a [Value]),
+    Elements(FxHashSet<Value>),
     /// The time when all writes of the returned value had completed.
     WrittenUntil(Time),
 }
 
-impl<'a> Shown<'a> {
+impl Shown {
     /// Returns `None` if the operation is not a read or has no reply.
-    pub(crate) fn by(read: &'a Operation, operations: &[&Operation]) -> Option<Self> {
+    pub(crate) fn by(read: &Operation, operations: &[&Operation]) -> Option<Self> {
         match read.reply()? {
-            Reply::ReadList { values } => Some(Self::Elements(values)),
+            Reply::ReadList { values } => Some(Self::Elements(values.iter().copied().collect())),
             Reply::Read { value } => {
                 let may_write = |operation: &&&Operation| match &operation.op {
                     Op::Write { value: new, .. } | Op::Cas { to: new, .. } => *value == Some(*new),
@@ -179,8 +178,8 @@ fn anomaly(
     let nodes = nodes.iter().map(|(node, writes)| format!("{writes} through {node}")).collect::<Vec<_>>();
     let through = if nodes.is_empty() { String::new() } else { format!(", {}", nodes.join(", ")) };
     let seen = match read.reply() {
-        Some(Reply::ReadList { values }) => elements(values),
-        Some(Reply::Read { value }) => show(*value),
+        Some(Reply::ReadList { values }) => evidence.history.values().list(values),
+        Some(Reply::Read { value }) => evidence.history.values().show(*value),
         _ => String::new(),
     };
     let key = first.op.key().unwrap_or_default();
@@ -202,5 +201,6 @@ fn anomaly(
     let mut later = of_key.iter().copied().filter(|read| read.invoked_at > acknowledged_at(first));
     let missed = later.find(|read| Shown::by(read, &of_key).is_some_and(|shown| shown.lacks((first, value))));
     let events = [first.complete_event, missed.unwrap_or(read).complete_event].into_iter().flatten();
-    Some(Anomaly { title, text, events: events.map(|event| evidence.history.locate(event)).collect() })
+    let events = events.map(|event| evidence.history.locate(event)).collect();
+    Some(Anomaly { title, ..Anomaly::new(AnomalyKind::LostWrite, text, events) })
 }

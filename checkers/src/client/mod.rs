@@ -2,8 +2,10 @@
 //! elections.
 
 mod delivery;
+mod eventual_counter;
+mod eventual_set;
 mod exclusion;
-mod graph;
+pub mod graph;
 mod logged_once;
 pub(crate) mod lost_writes;
 mod one_response;
@@ -12,9 +14,10 @@ mod sequential;
 mod staleness;
 pub mod transactions;
 mod watch;
-mod words;
 
-pub(crate) use delivery::Delivery;
+pub use delivery::{Delivery, unordered_queue};
+pub use eventual_counter::eventual_counter;
+pub use eventual_set::eventual_set;
 pub(crate) use exclusion::Exclusion;
 pub(crate) use logged_once::LoggedOnce;
 pub(crate) use lost_writes::LostWrites;
@@ -22,5 +25,5 @@ pub(crate) use one_response::OneResponse;
 pub(crate) use restoration::Restoration;
 pub use sequential::Sequential;
 pub use staleness::Staleness;
-pub use transactions::Append;
+pub use transactions::Isolated;
 pub(crate) use watch::Watch;

@@ -4,9 +4,9 @@
 //! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{DiagnosticEvent, Place, SecondResponse, Trace, TraceEvent};
-use crate::history::{Completion, OpKind, Operation, phrase};
+use crate::history::{Completion, OpKind, Operation};
 use crate::text::count;
 
 pub(crate) struct OneResponse;
@@ -66,7 +66,7 @@ fn anomaly(
 ) -> Anomaly {
     let (history, node) = (&evidence.history, place.node());
     let describe = |completion: &Completion| match completion {
-        Completion::Ok(_) => format!("a success ({})", phrase(op, Some(completion))),
+        Completion::Ok(_) => format!("a success ({})", history.values().result(op, Some(completion))),
         Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({reason})"),
     };
     let matches = |operation: &&Operation| {
@@ -82,14 +82,14 @@ fn anomaly(
         _ => vec![place.locate()],
     };
     let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-    let title = match first {
-        Completion::Fail { .. } => "rejected request acknowledged later",
-        Completion::Ok(_) | Completion::Info { .. } => "acknowledgement contradicted later",
+    let kind = match first {
+        Completion::Fail { .. } => AnomalyKind::RejectedRequestAcknowledgedLater,
+        Completion::Ok(_) | Completion::Info { .. } => AnomalyKind::AcknowledgementContradictedLater,
     };
     let (first, second) = (describe(first), describe(second));
-    Anomaly {
-        title: title.to_owned(),
-        text: vec![format!("a client of {node} sent {op}{key} once, and received {first}, then {second}")],
+    Anomaly::new(
+        kind,
+        vec![format!("a client of {node} sent {op}{key} once, and received {first}, then {second}")],
         events,
-    }
+    )
 }

@@ -9,10 +9,8 @@
 use crate::client::lost_writes::{Shown, written};
 use crate::evidence::Evidence;
 use crate::evidence::restorations::{Restored, restorations, view};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::by_key;
-use crate::history::{History, Operation, Time, is_write, phrase};
-use crate::model::Object;
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::history::{History, Object, Operation, Time, by_key, is_write};
 use crate::text::{count, seconds};
 
 pub(crate) struct Restoration;
@@ -76,7 +74,7 @@ impl Checker for Restoration {
 
 /// Compares the first read of each key in the view of a restored cluster with the writes before the backup.
 fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
-    if !matches!(Object::of(view), Object::Register | Object::Set | Object::List) {
+    if !matches!(view.object(), Object::Register | Object::Set | Object::List) {
         return None;
     }
     let acknowledged = |operation: &Operation| operation.completed_at.unwrap_or(Time::MAX);
@@ -108,10 +106,10 @@ fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
         format!(
             "after the restoration at {}: {}",
             seconds(restored.ended),
-            phrase(&read.op, read.completion.as_ref())
+            view.values().result(&read.op, read.completion.as_ref())
         ),
     ];
     let events = [write.complete_event, read.complete_event].into_iter().flatten();
-    let title = "write missing after a restoration".to_owned();
-    Some(Anomaly { title, text, events: events.map(|event| view.locate(event)).collect() })
+    let kind = AnomalyKind::WriteMissingAfterARestoration;
+    Some(Anomaly::new(kind, text, events.map(|event| view.locate(event)).collect()))
 }

@@ -11,7 +11,7 @@ use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
 use crate::evidence::{Evidence, TraceCoverage, receipts};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::{
     Completion, Event, FaultPhase, History, INVALID_RESPONSE, NodeId, Op, Outcome, Phase, Time, is_write,
 };
@@ -107,8 +107,7 @@ impl Checker for Coverage {
             };
         }
         let finding = Finding::new(self, Verdict::Unknown, missing_items.join("; "));
-        let anomaly =
-            Anomaly { title: "what the run exercised".to_owned(), text: exercised, events: Vec::new() };
+        let anomaly = Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new());
         with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
     }
 }

@@ -5,17 +5,21 @@ pub(crate) mod claims;
 pub(crate) mod connectivity;
 pub(crate) mod disturbance;
 pub(crate) mod leadership;
+pub(crate) mod level;
 pub mod overload;
 pub(crate) mod receipts;
 pub(crate) mod restorations;
 pub(crate) mod summary;
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::history::trace::Trace;
 use crate::history::{History, NodeId, OpKind};
+use level::Level;
 
 /// Everything that a checker may read about a run.
 #[derive(Clone, Debug)]
@@ -26,6 +30,13 @@ pub struct Evidence {
     pub traces: Vec<Trace>,
     /// What the run was expected to exercise.
     pub expectations: Expectations,
+}
+
+/// Creates the evidence of a history without traces and without a plan.
+impl From<History> for Evidence {
+    fn from(history: History) -> Evidence {
+        Evidence { history, traces: Vec::new(), expectations: Expectations::default() }
+    }
 }
 
 /// What a run must have exercised for its verdict to be meaningful. The plan of the run contains these expectations.
@@ -59,13 +70,12 @@ pub struct Expectations {
     #[serde(default)]
     pub unavailable_max_ms: Option<u64>,
     /// Whether a connected majority must serve clients, and within what time.
-    #[serde(default, skip_serializing_if = "MajorityService::is_unspecified")]
     pub majority_service: MajorityService,
     /// The conditions under which the system is known not to serve clients, each with its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub known_limits: BTreeMap<KnownLimit, String>,
     /// Which events the nodes' traces contain.
-    #[serde(default, alias = "told", skip_serializing_if = "TraceCoverage::is_everything")]
+    #[serde(default, skip_serializing_if = "TraceCoverage::is_everything")]
     pub trace_coverage: TraceCoverage,
     /// The limits that the scenario sets on the measures of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -106,12 +116,9 @@ pub enum KnownLimit {
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MajorityService {
-    /// The plan was created before the service by a connected majority was checked.
-    #[default]
-    Unspecified,
     /// A connected majority must serve its clients within the given time limits.
     Required(ServiceTimes),
     /// Service by a connected majority is not checked, for the given reason.
@@ -131,9 +138,9 @@ pub struct ServiceTimes {
     pub operation_timeout_ms: u64,
 }
 
-impl MajorityService {
-    pub(crate) fn is_unspecified(&self) -> bool {
-        *self == Self::Unspecified
+impl Default for MajorityService {
+    fn default() -> Self {
+        Self::NotJudged("the plan sets no limit".to_owned())
     }
 }
 
@@ -196,6 +203,51 @@ pub enum Consistency {
     Exclusive,
     /// A queue returns every acknowledged element at least once, in any order.
     AtLeastOnce,
+    /// Transactions, and single operations on registers and lists, satisfy a level that is weaker than strict
+    /// serializability.
+    Isolation(Level),
+}
+
+impl From<Level> for Consistency {
+    fn from(level: Level) -> Consistency {
+        if level == Level::STRICT_SERIALIZABLE {
+            Consistency::Linearizable
+        } else {
+            Consistency::Isolation(level)
+        }
+    }
+}
+
+impl fmt::Display for Consistency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Consistency::Linearizable => f.write_str("linearizable"),
+            Consistency::Sequential => f.write_str("sequential"),
+            Consistency::StaleWithinMs(bound_ms) => write!(f, "stale-ms={bound_ms}"),
+            Consistency::Exclusive => f.write_str("exclusive"),
+            Consistency::AtLeastOnce => f.write_str("at-least-once"),
+            Consistency::Isolation(level) => level.fmt(f),
+        }
+    }
+}
+
+impl FromStr for Consistency {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Consistency, String> {
+        if let Some(bound) = text.strip_prefix("stale-ms=") {
+            let bound_ms =
+                bound.parse().map_err(|_| format!("`{bound}` is not a whole number of milliseconds"));
+            return bound_ms.map(Consistency::StaleWithinMs);
+        }
+        let named = [Self::Linearizable, Self::Sequential, Self::Exclusive, Self::AtLeastOnce];
+        let found = named.into_iter().find(|named| named.to_string() == text);
+        found.or_else(|| text.parse::<Level>().ok().map(Consistency::from)).ok_or_else(|| {
+            "choose linearizable, sequential, stale-ms=N, exclusive, at-least-once, or an isolation level such as \
+             snapshot-isolation"
+                .to_owned()
+        })
+    }
 }
 
 /// A fault that must have been installed.

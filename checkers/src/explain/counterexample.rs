@@ -39,6 +39,8 @@ pub struct CoreOperation {
     pub completed_ns: Option<Time>,
     /// The result; `None` if the operation was still open at the end of the history.
     pub completion: Option<Completion>,
+    /// The request and its result, with the values as they were recorded.
+    pub text: String,
     /// The lines of the operation in the history file.
     pub lines: Vec<usize>,
     /// The position of the operation among all operations of the history.
@@ -78,6 +80,7 @@ impl Counterexample {
                 invoked_ns: operation.invoked_at,
                 completed_ns: operation.completed_at,
                 completion: operation.completion.clone(),
+                text: history.values().result(&operation.op, operation.completion.as_ref()),
                 lines: lines.collect(),
                 index: operation.index,
             })

@@ -14,10 +14,9 @@ use serde::Serialize;
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::Disturbance;
 use crate::explain::{Case, PERIOD_MAX_NS};
-use crate::finding::{Finding, Verdict};
+use crate::finding::{AnomalyKind, Finding, Verdict};
 use crate::history::event_ref::lines_of;
 use crate::history::{Completion, Event, EventRef, FaultEffect, NodeId, Phase, Time};
-use crate::linearizable::{STALE_READ, STALE_READ_OR_LOST_WRITE};
 use crate::text::log_lines::{is_error, printable};
 use crate::text::plain::message;
 use crate::text::{count, names, seconds};
@@ -81,7 +80,7 @@ impl Diagnosis {
         };
         let case = Case::new(evidence, anomaly);
         let what = anomaly.text.first().unwrap_or(&anomaly.title);
-        let event = case.event_of(what);
+        let event = case.event_at(anomaly.at);
         let at = event.as_ref().map_or_else(|| evidence.history.last_time(), |event| event.at);
         let mut nodes = case.involved();
         if nodes.is_empty() || checker == "availability" {
@@ -104,14 +103,16 @@ impl Diagnosis {
             faults => Some(faults_sentence(evidence, faults, at)),
         };
         let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
-        let mut errors = Vec::from_iter(node_error(evidence, &nodes, from, at, what));
+        let mut errors =
+            Vec::from_iter(node_error(evidence, &nodes, from, at, anomaly.kind == AnomalyKind::NodePanicked));
         if OF_FAILURES.contains(&checker.as_str()) {
             errors.extend(client_error(evidence, &nodes, &checker, case.first_event()));
         }
-        let replaced_leader = if anomaly.title == STALE_READ { case.replaced_leader() } else { None };
+        let replaced_leader =
+            if anomaly.kind == AnomalyKind::StaleRead { case.replaced_leader() } else { None };
         let title = anomaly.title.clone();
         let cause = replaced_leader.unwrap_or_else(|| match &event {
-            Some(event) if what.contains(&seconds(event.at)) => {
+            Some(event) if anomaly.at == Some(event.at) || !evidence.history.has_times() => {
                 sentence(&format!("{what} ({})", event.event))
             }
             Some(event) => sentence(&format!("{what} ({}, {})", seconds(event.at), event.event)),
@@ -134,14 +135,13 @@ impl Diagnosis {
     }
 }
 
-/// Quotes the last panic that one of the nodes logged between `from` and `until`, or else their last error. Returns `None` if
-/// the headline of the anomaly already quotes it.
+/// Quotes the last panic that one of the nodes logged between `from` and `until`, or else their last error. Returns `None` for a panic if the anomaly already is about one.
 fn node_error(
     evidence: &Evidence,
     nodes: &[NodeId],
     from: Time,
     until: Time,
-    headline: &str,
+    is_about_panic: bool,
 ) -> Option<String> {
     let errors = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
         Event::NodeError { time, node, panic, text } => Some((*panic, *time, *node, text)),
@@ -154,7 +154,7 @@ fn node_error(
     let (panic, time, node, text) =
         errors.filter(|(_, time, node, _)| period.contains(time) && nodes.contains(node)).max()?;
     let (what, quote) = (if panic { "Panic" } else { "Last error" }, printable(text, QUOTE_CHARS));
-    (!headline.contains(text.as_str())).then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
+    (!(panic && is_about_panic)).then(|| format!("{what} of {node}, at {}: {quote}", seconds(time)))
 }
 
 /// Quotes the most frequent error that the clients of the nodes received since the failure began.
@@ -210,19 +210,21 @@ pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding]) {
     }
 }
 
-/// Changes the title `stale read or lost write` to `stale read` if the traces show that a replaced leader answered the
+/// Changes the kind "stale read or lost write" to "stale read" if the traces show that a replaced leader answered the
 /// read. A stale answer of a replaced leader does not indicate that the newer write was lost.
-pub(crate) fn refine_titles(evidence: &Evidence, findings: &mut [Finding]) {
+pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
     for finding in findings {
-        let Finding { anomalies, summary, .. } = finding;
-        for anomaly in anomalies.iter_mut().filter(|anomaly| anomaly.title == STALE_READ_OR_LOST_WRITE) {
-            if Case::new(evidence, anomaly).replaced_leader().is_some() {
-                anomaly.title = STALE_READ.to_owned();
+        let mut is_refined = false;
+        for (position, anomaly) in finding.anomalies.iter_mut().enumerate() {
+            if anomaly.kind == AnomalyKind::StaleReadOrLostWrite
+                && Case::new(evidence, anomaly).replaced_leader().is_some()
+            {
+                (anomaly.kind, anomaly.title) = (AnomalyKind::StaleRead, AnomalyKind::StaleRead.title());
+                is_refined |= position == 0;
             }
         }
-        if let (Some(first), Some(rest)) = (anomalies.first(), summary.strip_prefix(STALE_READ_OR_LOST_WRITE))
-        {
-            *summary = format!("{}{rest}", first.title);
+        if is_refined {
+            finding.summarize();
         }
     }
 }
@@ -305,7 +307,7 @@ fn depends_on_time(checker: &str) -> bool {
             | "linearizable"
             | "sequential"
             | "staleness"
-            | "append"
+            | "transactions"
             | "recovery"
             | "availability"
             | "crashes"

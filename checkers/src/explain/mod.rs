@@ -12,10 +12,9 @@ use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::explain::counterexample::{CoreOperation, Counterexample};
 use crate::explain::diagnosis::Diagnosis;
-use crate::finding::{Anomaly, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Verdict};
 use crate::history::trace::{Trace, TraceEvent};
-use crate::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time, phrase};
-use crate::linearizable::STALE_READ;
+use crate::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
 use crate::liveness::measures::candidacies;
 use crate::text::plain::one_line;
 use crate::text::seconds;
@@ -158,7 +157,7 @@ impl<'a> Case<'a> {
             TraceCoverage::Nothing => Vec::new(),
             _ => leadership_intervals(evidence),
         };
-        let is_stale_read = anomaly.title == STALE_READ;
+        let is_stale_read = anomaly.kind == AnomalyKind::StaleRead;
         Self {
             evidence,
             core,
@@ -186,11 +185,9 @@ impl<'a> Case<'a> {
         self.events().max_by_key(|event| event.at)
     }
 
-    /// Returns the event that `headline` describes: the last event whose time is in the headline. If the headline
-    /// contains no time of an event, returns the last event of the anomaly.
-    pub(crate) fn event_of(&self, headline: &str) -> Option<CaseEvent> {
-        let described = self.events().filter(|event| headline.contains(&seconds(event.at)));
-        described.max_by_key(|event| event.at).or_else(|| self.last_event())
+    /// Returns the event of the anomaly at the given time, or else its last event.
+    pub(crate) fn event_at(&self, at: Option<Time>) -> Option<CaseEvent> {
+        self.events().filter(|event| Some(event.at) == at).last().or_else(|| self.last_event())
     }
 
     fn events(&self) -> impl Iterator<Item = CaseEvent> {
@@ -468,7 +465,7 @@ impl<'a> Case<'a> {
                 moments.push(Moment { at: operation.invoked_ns, rank: 0, text });
             }
             if let Some(at) = ended {
-                let result = phrase(&operation.op, operation.completion.as_ref());
+                let result = &operation.text;
                 let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
                 moments.push(Moment {
                     at,
@@ -559,7 +556,7 @@ fn client(operation: &CoreOperation) -> String {
 
 fn on_key(operation: &CoreOperation) -> String {
     let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-    format!("{}{key}", phrase(&operation.op, operation.completion.as_ref()))
+    format!("{}{key}", &operation.text)
 }
 
 fn join(nodes: &[NodeId]) -> String {

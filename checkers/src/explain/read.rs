@@ -9,7 +9,7 @@ use crate::evidence::TraceCoverage;
 use crate::evidence::leadership::LeadershipInterval;
 use crate::explain::counterexample::CoreOperation;
 use crate::history::trace::{Role, TraceEvent};
-use crate::history::{Completion, NodeId, OpKind, Reply, Time, show};
+use crate::history::{Completion, NodeId, OpKind, Reply, Time};
 use crate::text::seconds;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
@@ -44,7 +44,7 @@ impl Case<'_> {
             seconds(new.from),
             seconds(answered),
             read.op.key()?,
-            show(*value),
+            self.evidence.history.values().show(*value),
         ))
     }
 

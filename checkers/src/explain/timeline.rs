@@ -17,9 +17,7 @@ use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Finding, Verdict};
 use crate::history::trace::{DiagnosticEvent, Role, Trace, TraceEvent};
-use crate::history::{
-    Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time, phrase,
-};
+use crate::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
 use crate::text::plain::one_line;
 use crate::text::seconds;
 
@@ -481,7 +479,7 @@ fn operations(
             key_names.len() - 1
         });
         let node = operation.node.map(|node| node.to_string());
-        let mut text = phrase(&operation.op, operation.completion.as_ref());
+        let mut text = evidence.history.values().result(&operation.op, operation.completion.as_ref());
         if let Some(Completion::Fail { reason } | Completion::Info { reason }) = &operation.completion {
             text = format!("{text} {reason}");
         }

@@ -7,6 +7,9 @@
 //! The same evidence and the same budget give the same findings, byte for byte. So a finding contains neither the time
 //! of the check nor a collection in random order.
 
+mod builder;
+mod kind;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
-use crate::history::EventRef;
+use crate::history::{EventRef, Time};
 use crate::text::plain::message;
+
+pub use builder::FindingBuilder;
+pub use kind::AnomalyKind;
 
 /// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
 /// of their verdicts.
@@ -56,9 +62,12 @@ pub struct Finding {
     /// The promises that the verdict does not cover. See [`not_checked`] for those of a whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<NotChecked>,
-    /// Whether the checker could not have failed. [`check`] keeps only `not_checked` of such a finding.
+    /// Whether the checker could not have failed. [`crate::check`] keeps only `not_checked` of such a finding.
     #[serde(skip)]
     pub is_skipped: bool,
+    /// The number of anomalies, including those that are not in the list.
+    #[serde(skip)]
+    pub total: usize,
 }
 
 /// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.
@@ -75,12 +84,24 @@ pub struct NotChecked {
 /// Events that together prove a violation of the property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anomaly {
-    /// The kind of anomaly, in a few words.
+    /// The kind of anomaly. Programs compare only kinds, so the texts can be reworded.
+    pub kind: AnomalyKind,
+    /// The kind in a few words.
     pub title: String,
     /// The explanation, line by line.
     pub text: Vec<String>,
     /// The events that prove the anomaly.
     pub events: Vec<EventRef>,
+    /// The time that the first line of the text mentions, if it mentions the time of the violation.
+    #[serde(skip)]
+    pub(crate) at: Option<Time>,
+}
+
+impl Anomaly {
+    /// Creates an anomaly with the title of its kind. The first line of `text` must be understandable on its own.
+    pub fn new(kind: AnomalyKind, text: Vec<String>, events: Vec<EventRef>) -> Anomaly {
+        Anomaly { kind, title: kind.title(), text, events, at: None }
+    }
 }
 
 /// The amount of work after which a checker returns [`Verdict::Unknown`]. The budget limits work instead of wall-clock
@@ -177,7 +198,7 @@ impl Finding {
     }
 
     /// Creates a finding without anomalies. `checker` is the name of a checker or of a model.
-    pub(crate) fn named(checker: &str, verdict: Verdict, summary: impl Into<String>) -> Finding {
+    pub fn named(checker: &str, verdict: Verdict, summary: impl Into<String>) -> Finding {
         Finding {
             checker: checker.to_owned(),
             verdict,
@@ -186,6 +207,7 @@ impl Finding {
             checked: BTreeMap::new(),
             not_checked: Vec::new(),
             is_skipped: false,
+            total: 0,
         }
     }
 
@@ -240,22 +262,23 @@ impl Finding {
         found: usize,
         valid: impl Into<String>,
     ) -> Finding {
-        let Some(first) = anomalies.first() else {
-            return Finding::named(checker, Verdict::Valid, valid);
-        };
-        let mut summary = match first.text.first() {
-            Some(line) => format!("{}: {line}", first.title),
-            None => first.title.clone(),
-        };
-        if found > 1 {
-            summary.push_str(&format!(" (and {} more)", found - 1));
-        }
+        let verdict = if anomalies.is_empty() { Verdict::Valid } else { Verdict::Invalid };
         anomalies.truncate(ANOMALIES_MAX);
-        Finding { anomalies, ..Finding::named(checker, Verdict::Invalid, summary) }
+        let mut finding = Finding { anomalies, total: found, ..Finding::named(checker, verdict, valid) };
+        finding.summarize();
+        finding
+    }
+
+    /// Makes the first anomaly the summary, if there is one.
+    pub(crate) fn summarize(&mut self) {
+        let Some(first) = self.anomalies.first() else { return };
+        let line = first.text.first().map(|line| format!(": {line}")).unwrap_or_default();
+        let more = if self.total > 1 { format!(" (and {} more)", self.total - 1) } else { String::new() };
+        self.summary = format!("{}{line}{more}", first.title);
     }
 
     /// Adds the number of checked items of one kind.
-    pub(crate) fn with_checked(mut self, what: &str, count: usize) -> Finding {
+    pub fn with_checked(mut self, what: &str, count: usize) -> Finding {
         self.checked.insert(what.to_owned(), count as u64);
         self
     }

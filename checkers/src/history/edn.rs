@@ -1,20 +1,15 @@
-//! Reads EDN, the data notation of Clojure, and JSON, as far as histories use them.
-//!
-//! The reader returns one value (a *form*) after the other. It also returns the line on which each form begins, so that
-//! errors can name this line. The nesting depth of forms is limited, so no input can overflow the stack. Tags are
-//! ignored: `#jepsen.history.Op{…}` is read as the map that follows the tag.
-//!
-//! JSON differs from EDN only in the colon between key and value and in the names of a few atoms. So the same reader
-//! reads both notations, and the rest of the crate needs only one type of value.
+//! The values that other tools record: EDN, the data notation of Clojure, which includes the values of JSON.
 
 use std::fmt;
 
 /// One EDN value, called a *form*.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Edn {
+pub enum Edn {
+    /// `nil`, or `null` in JSON.
     Nil,
     /// An integer of 128 bits, so that an error message can show a number that does not fit into 64 bits.
     Integer(i128),
+    /// A string.
     Text(String),
     /// A keyword, without its colon.
     Keyword(String),
@@ -22,61 +17,49 @@ pub(crate) enum Edn {
     Symbol(String),
     /// A vector, a list or a set. The elements of a set are sorted, so that equal sets are equal forms.
     Sequence(Vec<Edn>),
+    /// A map, as pairs of key and value, sorted like the elements of a set.
     Map(Vec<(Edn, Edn)>),
 }
 
 impl Edn {
-    /// Creates a set.
-    pub(crate) fn set(mut elements: Vec<Edn>) -> Edn {
-        for element in elements.iter_mut().filter(|element| matches!(element, Edn::Map(_) | Edn::Sequence(_)))
-        {
-            *element = element.with_sorted_maps();
-        }
-        elements.sort_unstable();
-        Edn::Sequence(elements)
-    }
-
-    /// Returns a copy in which the entries of all maps are sorted, so that equal maps are equal forms.
-    pub(crate) fn with_sorted_maps(&self) -> Edn {
-        match self {
-            Edn::Sequence(forms) => Edn::Sequence(forms.iter().map(Edn::with_sorted_maps).collect()),
-            Edn::Map(entries) => {
-                let sorted = |(key, value): &(Edn, Edn)| (key.with_sorted_maps(), value.with_sorted_maps());
-                let mut entries: Vec<_> = entries.iter().map(sorted).collect();
-                entries.sort_unstable();
-                Edn::Map(entries)
-            }
-            Edn::Nil | Edn::Integer(_) | Edn::Text(_) | Edn::Keyword(_) | Edn::Symbol(_) => self.clone(),
-        }
-    }
-
     /// Returns the value that a map contains for a name. The key can be a keyword, a string or a symbol, because JSON has
     /// only strings.
-    pub(crate) fn get(&self, name: &str) -> Option<&Edn> {
+    pub fn get(&self, name: &str) -> Option<&Edn> {
         let Edn::Map(entries) = self else { return None };
         entries.iter().find(|(key, _)| key.word() == Some(name)).map(|(_, value)| value)
     }
 
     /// Returns the text of a keyword, a string or a symbol.
-    pub(crate) fn word(&self) -> Option<&str> {
+    pub fn word(&self) -> Option<&str> {
         match self {
             Edn::Keyword(word) | Edn::Text(word) | Edn::Symbol(word) => Some(word),
             Edn::Nil | Edn::Integer(_) | Edn::Sequence(_) | Edn::Map(_) => None,
         }
     }
 
+    /// Returns the text of a keyword, a string or a symbol, and any other value as in EDN.
+    pub fn name(&self) -> String {
+        self.word().map_or_else(|| self.to_string(), str::to_owned)
+    }
+
+    /// Returns the integer, if it is so small that the sum of all integers of a history cannot overflow.
+    pub fn integer(&self) -> Option<i128> {
+        let &Edn::Integer(number) = self else { return None };
+        (number.unsigned_abs() <= 1 << 90).then_some(number)
+    }
+
     /// Returns the elements of a vector, a list or a set.
-    pub(crate) fn elements(&self) -> Option<&[Edn]> {
+    pub fn elements(&self) -> Option<&[Edn]> {
         if let Edn::Sequence(elements) = self { Some(elements) } else { None }
     }
 
     /// Returns both elements of a sequence with two elements.
-    pub(crate) fn pair(&self) -> Option<(&Edn, &Edn)> {
+    pub fn pair(&self) -> Option<(&Edn, &Edn)> {
         if let Some([first, second]) = self.elements() { Some((first, second)) } else { None }
     }
 
     /// Returns the value as text for a message, on one line and without the middle of a long value.
-    pub(crate) fn shown(&self) -> String {
+    pub fn shown(&self) -> String {
         const SHOWN_MAX: usize = 80;
         let text = self.to_string();
         let length = text.chars().count();
@@ -132,363 +115,9 @@ fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_str("\"")
 }
 
-/// The error for a text that is not valid EDN.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unreadable {
-    /// The line where the error was detected.
-    pub(crate) line: usize,
-    pub(crate) problem: String,
-    /// The line on which the unfinished form begins, if the text ended inside a form.
-    pub(crate) unfinished_since: Option<usize>,
-}
-
-/// The maximum nesting depth of forms. Histories need far fewer levels, and the stack has room for far more.
-const DEPTH_MAX: usize = 64;
-
-/// The notation of a text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notation {
-    Edn,
-    Json,
-}
-
-impl Notation {
-    /// Returns the name of the notation, for messages.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Notation::Edn => "EDN",
-            Notation::Json => "JSON",
-        }
-    }
-}
-
-/// A reader that returns one value after the other.
-pub(crate) struct Reader<'a> {
-    rest: &'a str,
-    line: usize,
-    notation: Notation,
-}
-
-impl<'a> Reader<'a> {
-    pub(crate) fn new(text: &'a str, notation: Notation) -> Reader<'a> {
-        // Skip a byte order mark at the start of the text.
-        Reader { rest: text.strip_prefix('\u{feff}').unwrap_or(text), line: 1, notation }
-    }
-
-    /// Returns the next form and the line on which it begins; `None` at the end of the text.
-    pub(crate) fn next_form(&mut self) -> Result<Option<(usize, Edn)>, Unreadable> {
-        self.skip_blank(0)?;
-        let line = self.line;
-        if self.rest.is_empty() {
-            return Ok(None);
-        }
-        self.form(0)
-            .map(|form| Some((line, form)))
-            .map_err(|error| Unreadable { unfinished_since: error.unfinished_since.map(|_| line), ..error })
-    }
-
-    /// Consumes the expected character if it comes next. Returns whether the character was consumed.
-    pub(crate) fn accept(&mut self, expected: char) -> Result<bool, Unreadable> {
-        self.closes(expected, 0)
-    }
-
-    /// Consumes the opening bracket of a vector or list if it comes next, with the tags before it. Returns the matching
-    /// closing bracket.
-    pub(crate) fn open(&mut self) -> Result<Option<char>, Unreadable> {
-        self.skip_blank(0)?;
-        // A tag has no meaning here, neither before a vector nor before the first event.
-        if self.rest.starts_with('#') && !self.rest.starts_with("#{") {
-            self.advance();
-            self.token();
-        }
-        for (bracket, closing) in [('[', ']'), ('(', ')')] {
-            if self.accept(bracket)? {
-                return Ok(Some(closing));
-            }
-        }
-        Ok(None)
-    }
-
-    fn closes(&mut self, expected: char, depth: usize) -> Result<bool, Unreadable> {
-        self.skip_blank(depth)?;
-        let found = self.rest.starts_with(expected);
-        if found {
-            self.advance();
-        }
-        Ok(found)
-    }
-
-    /// Returns whether only whitespace and comments are left.
-    pub(crate) fn at_end(&mut self) -> Result<bool, Unreadable> {
-        self.skip_blank(0)?;
-        Ok(self.rest.is_empty())
-    }
-
-    /// Returns the text that has not been read yet.
-    pub(crate) fn rest(&self) -> &'a str {
-        self.rest
-    }
-
-    /// Returns the line of the next character.
-    pub(crate) fn line(&self) -> usize {
-        self.line
-    }
-
-    fn form(&mut self, depth: usize) -> Result<Edn, Unreadable> {
-        if depth > DEPTH_MAX {
-            return Err(self.unreadable(format!("nested deeper than {DEPTH_MAX} levels")));
-        }
-        self.skip_blank(depth)?;
-        let Some(first) = self.rest.chars().next() else { return Err(self.unfinished()) };
-        match first {
-            '(' => self.sequence(')', depth).map(Edn::Sequence),
-            '[' => self.sequence(']', depth).map(Edn::Sequence),
-            '{' => self.map(depth),
-            '"' => self.text().map(Edn::Text),
-            '\\' => self.character(),
-            '#' if self.rest.starts_with("#{") => {
-                self.advance();
-                self.sequence('}', depth).map(Edn::set)
-            }
-            // Infinity and numbers that are not a number: `##Inf`, `##NaN`.
-            '#' if self.rest.starts_with("##") => {
-                self.rest = &self.rest[2..];
-                Ok(Edn::Symbol(format!("##{}", self.token())))
-            }
-            // A regular expression.
-            '#' if self.rest.starts_with("#\"") => {
-                self.advance();
-                self.raw_text().map(Edn::Text)
-            }
-            // Metadata, which describes the form after it.
-            '^' => {
-                self.advance();
-                self.form(depth + 1)?;
-                self.form(depth + 1)
-            }
-            '#' => {
-                self.advance();
-                let tag = self.token();
-                if tag.is_empty() {
-                    return Err(self.unreadable("a `#` without a tag".to_owned()));
-                }
-                self.form(depth + 1)
-            }
-            ')' | ']' | '}' => Err(self.unreadable(format!("`{first}` has no matching opening bracket"))),
-            _ => self.atom(),
-        }
-    }
-
-    fn sequence(&mut self, close: char, depth: usize) -> Result<Vec<Edn>, Unreadable> {
-        self.advance();
-        let mut forms = Vec::new();
-        while !self.closes(close, depth)? {
-            forms.push(self.form(depth + 1)?);
-        }
-        Ok(forms)
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Edn, Unreadable> {
-        self.advance();
-        let mut entries = Vec::new();
-        while !self.closes('}', depth)? {
-            let key = self.form(depth + 1)?;
-            if self.closes('}', depth)? {
-                return Err(self.unreadable(format!("the map has a key `{key}` without a value")));
-            }
-            entries.push((key, self.form(depth + 1)?));
-        }
-        Ok(Edn::Map(entries))
-    }
-
-    fn text(&mut self) -> Result<String, Unreadable> {
-        self.advance();
-        let mut text = String::new();
-        loop {
-            match self.advance().ok_or_else(|| self.unfinished())? {
-                '"' => return Ok(text),
-                '\\' => match self.advance().ok_or_else(|| self.unfinished())? {
-                    'n' => text.push('\n'),
-                    't' => text.push('\t'),
-                    'r' => text.push('\r'),
-                    'b' => text.push('\u{8}'),
-                    'f' => text.push('\u{c}'),
-                    'u' => text.push(self.code_point()?),
-                    same @ ('"' | '\\' | '\'' | '/') => text.push(same),
-                    other => return Err(self.unreadable(format!("`\\{other}` is not an escape"))),
-                },
-                other => text.push(other),
-            }
-        }
-    }
-
-    /// Reads a string in which a backslash has no meaning, except before a quotation mark.
-    fn raw_text(&mut self) -> Result<String, Unreadable> {
-        self.advance();
-        let mut text = String::new();
-        loop {
-            match self.advance().ok_or_else(|| self.unfinished())? {
-                '"' => return Ok(text),
-                '\\' => {
-                    text.push('\\');
-                    text.push(self.advance().ok_or_else(|| self.unfinished())?);
-                }
-                other => text.push(other),
-            }
-        }
-    }
-
-    fn code_point(&mut self) -> Result<char, Unreadable> {
-        let first = self.code_unit()?;
-        // A character beyond U+FFFF is written as two code units.
-        if (0xd800..0xdc00).contains(&first) && self.rest.starts_with("\\u") {
-            self.rest = &self.rest[2..];
-            let second = self.code_unit()?;
-            return Ok(char::decode_utf16([first, second])
-                .next()
-                .and_then(Result::ok)
-                .unwrap_or(char::REPLACEMENT_CHARACTER));
-        }
-        char::from_u32(u32::from(first))
-            .ok_or_else(|| self.unreadable(format!("`\\u{first:04x}` is not a character")))
-    }
-
-    fn code_unit(&mut self) -> Result<u16, Unreadable> {
-        let digits: String = self.rest.chars().take(4).collect();
-        if digits.chars().count() < 4 {
-            return Err(self.unfinished());
-        }
-        let unit = u16::from_str_radix(&digits, 16).ok().filter(|_| !digits.starts_with('+'));
-        let unit = unit.ok_or_else(|| self.unreadable(format!("`\\u{digits}` is not a character")))?;
-        self.rest = &self.rest[digits.len()..];
-        Ok(unit)
-    }
-
-    fn character(&mut self) -> Result<Edn, Unreadable> {
-        self.advance();
-        let first = self.advance().ok_or_else(|| self.unfinished())?;
-        // The name of a character can have several letters, as in `\newline` and `\u0041`.
-        let name = if first.is_alphanumeric() { self.token() } else { "" };
-        Ok(Edn::Symbol(format!("\\{first}{name}")))
-    }
-
-    fn atom(&mut self) -> Result<Edn, Unreadable> {
-        let token = self.token();
-        if token.is_empty() {
-            let found = self.rest.chars().next().unwrap_or(' ');
-            return Err(self.unreadable(format!("unexpected `{found}`")));
-        }
-        if let Some(name) = token.strip_prefix(':') {
-            return Ok(Edn::Keyword(name.to_owned()));
-        }
-        let number = token.strip_suffix('N').unwrap_or(token);
-        Ok(match number.parse() {
-            Ok(number) => Edn::Integer(number),
-            Err(_) if token == (if self.notation == Notation::Json { "null" } else { "nil" }) => Edn::Nil,
-            Err(_) => Edn::Symbol(token.to_owned()),
-        })
-    }
-
-    /// Consumes and returns the text up to the next whitespace, bracket or other delimiter.
-    fn token(&mut self) -> &'a str {
-        let is_json = self.notation == Notation::Json;
-        let ends = |character: char| {
-            character.is_whitespace() || ",;\"()[]{}\\".contains(character) || (is_json && character == ':')
-        };
-        let end = self.rest.find(ends).unwrap_or(self.rest.len());
-        let (token, rest) = self.rest.split_at(end);
-        self.rest = rest;
-        token
-    }
-
-    /// Skips whitespace, separators, comments, and each form that follows `#_`.
-    fn skip_blank(&mut self, depth: usize) -> Result<(), Unreadable> {
-        loop {
-            match self.rest.chars().next() {
-                Some(blank) if blank.is_whitespace() || blank == ',' => {
-                    self.advance();
-                }
-                // In JSON, a colon outside a string only separates a key from its value.
-                Some(':') if self.notation == Notation::Json => {
-                    self.advance();
-                }
-                Some(';') => {
-                    let end = self.rest.find('\n').unwrap_or(self.rest.len());
-                    self.rest = &self.rest[end..];
-                }
-                Some('#') if self.rest.starts_with("#_") => {
-                    self.rest = &self.rest[2..];
-                    self.form(depth + 1)?;
-                }
-                Some(_) | None => return Ok(()),
-            }
-        }
-    }
-
-    fn advance(&mut self) -> Option<char> {
-        let next = self.rest.chars().next()?;
-        self.rest = &self.rest[next.len_utf8()..];
-        self.line += usize::from(next == '\n');
-        Some(next)
-    }
-
-    fn unreadable(&self, problem: String) -> Unreadable {
-        Unreadable { line: self.line, problem, unfinished_since: None }
-    }
-
-    fn unfinished(&self) -> Unreadable {
-        let problem = "the text ends inside a form".to_owned();
-        Unreadable { line: self.line, problem, unfinished_since: Some(self.line) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn forms_are_read_with_their_lines() {
-        let text = "; a comment\n{:type :ok, :value [1 -2 3N nil \"a\\nb\" sym 1.5 true \\newline]}\n#{1}\n(x)\n#a/b {:k #_ {:no [1]} :v}";
-        let mut reader = Reader::new(text, Notation::Edn);
-        let mut shown = Vec::new();
-        while let Some((line, form)) = reader.next_form().expect("EDN") {
-            shown.push(format!("{line} {form}"));
-        }
-        assert_eq!(
-            shown,
-            [
-                "2 {:type :ok, :value [1 -2 3 nil \"a\\nb\" sym 1.5 true \\newline]}",
-                "3 [1]",
-                "4 [x]",
-                "5 {:k :v}"
-            ]
-        );
-    }
-
-    #[test]
-    fn errors_have_a_line() {
-        let error = |text: &str| Reader::new(text, Notation::Edn).next_form().expect_err(text);
-        let problems = [
-            ("\n]", 2, "`]` has no matching opening bracket"),
-            ("{:a 1\n:b}", 2, "the map has a key `:b` without a value"),
-            ("\"\\q\"", 1, "`\\q` is not an escape"),
-            ("\"\\ud800\"", 1, "`\\ud800` is not a character"),
-            ("# 1", 1, "a `#` without a tag"),
-        ];
-        for (text, line, problem) in problems {
-            let found = error(text);
-            assert_eq!((found.line, found.problem.as_str(), found.unfinished_since), (line, problem, None));
-        }
-        for unfinished in ["[1\n2", "{:a", "\"abc", "#_ [1", "#{", "#tag", "\\", "\"\\u12"] {
-            assert!(error(unfinished).unfinished_since.is_some(), "{unfinished}");
-        }
-    }
-
-    #[test]
-    fn nesting_is_limited() {
-        for open in ["[", "(", "{:a ", "#{", "#t ", "#_", "#_[", "[#_"] {
-            let found = Reader::new(&open.repeat(100_000), Notation::Edn).next_form().expect_err(open);
-            assert!(found.unfinished_since.is_some() || found.problem.starts_with("nested"), "{found:?}");
-        }
+/// Serializes the value as the text of [`Edn::shown`].
+impl serde::Serialize for Edn {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.shown())
     }
 }

@@ -2,14 +2,13 @@
 //! history.
 //!
 //! Checkers use only the recorded effects of a fault, never its name. So a new fault does not require a change in the
-//! checkers. Histories of earlier versions contain only the names of faults. [`FaultEffect::of_named`] derives the
-//! effects from these names.
+//! checkers.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, Receipt};
+use super::NodeId;
 
 /// The effects of one injection, from its start to its heal. An instantaneous action, such as a leadership transfer,
 /// has no effects.
@@ -77,42 +76,4 @@ impl FaultEffect {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
-
-    /// Derives the effects of a fault from its name. Only histories of earlier versions need this function, because
-    /// they do not contain the effects. The cut links of a partition are the links whose packet counters are in the
-    /// receipt.
-    pub fn of_named(fault: &str, nodes: &[NodeId], receipt: &Receipt) -> Self {
-        let nodes = || nodes.iter().copied().collect::<BTreeSet<_>>();
-        let none = Self::default;
-        match fault {
-            "kill" | "disk-crash" | "crash-at" => Self { down: nodes(), ..none() },
-            "power-loss" | "torn-write" => Self { down: nodes(), lost_unsynced: nodes(), ..none() },
-            "lost-write" => Self { down: nodes(), faulty_disk: nodes(), ..none() },
-            "wipe" => Self { down: nodes(), wiped: nodes(), removed: nodes(), ..none() },
-            "pause" => Self { stopped: nodes(), ..none() },
-            "pause-clients" | "partition-clients" => Self { unreachable: nodes(), ..none() },
-            "remove-member" | "replace-member" => Self { removed: nodes(), ..none() },
-            "slow" | "restart-storm" | "delay" | "loss" | "duplicate" | "reorder" | "corrupt"
-            | "corrupt-data" | "bandwidth" | "flap" => Self { impaired: nodes(), ..none() },
-            "slow-fsync" | "fsync-error" | "bit-flip" => Self { faulty_disk: nodes(), ..none() },
-            _ if fault == "constrained-election" || fault.starts_with("partition") => {
-                let cut = counted_links(receipt);
-                // If the receipt has no counters, the cut links are unknown.
-                let impaired = if cut.is_empty() { nodes() } else { BTreeSet::new() };
-                Self { cut, impaired, ..none() }
-            }
-            _ if fault.starts_with("clock-") => Self { skewed: nodes(), ..none() },
-            _ if fault.starts_with("disk-") => Self { faulty_disk: nodes(), ..none() },
-            _ if fault.starts_with("link-") => Self { impaired: nodes(), ..none() },
-            _ => none(),
-        }
-    }
-}
-
-/// Returns the links for which a receipt contains packet counters of the network switch, for example `switch counters
-/// n1→n2`.
-fn counted_links(receipt: &Receipt) -> BTreeSet<(NodeId, NodeId)> {
-    let counted = receipt.evidence.iter().filter(|seen| seen.source == super::Source::SwitchCounters);
-    let links = counted.filter_map(|seen| seen.subject.split_once('→'));
-    links.filter_map(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?))).collect()
 }

@@ -46,6 +46,8 @@ pub struct Warning {
     pub line: usize,
     /// A description of the problem.
     pub text: String,
+    /// Whether the end of the file is missing.
+    pub lacks_end: bool,
 }
 
 impl std::fmt::Display for Warning {
@@ -56,25 +58,12 @@ impl std::fmt::Display for Warning {
 
 impl Warning {
     /// Creates the warning that the last line of a file is incomplete.
-    pub(crate) fn cut_short(file: &str, line: usize) -> Self {
-        Self { file: file.to_owned(), line, text: CUT_SHORT.to_owned() }
-    }
-
-    /// Creates the warning that a file lacks the end of its history, because of the given problem.
-    pub fn end_missing(file: &str, line: usize, problem: &str) -> Self {
-        Self { file: file.to_owned(), line, text: format!("{problem}{END_MISSING}") }
-    }
-
-    /// Returns whether this warning means that the end of the file is missing.
-    pub fn is_cut_short(&self) -> bool {
-        self.text == CUT_SHORT || self.text.ends_with(END_MISSING)
+    pub fn cut_short(file: &str, line: usize) -> Self {
+        let text =
+            "the last line is incomplete and was ignored; the process that wrote the file was interrupted";
+        Self { file: file.to_owned(), line, text: text.to_owned(), lacks_end: true }
     }
 }
-
-const END_MISSING: &str = "; the end of the history is missing";
-
-const CUT_SHORT: &str =
-    "the last line is incomplete and was ignored; the process that wrote the file was interrupted";
 
 /// An iterator that parses the lines of a text one by one, because all parsed lines of a long file would need too much
 /// memory.

@@ -1,39 +1,34 @@
 //! The history of a run: the operations of logical clients with their results, and the faults that were injected during
 //! the run.
 
-pub(crate) mod edn;
+mod edn;
 mod effect;
-mod elements;
 pub(crate) mod event_ref;
-mod export;
-pub(crate) mod hash;
 pub(crate) mod json;
 pub(crate) mod keys;
-pub mod trace;
-
-mod import;
-
+mod object;
 mod operation;
 mod receipt;
-mod recording;
-mod rows;
 mod text;
+pub mod trace;
+mod values;
 mod watch_event;
+mod words;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use edn::Edn;
 pub use effect::{Backup, FaultEffect};
-pub(crate) use elements::{elements, show};
 pub use event_ref::EventRef;
-pub use import::Format;
-pub(crate) use operation::{EventIndex, Recorded, is_update, is_write, phrase};
-pub use operation::{History, Operation};
+pub use keys::{ONLY_KEY, by_key};
+pub use object::Object;
+pub use operation::{EventIndex, History, HistoryBuilder, Operation, Recorded};
+pub(crate) use operation::{is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
-pub use recording::Recording;
-pub(crate) use recording::{Moment, Outcome as RecordedOutcome, RecordedOperation};
 pub use text::{Header, HistoryReader, write_line};
+pub use values::Values;
 pub(crate) use watch_event::revisions;
 pub use watch_event::{Revision, WatchEvent};
 
@@ -88,7 +83,7 @@ impl<'de> Deserialize<'de> for NodeId {
 pub type Value = u64;
 
 /// An operation of a client. Each key is an independent object, and the workload determines the kind of object (see
-/// [`crate::model::Object`]). The operations have the same names as in Jepsen.
+/// [`Object`]). The operations have the same names as in Jepsen.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "kebab-case")]
 pub enum Op {
@@ -175,13 +170,29 @@ pub enum Op {
         /// The first revision whose event the client wants.
         from: Revision,
     },
-    /// Any other operation of a history that another tool recorded. Only a checker of [`crate::judge`] interprets it.
-    Other {
-        /// The name of the operation.
-        function: String,
-        /// The value of the request, as text.
-        value: String,
+    /// Remove all elements of the queue. The reply is a [`Reply::ReadList`]. Only other tools record this operation.
+    #[serde(skip_deserializing)]
+    Drain {
+        /// The key of the queue.
+        key: String,
     },
+    /// Any other operation of a history that another tool recorded.
+    #[serde(skip_deserializing)]
+    Other(Box<OtherOp>),
+}
+
+/// An operation of a workload that only other tools run, with the values as they were recorded.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+pub struct OtherOp {
+    /// The name of the operation.
+    pub function: String,
+    /// The key of the object.
+    pub key: String,
+    /// The value of the request.
+    pub value: Edn,
+    /// The value of a `fail` or an `info`. A transaction that was aborted can have read messages before.
+    #[serde(skip)]
+    pub partial: Option<Edn>,
 }
 
 impl Op {
@@ -199,9 +210,16 @@ impl Op {
             | Op::Acquire { key }
             | Op::Release { key }
             | Op::Campaign { key }
-            | Op::Resign { key } => Some(key),
-            Op::Txn { .. } | Op::Watch { .. } | Op::Other { .. } => None,
+            | Op::Resign { key }
+            | Op::Drain { key } => Some(key),
+            Op::Other(other) => Some(&other.key),
+            Op::Txn { .. } | Op::Watch { .. } => None,
         }
+    }
+
+    /// Returns the name of the operation, as in the field `f` of its file.
+    pub fn name(&self) -> &str {
+        if let Op::Other(other) = self { &other.function } else { self.kind().name() }
     }
 
     /// Returns the kind of the operation, without its arguments.
@@ -221,38 +239,16 @@ impl Op {
             Op::Resign { .. } => OpKind::Resign,
             Op::Txn { .. } => OpKind::Txn,
             Op::Watch { .. } => OpKind::Watch,
-            Op::Other { .. } => OpKind::Other,
+            Op::Drain { .. } => OpKind::Drain,
+            Op::Other(_) => OpKind::Other,
         }
     }
 }
 
-/// Formats the operation without its key, for example `cas 1 2`, because the surrounding text usually names the key.
+/// Formats the operation of a run like [`Values::request`].
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Op::Other { function, value } = self {
-            return write!(f, "{}", format!("{function} {value}").trim_end());
-        }
-        write!(f, "{}", self.kind())?;
-        match self {
-            Op::Write { value, .. }
-            | Op::Append { value, .. }
-            | Op::Add { value, .. }
-            | Op::Enqueue { value, .. } => write!(f, " {value}"),
-            Op::Cas { from, to, .. } => write!(f, " {from} {to}"),
-            Op::Watch { from } => write!(f, " from {from}"),
-            Op::Txn { ops } => ops.iter().enumerate().try_for_each(|(i, op)| {
-                let separator = if i == 0 { " " } else { ", " };
-                write!(f, "{separator}{op}")
-            }),
-            Op::Read { .. }
-            | Op::Delete { .. }
-            | Op::Dequeue { .. }
-            | Op::Acquire { .. }
-            | Op::Release { .. }
-            | Op::Campaign { .. }
-            | Op::Resign { .. }
-            | Op::Other { .. } => Ok(()),
-        }
+        f.write_str(&Values::default().request(self))
     }
 }
 
@@ -275,23 +271,30 @@ pub enum MicroOp {
         /// The elements; `None` in a request.
         values: Option<Vec<Value>>,
     },
+    /// Overwrite a register. Only other tools record transactions over registers.
+    Write {
+        /// The key of the register.
+        key: String,
+        /// The new value.
+        value: Value,
+    },
+    /// The result of a read of a register. The request contains a [`MicroOp::Read`].
+    ReadValue {
+        /// The key of the register.
+        key: String,
+        /// The value.
+        value: Value,
+    },
 }
 
 impl MicroOp {
     /// Returns the key of the list.
     pub fn key(&self) -> &str {
         match self {
-            MicroOp::Append { key, .. } | MicroOp::Read { key, .. } => key,
-        }
-    }
-}
-
-impl fmt::Display for MicroOp {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            MicroOp::Append { key, value } => write!(f, "append {key} {value}"),
-            MicroOp::Read { key, values: None } => write!(f, "r {key}"),
-            MicroOp::Read { key, values: Some(values) } => write!(f, "r {key} {}", elements(values)),
+            MicroOp::Append { key, .. }
+            | MicroOp::Read { key, .. }
+            | MicroOp::Write { key, .. }
+            | MicroOp::ReadValue { key, .. } => key,
         }
     }
 }
@@ -311,6 +314,8 @@ impl From<MicroOp> for RawMicroOp {
         match op {
             MicroOp::Append { key, value } => ("append".to_owned(), key, Some(Argument::One(value))),
             MicroOp::Read { key, values } => ("r".to_owned(), key, values.map(Argument::Many)),
+            MicroOp::Write { key, value } => ("w".to_owned(), key, Some(Argument::One(value))),
+            MicroOp::ReadValue { key, value } => ("r".to_owned(), key, Some(Argument::One(value))),
         }
     }
 }
@@ -366,6 +371,8 @@ pub enum OpKind {
     Txn,
     /// [`Op::Watch`].
     Watch,
+    /// [`Op::Drain`].
+    Drain,
     /// [`Op::Other`].
     Other,
 }
@@ -388,6 +395,7 @@ impl OpKind {
             OpKind::Resign => "resign",
             OpKind::Txn => "txn",
             OpKind::Watch => "watch",
+            OpKind::Drain => "drain",
             OpKind::Other => "other",
         }
     }
@@ -403,7 +411,8 @@ impl fmt::Display for OpKind {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "reply", rename_all = "kebab-case")]
 pub enum Reply {
-    /// The value that was read from a register or a counter; `null` if the key does not exist.
+    /// The value that was read from a register or a counter; `null` if the key does not exist. Also the value of a
+    /// counter that an addition returned.
     Read {
         /// The value.
         value: Option<Value>,
@@ -468,9 +477,10 @@ pub enum Reply {
         revision: Revision,
     },
     /// The reply to an [`Op::Other`].
+    #[serde(skip_deserializing)]
     Other {
-        /// The value of the reply, as text; empty if the reply has no value.
-        value: String,
+        /// The value of the reply.
+        value: Box<Edn>,
     },
 }
 
@@ -528,8 +538,8 @@ pub enum Event {
         /// The time when the fault or heal started to take effect. `began` is never later than `time`, because the
         /// nemesis collects the evidence between these two times.
         began: Time,
-        /// The number of the injection. The heal of an injection has the same number as the injection. `None` for the
-        /// final heal of all faults, and in histories of earlier versions.
+        /// The number of the injection. The heal of an injection has the same number as the injection.  `None` for
+        /// the final heal of all faults.
         injection: Option<usize>,
         /// The name of the fault, as in `harness list faults`.
         fault: String,

@@ -4,10 +4,12 @@
 //! operations. All other events are stored as they were recorded. [`History::recorded`] returns all events in the order
 //! of recording.
 
-use super::{Completion, Event, Header, MicroOp, NodeId, Op, Phase, ProcessId, Reply, Time, Value};
+use super::{
+    Completion, Edn, Event, Header, MicroOp, NodeId, Object, Op, Phase, ProcessId, Reply, Time, Value, Values,
+};
 use crate::history::EventRef;
-use crate::history::hash::FastMap;
 use crate::history::json::Malformed;
+use rustc_hash::FxHashMap;
 
 /// The position of an event in a history, counted from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -26,7 +28,10 @@ pub struct History {
     events: Events,
     /// The line of each event in the file. `None` if the header is line 1 and each following line contains one event.
     lines: Option<Vec<usize>>,
-    initial: Option<Value>,
+    object: Object,
+    values: Values,
+    /// The value of every register or counter, or the elements of every set, at the beginning.
+    initial: Vec<Value>,
 }
 
 /// The events of a history. Each event is consistent with the events before it.
@@ -74,6 +79,9 @@ pub struct Operation {
     pub completed_at: Option<Time>,
     /// The event of the completion.
     pub complete_event: Option<EventIndex>,
+    /// Whether another tool marked the operation as final. Final reads begin when all nodes had time to exchange their
+    /// data, so also an eventually consistent system must return complete results.
+    pub is_final: bool,
 }
 
 impl Operation {
@@ -83,6 +91,16 @@ impl Operation {
             Some(Completion::Ok(reply)) => Some(reply),
             Some(Completion::Fail { .. } | Completion::Info { .. }) | None => None,
         }
+    }
+
+    /// Returns the time after which the operation can no longer take effect. `None` if it has no reply.
+    pub fn returned(&self) -> Option<Time> {
+        self.reply().and(self.completed_at)
+    }
+
+    /// Returns whether the operation may take effect at any time after its invocation, or never.
+    pub fn is_uncertain(&self) -> bool {
+        self.reply().is_none() && !self.failed()
     }
 
     /// Returns whether the operation failed, which means that it had no effect.
@@ -95,43 +113,19 @@ impl History {
     /// Creates a history from events in memory. The history gets the name `history.jsonl`, like the file in a run
     /// directory, and each event gets the line number that it would have in this file.
     pub fn new(header: Header, events: Vec<Event>) -> Result<History, Malformed> {
-        History::read("history.jsonl", header, events, None)
+        let mut builder = HistoryBuilder::new("history.jsonl", 0);
+        events.into_iter().try_for_each(|event| builder.add(event))?;
+        Ok(builder.finish(header, Values::default()))
     }
 
-    /// Creates a history from the events of a file in another format. `lines` contains the line of each event.
-    pub(crate) fn imported(
-        name: &str,
-        header: Header,
-        events: Vec<Event>,
-        lines: Vec<usize>,
-    ) -> Result<History, Malformed> {
-        debug_assert_eq!(events.len(), lines.len(), "each event has its line");
-        History::read(name, header, events, Some(lines))
-    }
-
-    fn read(
-        name: &str,
-        header: Header,
-        events: Vec<Event>,
-        lines: Option<Vec<usize>>,
-    ) -> Result<History, Malformed> {
-        let mut paired = Pairing::default();
-        for (index, event) in events.into_iter().enumerate() {
-            let line = line_of(EventIndex(index), lines.as_deref());
-            paired.add(event).map_err(|inconsistency| inconsistency.at(name, line))?;
-        }
-        Ok(History { name: name.to_owned(), header, events: paired.events, lines, initial: None })
-    }
-
-    /// Creates a history from the events of a file in the format of harness. In this format, each line after the header
-    /// contains one event.
-    pub(super) fn paired(name: String, header: Header, paired: Pairing) -> History {
-        History { name, header, events: paired.events, lines: None, initial: None }
-    }
-
-    /// Sets the values of registers at the beginning.
-    pub(crate) fn beginning_with(self, initial: Option<Value>) -> History {
-        History { initial, ..self }
+    /// Sets the state of all objects at the beginning: the value of a register or a counter, or the elements of a set.
+    pub fn begin_with(&mut self, initial: &Edn) {
+        self.initial = match self.object {
+            Object::Set => {
+                initial.elements().into_iter().flatten().map(|form| self.values.number(form)).collect()
+            }
+            _ => self.values.held(initial).into_iter().collect(),
+        };
     }
 
     /// Replaces each completion for which `replacement` returns a `fail` or an `info`. A process may then have operations
@@ -145,9 +139,34 @@ impl History {
         }
     }
 
-    /// Returns the value of every register at the beginning.
+    /// Returns the value of every register or counter at the beginning.
     pub(crate) fn initial(&self) -> Option<Value> {
-        self.initial
+        self.initial.first().copied()
+    }
+
+    /// Returns the elements of every set at the beginning.
+    pub(crate) fn initial_elements(&self) -> &[Value] {
+        &self.initial
+    }
+
+    /// Returns the kind of object that the keys represent.
+    pub fn object(&self) -> Object {
+        self.object
+    }
+
+    /// Returns the recorded values for which numbers stand.
+    pub fn values(&self) -> &Values {
+        &self.values
+    }
+
+    /// Returns whether another tool recorded the history.
+    pub fn is_imported(&self) -> bool {
+        self.lines.is_some()
+    }
+
+    /// Returns false if another tool recorded only the order of the events. Each event then takes a nanosecond.
+    pub(crate) fn has_times(&self) -> bool {
+        !self.is_imported() || self.last_time() > self.events.count as Time + 1_000_000
     }
 
     /// Returns the name of the file, relative to the run directory.
@@ -217,8 +236,8 @@ impl History {
     }
 
     /// Returns the line of an event, counted from 1.
-    pub(crate) fn line(&self, event: EventIndex) -> usize {
-        line_of(event, self.lines.as_deref())
+    pub fn line(&self, event: EventIndex) -> usize {
+        self.lines.as_ref().map_or(event.0 + 2, |lines| lines[event.0])
     }
 }
 
@@ -263,25 +282,6 @@ impl Recorded<'_> {
     }
 }
 
-/// Returns the line of an event. `lines` is `None` for the format of harness, in which the header is line 1 and each
-/// following line contains one event.
-fn line_of(EventIndex(index): EventIndex, lines: Option<&[usize]>) -> usize {
-    lines.map_or(index + 2, |lines| lines[index])
-}
-
-/// The reason why an event is inconsistent with the events before it.
-pub(super) struct Inconsistency {
-    field: &'static str,
-    problem: String,
-}
-
-impl Inconsistency {
-    /// Returns the error for the line that contains the inconsistent event.
-    pub(super) fn at(self, file: &str, line: usize) -> Malformed {
-        Malformed { file: file.to_owned(), line, field: Some(self.field.to_owned()), problem: self.problem }
-    }
-}
-
 /// The state of a client process while a history is read.
 enum ProcessState {
     Idle,
@@ -289,22 +289,59 @@ enum ProcessState {
     Retired,
 }
 
-/// Pairs invocations with completions while the events of a history are added, and rejects inconsistent events.
-#[derive(Default)]
-pub(super) struct Pairing {
+/// Builds a history event by event. Pairs invocations with completions, and rejects inconsistent events.
+pub struct HistoryBuilder {
+    pub(super) name: String,
     events: Events,
-    processes: FastMap<ProcessId, ProcessState>,
+    lines: Vec<usize>,
+    processes: FxHashMap<ProcessId, ProcessState>,
 }
 
-impl Pairing {
+impl HistoryBuilder {
+    /// Starts the history of the file `name`, with memory for the given number of operations.
+    pub fn new(name: &str, operations: usize) -> HistoryBuilder {
+        let events = Events { operations: Vec::with_capacity(operations), ..Events::default() };
+        let lines = Vec::with_capacity(2 * operations);
+        HistoryBuilder { name: name.to_owned(), events, lines, processes: FxHashMap::default() }
+    }
+
     /// Returns the number of events added so far.
     pub(super) fn count(&self) -> usize {
         self.events.count
     }
 
-    /// Adds the next event.
-    pub(super) fn add(&mut self, event: Event) -> Result<(), Inconsistency> {
-        let inconsistency = |field, problem| Inconsistency { field, problem };
+    /// Adds the next event of a history that another tool recorded, with its line. `is_final` marks an invocation as
+    /// [final](Operation::is_final).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the history would not be well-formed.
+    pub fn import(&mut self, event: Event, line: usize, is_final: bool) -> Result<(), Malformed> {
+        self.lines.push(line);
+        self.add(event).map_err(|malformed| Malformed { line, ..malformed })?;
+        if let Some(last) = self.events.operations.last_mut() {
+            last.is_final |= is_final;
+        }
+        Ok(())
+    }
+
+    /// Returns the history. `values` contains the recorded values for which numbers of the events stand.
+    pub fn finish(self, header: Header, values: Values) -> History {
+        let HistoryBuilder { name, events, lines, .. } = self;
+        let object = Object::of(&header.workload, &events.operations);
+        let lines = Some(lines).filter(|lines| !lines.is_empty());
+        History { name, header, events, lines, object, values, initial: Vec::new() }
+    }
+
+    /// Adds the next event of a file in the format of harness.
+    pub(super) fn add(&mut self, event: Event) -> Result<(), Malformed> {
+        let (name, line) = (&self.name, self.events.count + 2);
+        let inconsistency = |field: &str, problem| Malformed {
+            file: name.clone(),
+            line,
+            field: Some(field.to_owned()),
+            problem,
+        };
         let (time, latest) = (event.time(), self.events.last_time);
         if time < latest {
             return Err(inconsistency(
@@ -341,6 +378,7 @@ impl Pairing {
                     completion: None,
                     completed_at: None,
                     complete_event: None,
+                    is_final: false,
                 });
             }
             Event::Complete { process, completion, .. } => {
@@ -389,7 +427,8 @@ impl Op {
 fn fits(op: &Op, completion: &Completion) -> bool {
     let Completion::Ok(reply) = completion else { return true };
     match (op, reply) {
-        (Op::Read { .. }, Reply::Read { .. } | Reply::ReadList { .. })
+        (Op::Read { .. } | Op::Add { .. }, Reply::Read { .. })
+        | (Op::Read { .. } | Op::Drain { .. }, Reply::ReadList { .. })
         | (Op::Write { .. }, Reply::Write)
         | (Op::Cas { .. }, Reply::Swapped | Reply::NotSwapped { .. } | Reply::Mismatch)
         | (Op::Delete { .. }, Reply::Delete)
@@ -401,29 +440,12 @@ fn fits(op: &Op, completion: &Completion) -> bool {
         | (Op::Release { .. }, Reply::Release)
         | (Op::Watch { .. }, Reply::Events { .. } | Reply::Compacted { .. })
         | (Op::Campaign { .. }, Reply::Elected { .. })
-        | (Op::Resign { .. }, Reply::Resigned | Reply::Deposed) => true,
-        (Op::Other { .. }, Reply::Other { .. }) => true,
+        | (Op::Resign { .. }, Reply::Resigned | Reply::Deposed)
+        | (Op::Other(_), Reply::Other { .. }) => true,
         (Op::Txn { ops: requested }, Reply::Txn { ops: answered }) => {
             requested.len() == answered.len() && requested.iter().zip(answered).all(|(a, b)| answers(a, b))
         }
-        (
-            Op::Read { .. }
-            | Op::Write { .. }
-            | Op::Cas { .. }
-            | Op::Delete { .. }
-            | Op::Append { .. }
-            | Op::Add { .. }
-            | Op::Enqueue { .. }
-            | Op::Dequeue { .. }
-            | Op::Acquire { .. }
-            | Op::Release { .. }
-            | Op::Campaign { .. }
-            | Op::Resign { .. }
-            | Op::Txn { .. }
-            | Op::Watch { .. }
-            | Op::Other { .. },
-            _,
-        ) => false,
+        _ => false,
     }
 }
 
@@ -431,9 +453,12 @@ fn fits(op: &Op, completion: &Completion) -> bool {
 /// unchanged, and each read with its result.
 fn answers(requested: &MicroOp, answered: &MicroOp) -> bool {
     match (requested, answered) {
-        (MicroOp::Append { .. }, MicroOp::Append { .. }) => requested == answered,
-        (MicroOp::Read { key, .. }, MicroOp::Read { key: same, values: Some(_) }) => key == same,
-        (MicroOp::Append { .. } | MicroOp::Read { .. }, _) => false,
+        (MicroOp::Append { .. } | MicroOp::Write { .. }, _) => requested == answered,
+        (
+            MicroOp::Read { key, .. },
+            MicroOp::Read { key: same, values: Some(_) } | MicroOp::ReadValue { key: same, .. },
+        ) => key == same,
+        (MicroOp::Read { .. } | MicroOp::ReadValue { .. }, _) => false,
     }
 }
 
@@ -470,7 +495,8 @@ pub(crate) fn is_update(operation: &Operation) -> bool {
         | Op::Campaign { .. }
         | Op::Resign { .. }
         | Op::Watch { .. }
-        | Op::Other { .. } => false,
+        | Op::Drain { .. }
+        | Op::Other(_) => false,
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         Op::Write { .. }
         | Op::Cas { .. }
@@ -478,33 +504,5 @@ pub(crate) fn is_update(operation: &Operation) -> bool {
         | Op::Append { .. }
         | Op::Add { .. }
         | Op::Enqueue { .. } => true,
-    }
-}
-
-/// Formats an operation with its result: `read → 5`.
-pub(crate) fn phrase(op: &Op, completion: Option<&Completion>) -> String {
-    match (op, completion) {
-        (Op::Txn { .. }, Some(Completion::Ok(Reply::Txn { ops }))) => {
-            Op::Txn { ops: ops.clone() }.to_string()
-        }
-        (op, Some(Completion::Ok(Reply::Read { value } | Reply::Dequeue { value }))) => {
-            format!("{op} → {}", super::show(*value))
-        }
-        (op, Some(Completion::Ok(Reply::ReadList { values }))) => {
-            format!("{op} → {}", super::elements(values))
-        }
-        (op, Some(Completion::Ok(Reply::NotSwapped { seen }))) => {
-            format!("{op} → saw {}", super::show(*seen))
-        }
-        (op, Some(Completion::Ok(Reply::Mismatch))) => format!("{op} → refused"),
-        (op, Some(Completion::Ok(Reply::Events { events }))) => {
-            format!("{op} → {}", super::revisions(events))
-        }
-        (op, Some(Completion::Ok(Reply::Compacted { revision }))) => {
-            format!("{op} → compacted before {revision}")
-        }
-        (op, Some(Completion::Ok(_))) => op.to_string(),
-        (op, Some(Completion::Fail { .. })) => format!("{op} ✗"),
-        (op, Some(Completion::Info { .. }) | None) => format!("{op} ?"),
     }
 }

@@ -5,10 +5,9 @@ use std::thread;
 
 use serde::{Deserialize, Serialize};
 
-use super::operation::Pairing;
 use super::{
-    Completion, Event, FORMAT, FaultEffect, FaultPhase, History, NodeId, Op, Phase, ProcessId, Receipt,
-    Reply, Time,
+    Completion, Event, FORMAT, FaultEffect, FaultPhase, History, HistoryBuilder, NodeId, Op, Phase,
+    ProcessId, Receipt, Reply, Time, Values,
 };
 use crate::history::json::{self, Line, Malformed, Warning};
 
@@ -171,9 +170,8 @@ impl History {
 
 /// Reads the text of a history in parts, so that a long text never has to be in memory completely.
 pub struct HistoryReader {
-    name: String,
     header: Option<Header>,
-    events: Pairing,
+    events: HistoryBuilder,
     warnings: Vec<Warning>,
 }
 
@@ -184,8 +182,7 @@ const BLOCK: usize = 1 << 18;
 impl HistoryReader {
     /// Creates a reader. `name` is the name of the file relative to the run directory.
     pub fn new(name: &str) -> HistoryReader {
-        let (header, events, warnings) = (None, Pairing::default(), Vec::new());
-        HistoryReader { name: name.to_owned(), header, events, warnings }
+        HistoryReader { header: None, events: HistoryBuilder::new(name, 0), warnings: Vec::new() }
     }
 
     /// Reads the next part of the text. Only the last part may end in the middle of a line.
@@ -193,7 +190,7 @@ impl HistoryReader {
         let mut rest = text;
         if self.header.is_none() {
             let (first, events) = split_lines(rest, 1);
-            let mut lines = json::lines(first, &self.name);
+            let mut lines = json::lines(first, &self.events.name);
             if let Some(line) = lines.next() {
                 self.header = Some(Header::from_line(&line?)?);
             }
@@ -208,7 +205,7 @@ impl HistoryReader {
                 blocks.push(block);
                 rest = after;
             }
-            let name = self.name.clone();
+            let name = self.events.name.clone();
             read = thread::scope(|scope| {
                 let reading: Vec<_> =
                     blocks.into_iter().map(|block| scope.spawn(|| read_block(block, &name))).collect();
@@ -228,10 +225,7 @@ impl HistoryReader {
         let lines_before = self.events.count() + 1;
         let after = |error: Malformed| Malformed { line: error.line + lines_before, ..error };
         let (events, warning) = block.map_err(after)?;
-        for event in events {
-            let line = self.events.count() + 2;
-            self.events.add(event).map_err(|inconsistency| inconsistency.at(&self.name, line))?;
-        }
+        events.into_iter().try_for_each(|event| self.events.add(event))?;
         let warning = warning.map(|warning| Warning { line: warning.line + lines_before, ..warning });
         self.warnings.extend(warning);
         Ok(())
@@ -241,9 +235,9 @@ impl HistoryReader {
     pub fn finish(self) -> Result<(History, Vec<Warning>), Malformed> {
         let Some(header) = self.header else {
             let problem = "the file has no header".to_owned();
-            return Err(Malformed { file: self.name, line: 1, field: None, problem });
+            return Err(Malformed { file: self.events.name, line: 1, field: None, problem });
         };
-        Ok((History::paired(self.name, header, self.events), self.warnings))
+        Ok((self.events.finish(header, Values::default()), self.warnings))
     }
 }
 
@@ -304,30 +298,14 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
     }
 }
 
-/// Reads the event of a fault. In histories of earlier versions, three fields are missing: the start of the fault, its
-/// effect, and the number of the injection.
 fn read_fault(line: &Line<'_>, time: Time) -> Result<Event, Malformed> {
-    let (fault, phase) = (line.field::<String>("fault")?, line.field("phase")?);
-    let (nodes, receipt) = (line.field::<Vec<NodeId>>("nodes")?, line.field::<Receipt>("receipt")?);
-    let began = line.optional("began")?.unwrap_or(time);
+    let (fault, phase, nodes) = (line.field("fault")?, line.field("phase")?, line.field("nodes")?);
+    let (receipt, began) = (line.field("receipt")?, line.field("began")?);
     if began > time {
         return Err(line.malformed("began", format!("{began} is after the event's own time, {time}")));
     }
-    let effect = match (line.optional("effect")?, phase) {
-        (Some(effect), _) => effect,
-        (None, FaultPhase::Inject) => FaultEffect::of_named(&fault, &nodes, &receipt),
-        (None, FaultPhase::Heal) => FaultEffect::default(),
-    };
-    Ok(Event::Fault {
-        time,
-        began,
-        injection: line.optional("injection")?,
-        fault,
-        phase,
-        nodes,
-        receipt,
-        effect: Box::new(effect),
-    })
+    let (injection, effect) = (line.optional("injection")?, line.field("effect")?);
+    Ok(Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect })
 }
 
 fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {

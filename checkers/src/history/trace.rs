@@ -492,8 +492,7 @@ impl Trace {
         &self.lines
     }
 
-    /// Returns whether the trace contains a [`DiagnosticEvent::Exit`]. Traces of earlier versions never contain this
-    /// event.
+    /// Returns whether the trace contains a [`DiagnosticEvent::Exit`].
     pub(crate) fn records_exits(&self) -> bool {
         self.lines.iter().any(|line| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)))
     }

@@ -1,7 +1,7 @@
 //! The search engine that delays the writes of a register. It finds valid orders of long histories in which many clients
 //! write few different values. It cannot prove that no valid order exists.
 //!
-//! Like the engine in [`sets`](super::sets), this engine processes invocations and returns in time order, and keeps a set
+//! Like the engine in [`sets`](super::breadth_first), this engine processes invocations and returns in time order, and keeps a set
 //! of configurations. There are two differences:
 //!
 //! - The set is small. If it has too many configurations, the engine drops the configurations in which the most work
@@ -16,13 +16,14 @@
 use std::collections::HashSet;
 use std::hash::Hasher;
 
+use super::breadth_first::Trails;
 use super::dense::{Act, Dense, INITIAL, Step};
 use super::depth_first::Progress;
 use super::future::Future;
-use super::sets::Trails;
 use crate::finding::Budget;
-use crate::history::hash::{BuildMix, Mix};
 use crate::model::Model;
+use rustc_hash::FxBuildHasher;
+use rustc_hash::FxHasher;
 
 const NONE: u32 = u32::MAX;
 
@@ -305,9 +306,9 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         let width = WIDTHS[self.width];
         if next.len() > 1 {
             next.sort_by_cached_key(|configuration| self.remaining(configuration));
-            let mut seen: HashSet<u64, BuildMix> = HashSet::default();
+            let mut seen: HashSet<u64, FxBuildHasher> = HashSet::default();
             next.retain(|configuration| {
-                let mut hasher = Mix::default();
+                let mut hasher = FxHasher::default();
                 hasher.write_u32(configuration.state);
                 configuration.bits.iter().for_each(|&word| hasher.write_u64(word));
                 seen.len() < width && seen.insert(hasher.finish())

@@ -7,10 +7,9 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use super::call::Call;
 use super::reductions::{Reduction, Reductions};
-use crate::history::hash::BuildMix;
-use crate::model::{Held, Model, RegisterView};
+use crate::model::{Call, Held, Model, RegisterView};
+use rustc_hash::FxBuildHasher;
 
 /// The effect of a call on the register; `Opaque` if only the model can determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,7 +205,7 @@ impl<'a, M: Model> Dense<'a, M> {
 }
 
 struct Values {
-    ids: HashMap<Held, u32, BuildMix>,
+    ids: HashMap<Held, u32, FxBuildHasher>,
 }
 
 impl Values {

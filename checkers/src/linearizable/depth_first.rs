@@ -15,8 +15,9 @@ use std::collections::{HashMap, HashSet};
 use super::dense::{Act, Dense, INITIAL};
 use super::reductions::{Reduction, Reductions};
 use crate::finding::Budget;
-use crate::history::hash::{BuildMix, scatter};
+use crate::linearizable::hash::scatter;
 use crate::model::Model;
+use rustc_hash::FxBuildHasher;
 
 /// The result of a search engine at the end of its turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -283,7 +284,7 @@ fn link<M: Model>(dense: &Dense<'_, M>) -> (Vec<u32>, Vec<u32>) {
 /// wrongly skips a configuration. A collision can turn a valid verdict into an invalid verdict, but never the reverse.
 /// For every invalid verdict of the search, `judge` checks the core again with an exact search.
 enum Memo {
-    Short { set: u128, tried: HashSet<u128, BuildMix>, ignore_state: bool },
+    Short { set: u128, tried: HashSet<u128, FxBuildHasher>, ignore_state: bool },
     Exact { set: Vec<u64>, tried: HashSet<(Box<[u64]>, u32)> },
 }
 
@@ -294,7 +295,7 @@ impl Memo {
     fn new(steps: usize, reductions: Reductions) -> Memo {
         if reductions.has(Reduction::ShortKeys) {
             let ignore_state = reductions.breaks(Reduction::ShortKeys);
-            let tried = HashSet::with_capacity_and_hasher(steps.min(TRIED_MIN), BuildMix);
+            let tried = HashSet::with_capacity_and_hasher(steps.min(TRIED_MIN), FxBuildHasher);
             Memo::Short { set: 0, tried, ignore_state }
         } else {
             Memo::Exact { set: vec![0; steps.div_ceil(64)], tried: HashSet::new() }
@@ -357,7 +358,7 @@ impl IdenticalSteps {
         if dense.values == 0 || !reductions.has(Reduction::Identical) {
             return IdenticalSteps { positions: Vec::new(), used: Vec::new() };
         }
-        let mut groups: HashMap<_, u32, BuildMix> = HashMap::default();
+        let mut groups: HashMap<_, u32, FxBuildHasher> = HashMap::default();
         let mut used = Vec::new();
         let mut counts: Vec<u32> = Vec::new();
         let positions = dense.steps.iter().map(|step| {

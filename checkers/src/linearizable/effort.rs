@@ -124,3 +124,15 @@ fn a_violation_in_a_hot_key_has_a_small_core() {
         }
     }
 }
+
+/// Depth-first search uses up its budget long before the other engines end. It once continued, and corrupted its list.
+#[test]
+fn an_engine_without_budget_gets_no_further_turn() {
+    let mut calls = key_load(1, 3_000, 25, 2, None);
+    plant_stale_read(&mut calls, 95);
+    for &reduction in super::reductions::REDUCTIONS {
+        let budget = Budget { configurations: 20_000, ..Budget::default() };
+        let searched = search(&Register::default(), &calls, budget, Reductions::ALL.without(reduction));
+        assert!(!matches!(searched.outcome, Outcome::Linearizable(_)), "{reduction:?}");
+    }
+}

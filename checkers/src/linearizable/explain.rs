@@ -11,23 +11,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::call::Call;
-use super::judge::core_budget;
-use super::reductions::Reductions;
-use super::search::{Outcome, search};
-use crate::finding::Anomaly;
-use crate::history::{History, Op, Operation, Phase, Reply, show};
-use crate::model::{Held, Model, Register, RegisterView, SequentialSpec};
-use crate::text::seconds;
-
-/// The title for a read that returned an overwritten value, if a later operation observed the newer value.
-pub(crate) const STALE_READ: &str = "stale read";
-/// The title for a read that returned an overwritten value, if the final reads show that the newer value no longer
-/// exists.
-const LOST_WRITE: &str = "lost write";
-/// The title for a read that returned an overwritten value, if no later operation shows whether the newer value still
-/// exists.
-pub(crate) const STALE_READ_OR_LOST_WRITE: &str = "stale read or lost write";
+use super::decide::longest_order;
+use crate::finding::{Anomaly, AnomalyKind};
+use crate::history::{History, Op, Operation, Phase, Reply};
+use crate::model::{Call, Held, Model, Register, RegisterView, SequentialSpec};
 
 /// The maximum number of operations that the text of an anomaly lists. With this limit, the text has at most 15 lines,
 /// including the reasons.
@@ -41,7 +28,7 @@ pub(super) fn explain(
     core: &[Call<Register>],
 ) -> Anomaly {
     let explanation = Explanation { history, key, operations, core, initial: history.initial() };
-    let Argument { title, headline, reasons } = explanation
+    let Argument { kind, headline, reasons } = explanation
         .unwritten_value()
         .or_else(|| explanation.lost_update())
         .or_else(|| explanation.contradicting_blocks())
@@ -49,21 +36,14 @@ pub(super) fn explain(
     let mut text = vec![headline];
     text.extend(explanation.listing());
     text.extend(reasons);
-    let mut events: Vec<_> = core
-        .iter()
-        .flat_map(|call| {
-            let operation = operations[call.id];
-            std::iter::once(operation.invoke_event).chain(operation.complete_event)
-        })
-        .collect();
-    events.sort_unstable();
-    Anomaly { title: title.to_owned(), text, events: events.into_iter().map(|e| history.locate(e)).collect() }
+    let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
+    Anomaly::new(kind, text, history.places(&proof))
 }
 
 /// The reasons why the operations of a core have no valid order.
 struct Argument {
     /// The name of this kind of violation in the literature.
-    title: &'static str,
+    kind: AnomalyKind,
     /// A summary in one line, which can be understood without the other lines.
     headline: String,
     /// The steps of the proof, one for each line of the text.
@@ -95,34 +75,37 @@ impl Explanation<'_> {
             });
             (!written).then_some((call, value))
         })?;
-        let saw = self.phrase(self.operations[observer.id]);
+        let saw = self.history.phrase(self.operations[observer.id]);
         let on = format!("{saw} on {}{}", self.key, self.through(observer));
         let writers: Vec<&Operation> =
             self.operations.iter().copied().filter(|operation| can_write(&operation.op, value)).collect();
         if let Some(argument) = self.overwritten(observer, value, &writers) {
             return Some(argument);
         }
-        let (title, why) = match writers.first() {
-            None => ("value from nowhere", format!("but no operation ever tried to write {value}")),
+        let (kind, why) = match writers.first() {
+            None => (
+                AnomalyKind::ValueFromNowhere,
+                format!("but no operation ever tried to write {}", self.history.values().show(value)),
+            ),
             Some(writer) if writers.iter().all(|writer| had_no_effect(writer)) => (
-                "aborted read",
+                AnomalyKind::AbortedRead,
                 format!(
                     "but {}, its only writer, had no effect ({})",
-                    self.phrase(writer),
-                    self.lines(writer)
+                    self.history.phrase(writer),
+                    self.history.lines(writer)
                 ),
             ),
             Some(writer) => (
-                "read from the future",
+                AnomalyKind::ReadFromTheFuture,
                 format!(
-                    "but {} began only at {} ({})",
-                    self.phrase(writer),
-                    self.invoked(writer),
-                    self.lines(writer)
+                    "but {} began only {} ({})",
+                    self.history.phrase(writer),
+                    self.history.start(writer),
+                    self.history.lines(writer)
                 ),
             ),
         };
-        Some(Argument { title, headline: format!("{on}, {why}"), reasons: Vec::new() })
+        Some(Argument { kind, headline: format!("{on}, {why}"), reasons: Vec::new() })
     }
 
     /// Explains that an operation observed an overwritten value. All writes of the observed value had returned before a
@@ -138,23 +121,28 @@ impl Explanation<'_> {
         let (late, write) = (self.operations[observer.id], self.operations[overwriter.id]);
         let headline = format!(
             "{} on {}{} began after {} had returned",
-            self.phrase(late),
+            self.history.phrase(late),
             self.key,
             self.through(observer),
-            self.phrase(write),
+            self.history.phrase(write),
         );
         let all = writers.iter().filter(earlier).count();
+        let value = self.history.values().show(value);
         let wrote = if all == 1 {
-            format!("{value} was written once, by {}", self.phrase(last))
+            format!("{value} was written once, by {}", self.history.phrase(last))
         } else {
-            format!("{value} was written {all} times by then, the last time by {}", self.phrase(last))
+            format!("{value} was written {all} times by then, the last time by {}", self.history.phrase(last))
         };
         let reasons = vec![
-            format!("{wrote}, which returned at {} ({})", self.completed(last), self.lines(last)),
-            format!("{} overwrote it: it began only at {}", self.phrase(write), self.invoked(write)),
+            format!("{wrote}, which returned {} ({})", self.history.end(last), self.history.lines(last)),
+            format!(
+                "{} overwrote it: it began only {}",
+                self.history.phrase(write),
+                self.history.start(write)
+            ),
         ];
-        let title = self.read_title(view(overwriter).writes(), observer);
-        Some(Argument { title, headline, reasons })
+        let kind = self.read_kind(view(overwriter).writes(), observer);
+        Some(Argument { kind, headline, reasons })
     }
 
     /// Finds two compare-and-sets that both succeeded on a value that was written once.
@@ -165,16 +153,19 @@ impl Explanation<'_> {
             let RegisterView::Swap { from, .. } = view(call) else { continue };
             let Some(first) = swaps.insert(from, call) else { continue };
             let (first, second) = (self.operations[first.id], self.operations[call.id]);
-            let source = writers.get(&from).map_or_else(
+            let (writer, from) = (writers.get(&from), self.history.values().show(from));
+            let source = writer.map_or_else(
                 || format!("{from} was never written"),
-                |writer| format!("{from} was written once, by {}", self.phrase(self.operations[writer.id])),
+                |writer| {
+                    format!("{from} was written once, by {}", self.history.phrase(self.operations[writer.id]))
+                },
             );
             return Some(Argument {
-                title: "lost update",
+                kind: AnomalyKind::LostUpdate,
                 headline: format!(
                     "{} and {} on {} both succeeded, but {source}",
-                    self.phrase(first),
-                    self.phrase(second),
+                    self.history.phrase(first),
+                    self.history.phrase(second),
                     self.key,
                 ),
                 reasons: vec![format!("after the first of them, the value was no longer {from}")],
@@ -220,26 +211,26 @@ impl Explanation<'_> {
         let late = stale.last_call.expect("a block that must come first has an operation that came last");
         let cause = fresh.first_return.expect("a block that comes before another has a return");
         let late_operation = self.operations[late.id];
-        let title = match (view(late), fresh.stages.as_slice()) {
+        let kind = match (view(late), fresh.stages.as_slice()) {
             (RegisterView::Read(_), stages) => {
                 let newest = stages.iter().rfind(|stage| self.is_observed_after(stage.value, late));
-                self.read_title(newest.or(stages.last()).and_then(|stage| stage.value), late)
+                self.read_kind(newest.or(stages.last()).and_then(|stage| stage.value), late)
             }
-            (RegisterView::Swap { .. }, _) => "lost update",
+            (RegisterView::Swap { .. }, _) => AnomalyKind::LostUpdate,
             (
                 RegisterView::Write(_)
                 | RegisterView::Differs(_)
                 | RegisterView::Clear
                 | RegisterView::Opaque,
                 _,
-            ) => "not linearizable",
+            ) => AnomalyKind::NotLinearizable,
         };
         let headline = format!(
             "{} on {}{} began after {} had returned",
-            self.phrase(late_operation),
+            self.history.phrase(late_operation),
             self.key,
             self.through(late),
-            self.phrase(self.operations[cause.id]),
+            self.history.phrase(self.operations[cause.id]),
         );
         let mut reasons: Vec<String> = self.links(a);
         reasons.extend(self.links(b));
@@ -247,17 +238,17 @@ impl Explanation<'_> {
         reasons.push(self.reason(b, a));
         reasons.push(format!(
             "so {} and {} must each come before the other, which is impossible",
-            a.label(),
-            b.label()
+            self.label(a),
+            self.label(b)
         ));
-        Argument { title, headline, reasons }
+        Argument { kind, headline, reasons }
     }
 
     /// Explains why the block `before` must come before the block `after`.
     fn reason(&self, before: &Block<'_>, after: &Block<'_>) -> String {
-        let labels = format!("{} before {}", before.label(), after.label());
+        let labels = format!("{} before {}", self.label(before), self.label(after));
         if before.is_initial {
-            let initial = show(self.initial);
+            let initial = self.history.values().show(self.initial);
             return format!("{labels}: the register starts as {initial}, and no operation writes {initial}");
         }
         let early = before.first_return.expect("a block that comes before another has a return");
@@ -267,15 +258,15 @@ impl Explanation<'_> {
 
     fn real_time(&self, labels: &str, early: &Call<Register>, late: &Call<Register>) -> String {
         let (early, late) = (self.operations[early.id], self.operations[late.id]);
-        let (returned, began) = (self.completed(early), self.invoked(late));
-        let (early_is, late_is) = (self.phrase(early), self.phrase(late));
+        let (returned, began) = (self.history.end(early), self.history.start(late));
+        let (early_is, late_is) = (self.history.phrase(early), self.history.phrase(late));
         if returned == began {
             // Rounded to milliseconds, both times are equal, so the text also shows their difference.
             let gap_ns = late.invoked_at - early.completed_at.unwrap_or(late.invoked_at);
             let gap = if gap_ns < 1_000 { format!("{gap_ns} ns") } else { format!("{} µs", gap_ns / 1_000) };
-            return format!("{labels}: {early_is} returned at {returned}, {gap} before {late_is} began");
+            return format!("{labels}: {early_is} returned {returned}, {gap} before {late_is} began");
         }
-        format!("{labels}: {early_is} returned at {returned}, before {late_is} began at {began}")
+        format!("{labels}: {early_is} returned {returned}, before {late_is} began {began}")
     }
 
     /// Finds a block in which real time contradicts the order of the values. The compare-and-sets determine this order,
@@ -290,24 +281,28 @@ impl Explanation<'_> {
                 }
                 let (early, late) = (first_return?, last_call?);
                 let mut reasons = self.links(block);
-                let labels = format!("{} before {}", show(later.value), show(earlier.value));
+                let labels = format!(
+                    "{} before {}",
+                    self.history.values().show(later.value),
+                    self.history.values().show(earlier.value)
+                );
                 reasons.push(self.real_time(&labels, early, late));
-                let title = match view(late) {
-                    RegisterView::Read(_) => self.read_title(later.value, late),
+                let kind = match view(late) {
+                    RegisterView::Read(_) => self.read_kind(later.value, late),
                     RegisterView::Write(_)
                     | RegisterView::Swap { .. }
                     | RegisterView::Differs(_)
                     | RegisterView::Clear
-                    | RegisterView::Opaque => "not linearizable",
+                    | RegisterView::Opaque => AnomalyKind::NotLinearizable,
                 };
                 let headline = format!(
                     "{} on {}{} began after {} had returned",
-                    self.phrase(self.operations[late.id]),
+                    self.history.phrase(self.operations[late.id]),
                     self.key,
                     self.through(late),
-                    self.phrase(self.operations[early.id]),
+                    self.history.phrase(self.operations[early.id]),
                 );
-                return Some(Argument { title, headline, reasons });
+                return Some(Argument { kind, headline, reasons });
             }
         }
         None
@@ -316,8 +311,10 @@ impl Explanation<'_> {
     /// Describes the compare-and-sets that connect the values of a block.
     fn links(&self, block: &Block<'_>) -> Vec<String> {
         let link = |pair: &[Stage<'_>]| {
-            let (from, to) = (show(pair[0].value), show(pair[1].value));
-            let swap = pair[1].writer.map_or_else(String::new, |call| self.phrase(self.operations[call.id]));
+            let (from, to) =
+                (self.history.values().show(pair[0].value), self.history.values().show(pair[1].value));
+            let swap =
+                pair[1].writer.map_or_else(String::new, |call| self.history.phrase(self.operations[call.id]));
             format!("{to} directly follows {from}: {swap}")
         };
         block.stages.windows(2).map(link).take(2).collect()
@@ -326,22 +323,11 @@ impl Explanation<'_> {
     /// Explains the violation by the longest valid order, and by the reasons why this order cannot be continued.
     fn no_order(&self) -> Argument {
         let initial = Register { value: self.initial };
-        let searched = search(&initial, self.core, core_budget(), Reductions::NONE);
-        let longest = match searched.outcome {
-            Outcome::NotLinearizable(order) | Outcome::OutOfBudget(order) | Outcome::Linearizable(order) => {
-                order
-            }
-        };
-        let mut state = initial;
-        let mut names = Vec::new();
-        for &position in &longest {
-            let call = &self.core[position];
-            match &call.ret {
-                Some(_) => drop(state.invoke(&call.op)),
-                None => state.apply_unknown(&call.op),
-            }
-            names.push(self.phrase(self.operations[call.id]));
-        }
+        let (longest, state) = longest_order(initial, self.core);
+        let names: Vec<_> = longest
+            .iter()
+            .map(|&position| self.history.phrase(self.operations[self.core[position].id]))
+            .collect();
         // If the core could not be reduced within the budget, the longest valid order can be long. The text then shows
         // only the last operations of this order.
         let not_applicable = names.len().saturating_sub(LISTED_MAX);
@@ -360,25 +346,25 @@ impl Explanation<'_> {
             {
                 reasons.push(format!(
                     "then {} is impossible: {}",
-                    self.phrase(self.operations[call.id]),
-                    state.explain(&call.op, ret)
+                    self.history.phrase(self.operations[call.id]),
+                    state.explain(&call.op, ret, self.history.values())
                 ));
             }
         }
         let headline =
             format!("no valid order exists for these {} operations on {}", self.core.len(), self.key);
-        Argument { title: "not linearizable", headline, reasons }
+        Argument { kind: AnomalyKind::NotLinearizable, headline, reasons }
     }
 
-    /// Returns the title for a read that returned an overwritten value. `newer` is the value that the read should have
+    /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have
     /// returned.
-    fn read_title(&self, newer: Option<u64>, read: &Call<Register>) -> &'static str {
+    fn read_kind(&self, newer: Option<u64>, read: &Call<Register>) -> AnomalyKind {
         if self.is_observed_after(newer, read) {
-            STALE_READ
+            AnomalyKind::StaleRead
         } else if newer.is_some_and(|value| self.is_lost(value)) {
-            LOST_WRITE
+            AnomalyKind::LostWrite
         } else {
-            STALE_READ_OR_LOST_WRITE
+            AnomalyKind::StaleReadOrLostWrite
         }
     }
 
@@ -476,64 +462,21 @@ impl Explanation<'_> {
     fn listing(&self) -> Vec<String> {
         let mut operations: Vec<&Operation> = self.core.iter().map(|call| self.operations[call.id]).collect();
         operations.sort_by_key(|operation| operation.invoke_event);
-        let rows = operations.iter().take(LISTED_MAX).map(|operation| {
-            let node = operation.node.map_or_else(|| "-".to_owned(), |node| node.to_string());
-            let end = match operation.reply() {
-                Some(_) => self.completed(operation),
-                None => "never returned".to_owned(),
-            };
-            format!(
-                "  p{:<3} {node:<3} {:<24} {} – {end}  ({})",
-                operation.process.0,
-                describe(operation),
-                self.invoked(operation),
-                self.lines(operation),
-            )
-        });
-        let mut rows: Vec<String> = rows.collect();
+        let mut rows: Vec<String> =
+            operations.iter().take(LISTED_MAX).map(|row| self.history.row(row)).collect();
         if operations.len() > LISTED_MAX {
             rows.push(format!("  … and {} more", operations.len() - LISTED_MAX));
         }
         rows
     }
 
-    fn phrase(&self, operation: &Operation) -> String {
-        let process = operation.process.0;
-        match (&operation.op, operation.reply()) {
-            (Op::Read { .. }, Some(Reply::Read { value })) => {
-                format!("p{process}'s read of {}", show(*value))
-            }
-            (Op::Read { .. }, _) => format!("p{process}'s read"),
-            (Op::Write { value, .. }, _) => format!("p{process}'s write of {value}"),
-            (Op::Cas { from, to, .. }, Some(Reply::NotSwapped { seen })) => {
-                format!("p{process}'s refused cas from {from} to {to}, which saw {}", show(*seen))
-            }
-            (Op::Cas { from, to, .. }, Some(Reply::Mismatch)) => {
-                format!("p{process}'s refused cas from {from} to {to}")
-            }
-            (Op::Cas { from, to, .. }, _) => format!("p{process}'s cas from {from} to {to}"),
-            (other, _) => format!("p{process}'s {other}"),
-        }
+    fn label(&self, block: &Block<'_>) -> String {
+        let values = block.stages.iter().map(|stage| self.history.values().show(stage.value));
+        values.collect::<Vec<_>>().join("→")
     }
 
     fn through(&self, call: &Call<Register>) -> String {
         self.operations[call.id].node.map_or_else(String::new, |node| format!(" through {node}"))
-    }
-
-    fn invoked(&self, operation: &Operation) -> String {
-        seconds(operation.invoked_at)
-    }
-
-    fn completed(&self, operation: &Operation) -> String {
-        operation.completed_at.map_or_else(|| "an unknown time".to_owned(), seconds)
-    }
-
-    fn lines(&self, operation: &Operation) -> String {
-        let invoke = self.history.locate(operation.invoke_event).line;
-        match operation.complete_event {
-            Some(event) => format!("lines {invoke}, {}", self.history.locate(event).line),
-            None => format!("line {invoke}"),
-        }
     }
 }
 
@@ -545,13 +488,6 @@ struct Block<'a> {
     first_return: Option<&'a Call<Register>>,
     /// The operation of the block that was invoked last.
     last_call: Option<&'a Call<Register>>,
-}
-
-impl Block<'_> {
-    fn label(&self) -> String {
-        let values: Vec<String> = self.stages.iter().map(|stage| show(stage.value)).collect();
-        values.join("→")
-    }
 }
 
 /// A value, its writer and all operations that observed it.
@@ -590,15 +526,4 @@ fn had_no_effect(operation: &Operation) -> bool {
 fn needs(operation: &Operation) -> Option<Held> {
     let reply = operation.reply()?;
     Register::register_view(&operation.op, Some(reply)).needs()
-}
-
-fn describe(operation: &Operation) -> String {
-    match (&operation.op, operation.reply()) {
-        (Op::Read { .. }, Some(Reply::Read { value })) => format!("read → {}", show(*value)),
-        (Op::Cas { from, to, .. }, Some(Reply::NotSwapped { seen })) => {
-            format!("cas {from} {to} → saw {}", show(*seen))
-        }
-        (Op::Cas { from, to, .. }, Some(Reply::Mismatch)) => format!("cas {from} {to} → refused"),
-        (op, _) => op.to_string(),
-    }
 }

@@ -4,13 +4,13 @@
 
 use stateright::semantics::SequentialSpec;
 
-use super::call::replay;
 use super::reductions::{REDUCTIONS, Reduction, Reductions};
+use super::replay::replay;
 use super::search::{Engine, Outcome, search_by};
 use super::zones::{Zones, zones};
 use super::{Call, Judgement, judge};
 use crate::finding::Budget;
-use crate::history::hash::scatter;
+use crate::linearizable::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
 
 /// A register that supports every operation of [`RegisterView`], including deletes and compare-and-sets that fail

@@ -8,7 +8,7 @@
 
 use std::hash::Hasher;
 
-use crate::history::hash::Mix;
+use rustc_hash::FxHasher;
 
 /// Bit masks that determine how two rows are compared.
 #[derive(Clone, Debug, Default)]
@@ -193,7 +193,7 @@ impl Layer {
     /// Returns the position of the newest row with this key in the hash index, or a free position if no row has this
     /// key. The newest row of a key is never subsumed, because only a newer row with the same key could subsume it.
     fn find(&self, row: &[u64], masks: &Masks) -> usize {
-        let mut hasher = Mix::default();
+        let mut hasher = FxHasher::default();
         hasher.write_u32(state_of(row));
         for (word, key) in row[1..].iter().zip(&masks.key) {
             hasher.write_u64(word & key);

@@ -2,50 +2,53 @@
 //!
 //! Linearizability is local: a history is linearizable if the history of each key is linearizable. So the keys are
 //! checked independently and in parallel. [`zones`] checks the registers to which clients write each value only once, and
-//! [`lists`] checks the lists whose elements are unique. The engines of [`search`](search()) check all other keys. During a run, [`stream`] checks each event as soon as
-//! the event occurs.
+//! [`lists`] checks the lists whose elements are unique. [`set`], [`counter`] and [`queue`] check
+//! these objects by rules. The engines of [`search`] check all other keys. During a run, [`live`] repeats the check.
 //!
 //! The checker verifies its own results. For a valid verdict, the checker replays the order that it found against the
 //! model. For an invalid verdict, the checker reports a *core*: a small set of operations that proves the violation. A
 //! second, simpler search checks the core again, except for long chains of compare-and-set operations. If the replay or
 //! the second search contradicts the first result, the checker panics instead of reporting a wrong verdict.
 
-mod call;
+mod breadth_first;
+pub(crate) mod counter;
+mod decide;
 mod delayed;
 mod dense;
 mod depth_first;
 #[cfg(test)]
-pub(crate) mod effort;
+mod effort;
 mod explain;
 mod future;
 #[cfg(test)]
 mod fuzz;
-mod judge;
+mod hash;
 mod layer;
 mod lists;
+mod live;
 mod objects;
 mod overwritten;
+pub(crate) mod queue;
 mod reductions;
+mod replay;
 mod search;
-mod sets;
+pub(crate) mod set;
 mod shrink;
-pub mod stream;
 mod zones;
 
-pub use call::Call;
-pub(crate) use explain::{STALE_READ, STALE_READ_OR_LOST_WRITE};
-pub use judge::{Judgement, has_order, judge};
-pub(crate) use lists::judge as judge_list;
-pub use stream::{StreamChecker, Violation};
+pub use crate::model::{Call, Judgement};
+pub use decide::{has_order, judge};
+pub(crate) use hash::scatter;
+pub use live::LiveCheck;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::{by_key, for_each_key};
-use crate::history::{History, Operation};
-use crate::model::{Counter, Election, List, Lock, Object, Queue, Register, Set};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, FindingBuilder, Verdict};
+use crate::history::keys::for_each_key;
+use crate::history::{History, Object, Operation, Reply, by_key};
+use crate::model::{Election, List, Lock, Register};
 use crate::text::{count, seconds};
 
-/// The linearizability checker. The workload in the header of the history determines the model for all keys.
+/// The linearizability checker. All keys of a history have the same model.
 pub struct Linearizable;
 
 impl Checker for Linearizable {
@@ -67,71 +70,64 @@ impl Checker for Linearizable {
 
     fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
         let history = &evidence.history;
-        let object = Object::of(history);
+        let object = history.object();
         if let Some(reason) = object.unsupported_reason(history) {
             return Finding::new(self, Verdict::Unknown, reason);
         }
-        let judge_key = match object {
-            Object::Register => judge_key,
-            Object::List => objects::judge_key::<List>,
-            Object::Set => objects::judge_key::<Set>,
-            Object::Counter => objects::judge_key::<Counter>,
-            Object::Queue => objects::judge_key::<Queue>,
-            Object::Lock => objects::judge_key::<Lock>,
-            Object::Election => objects::judge_key::<Election>,
-        };
         let keys = by_key(history.operations());
-        let judged = for_each_key(&keys, |key, operations| judge_key(history, key, operations, budget));
-
-        let mut illegal = Vec::new();
-        let mut undecided = Vec::new();
-        for result in judged {
-            match result {
-                KeyResult::Linearizable => {}
-                KeyResult::NotLinearizable(anomaly) => illegal.push(anomaly),
-                KeyResult::Unknown(anomaly) => undecided.push(anomaly),
-            }
+        let mut report = FindingBuilder::new(history);
+        let by_search = |report: &mut FindingBuilder<'_>,
+                         judge: fn(&History, &[&Operation], Budget) -> KeyResult| {
+            for_each_key(&keys, |_, operations| judge(history, operations, budget))
+                .into_iter()
+                .for_each(|result| report.add(result));
+        };
+        let by_rules = |report: &mut FindingBuilder<'_>,
+                        check: fn(&[&Operation], Budget, &mut FindingBuilder<'_>)| {
+            keys.values().for_each(|operations| check(operations, budget, report));
+        };
+        match object {
+            Object::Register => by_search(&mut report, judge_register),
+            Object::List => by_search(&mut report, objects::judge_key::<List>),
+            Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
+            Object::Election => by_search(&mut report, objects::judge_key::<Election>),
+            Object::Set => by_rules(&mut report, set::check),
+            Object::Counter => by_rules(&mut report, counter::check),
+            Object::Queue => by_rules(&mut report, queue::check),
         }
         let checked = history.operations().len();
-        let finding = if checked == 0 {
-            Finding::new(self, Verdict::Unknown, "the history has no operations")
-        } else if history.operations().iter().all(|operation| operation.reply().is_none()) {
-            // If no operation succeeded, no client observed a result that could violate linearizability.
-            Finding::new(self, Verdict::Unknown, "no operation succeeded, so there is nothing to check")
-        } else if illegal.is_empty() && !undecided.is_empty() {
-            let summary = format!("{} undecided: {}", count(undecided.len(), "key"), undecided[0].text[0]);
-            undecided.truncate(ANOMALIES_MAX);
-            Finding { anomalies: undecided, ..Finding::new(self, Verdict::Unknown, summary) }
-        } else {
-            let valid = format!(
-                "found a valid order for all {} on {}",
-                count(checked, "operation"),
-                count(keys.len(), "key")
-            );
-            let found = illegal.len();
-            Finding::from_anomalies(self, illegal, found, valid)
+        let mut replies = history.operations().iter().filter_map(Operation::reply);
+        let shows_state = |reply: &Reply| match reply {
+            Reply::ReadList { values } if object == Object::Queue => !values.is_empty(),
+            reply => !matches!(reply, Reply::Add | Reply::Enqueue | Reply::Dequeue { value: None }),
         };
-        finding.with_checked("operations", checked).with_checked("keys", keys.len())
+        if checked == 0 {
+            report.undecided("the history has no operations");
+        } else if replies.clone().next().is_none() {
+            report.undecided("no operation succeeded, so there is nothing to check");
+        } else if !replies.any(shows_state) {
+            report.undecided(&format!(
+                "no operation returned the content of a {}, so there is nothing to check",
+                object.name()
+            ));
+        }
+        report.checked("operations", checked);
+        report.checked("keys", keys.len());
+        let valid = format!(
+            "found a valid order for all {} on {}",
+            count(checked, "operation"),
+            count(keys.len(), "key")
+        );
+        report.finish(self.name(), &valid)
     }
 }
 
-enum KeyResult {
-    Linearizable,
-    NotLinearizable(Anomaly),
-    Unknown(Anomaly),
-}
+/// The anomaly of a key, which has the kind [`AnomalyKind::Undecided`] if the search used up its budget. `None` if the
+/// key is linearizable.
+type KeyResult = Option<Anomaly>;
 
-fn judge_key(history: &History, key: &str, operations: &[&Operation], budget: Budget) -> KeyResult {
-    let initial = Register { value: history.initial() };
-    match judge(&initial, &objects::calls(operations), budget) {
-        Judgement::Linearizable => KeyResult::Linearizable,
-        Judgement::NotLinearizable(core) => {
-            KeyResult::NotLinearizable(explain::explain(history, key, operations, &core))
-        }
-        Judgement::Unknown { configurations, ordered } => {
-            KeyResult::Unknown(undecided(history, key, operations, configurations, &ordered))
-        }
-    }
+fn judge_register(history: &History, operations: &[&Operation], budget: Budget) -> KeyResult {
+    objects::judge_from(&Register { value: history.initial() }, explain::explain, history, operations, budget)
 }
 
 /// Reports where the search stopped and what would make the key decidable.
@@ -174,5 +170,5 @@ fn undecided(
         "a larger budget, fewer clients per key, shorter histories per key or fewer timeouts make it decidable"
             .to_owned(),
     );
-    Anomaly { title: "undecided".to_owned(), text, events }
+    Anomaly::new(AnomalyKind::Undecided, text, events)
 }

@@ -1,34 +1,43 @@
-//! Judges lists, sets, counters, queues, locks and elections with the same search as registers. A counterexample shows
+//! Judges lists, queues, locks and elections with the same search as registers. A counterexample shows
 //! the longest valid order that the search found, and why this order cannot be continued.
 
-use super::call::Call;
-use super::judge::{Judgement, core_budget, judge};
-use super::reductions::Reductions;
-use super::search::{Outcome, search};
+use super::decide::{judge, longest_order};
 use super::{KeyResult, undecided};
-use crate::finding::{Anomaly, Budget};
-use crate::history::{History, Operation, Reply, elements};
-use crate::model::{Object, ObjectModel};
-use crate::text::{count, seconds};
+use crate::finding::{Anomaly, AnomalyKind, Budget};
+use crate::history::{History, Operation};
+use crate::model::{Call, Judgement, ObjectModel};
+use crate::text::count;
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
 /// lines, including the reasons.
 const LISTED_MAX: usize = 8;
 
-/// Judges the operations of one key with the model `M`.
+/// Judges the operations of one key with the model `M`, which starts empty.
 pub(super) fn judge_key<M: ObjectModel>(
     history: &History,
-    key: &str,
     operations: &[&Operation],
     budget: Budget,
 ) -> KeyResult {
-    match judge(&M::default(), &calls(operations), budget) {
-        Judgement::Linearizable => KeyResult::Linearizable,
-        Judgement::NotLinearizable(core) => {
-            KeyResult::NotLinearizable(explain::<M>(history, key, operations, &core))
-        }
+    judge_from(&M::default(), explain, history, operations, budget)
+}
+
+/// A function that describes the core of a key.
+type Explain<M> = fn(&History, &str, &[&Operation], &[Call<M>]) -> Anomaly;
+
+/// Judges the operations of one key from an initial state.
+pub(super) fn judge_from<M: ObjectModel>(
+    initial: &M,
+    explain: Explain<M>,
+    history: &History,
+    operations: &[&Operation],
+    budget: Budget,
+) -> KeyResult {
+    let key = operations.first()?.op.key()?;
+    match judge(initial, &calls(operations), budget) {
+        Judgement::Linearizable => None,
+        Judgement::NotLinearizable(core) => Some(explain(history, key, operations, &core)),
         Judgement::Unknown { configurations, ordered } => {
-            KeyResult::Unknown(undecided(history, key, operations, configurations, &ordered))
+            Some(undecided(history, key, operations, configurations, &ordered))
         }
     }
 }
@@ -37,10 +46,7 @@ pub(super) fn judge_key<M: ObjectModel>(
 /// Failed operations are left out, because they had no effect.
 pub(super) fn calls<M: ObjectModel>(operations: &[&Operation]) -> Vec<Call<M>> {
     let call = |(id, operation): (usize, &&Operation)| {
-        let ret = operation.reply().cloned();
-        // An operation with the result `info` was completed when its client timed out. It may still take effect later,
-        // so the time of the timeout is not its return time.
-        let returned = if ret.is_some() { operation.completed_at } else { None };
+        let (ret, returned) = (operation.reply().cloned(), operation.returned());
         Call { id, op: M::op(operation), ret, invoked: operation.invoked_at, returned }
     };
     operations.iter().enumerate().filter(|(_, operation)| !operation.failed()).map(call).collect()
@@ -52,19 +58,8 @@ fn explain<M: ObjectModel>(
     operations: &[&Operation],
     core: &[Call<M>],
 ) -> Anomaly {
-    let searched = search(&M::default(), core, core_budget(), Reductions::NONE);
-    let longest = match searched.outcome {
-        Outcome::NotLinearizable(order) | Outcome::OutOfBudget(order) | Outcome::Linearizable(order) => order,
-    };
-    let mut state = M::default();
-    for &position in &longest {
-        let call = &core[position];
-        match &call.ret {
-            Some(_) => drop(state.invoke(&call.op)),
-            None => state.apply_unknown(&call.op),
-        }
-    }
-    let object = Object::of(history).name();
+    let (longest, state) = longest_order(M::default(), core);
+    let object = history.object().name();
     let mut text =
         vec![format!("no valid order exists for these {} on {object} {key}", count(core.len(), "operation"))];
     // If the order is long, the text shows only its last operations.
@@ -77,9 +72,7 @@ fn explain<M: ObjectModel>(
     } else if !longest.is_empty() {
         text.push("  the longest valid order is".to_owned());
     }
-    text.extend(
-        longest[not_applicable..].iter().map(|&position| row(history, operations[core[position].id])),
-    );
+    text.extend(longest[not_applicable..].iter().map(|&position| history.row(operations[core[position].id])));
     let stuck = core.iter().enumerate().filter(|(position, _)| !longest.contains(position));
     for (_, call) in stuck.take(3) {
         if let Some(ret) = &call.ret
@@ -88,46 +81,14 @@ fn explain<M: ObjectModel>(
             // The replies in the core of a list contain only the elements of the operations in the core.
             let is_complete = operations[call.id].reply() == Some(ret);
             let limit = if is_complete { "" } else { "considering only the elements above, " };
-            text.push(format!("then this is impossible: {limit}{}", state.explain(&call.op, ret)));
-            text.push(row(history, operations[call.id]));
+            text.push(format!(
+                "then this is impossible: {limit}{}",
+                state.explain(&call.op, ret, history.values())
+            ));
+            text.push(history.row(operations[call.id]));
         }
     }
     text.truncate(15);
-    let mut events: Vec<_> = core
-        .iter()
-        .flat_map(|call| {
-            let operation = operations[call.id];
-            std::iter::once(operation.invoke_event).chain(operation.complete_event)
-        })
-        .collect();
-    events.sort_unstable();
-    Anomaly {
-        title: "not linearizable".to_owned(),
-        text,
-        events: events.into_iter().map(|event| history.locate(event)).collect(),
-    }
-}
-
-fn row(history: &History, operation: &Operation) -> String {
-    let outcome = match operation.reply() {
-        Some(Reply::Read { value } | Reply::Dequeue { value }) => {
-            format!(" → {}", value.map_or_else(|| "nil".to_owned(), |value| value.to_string()))
-        }
-        Some(Reply::ReadList { values }) => format!(" → {}", elements(values)),
-        Some(Reply::Elected { token }) => format!(" → elected, token {token}"),
-        Some(Reply::Deposed) => " → deposed".to_owned(),
-        Some(_) | None => String::new(),
-    };
-    let end = match (operation.reply(), operation.completed_at) {
-        (Some(_), Some(completed)) => seconds(completed),
-        _ => "never returned".to_owned(),
-    };
-    let node = operation.node.map_or_else(String::new, |node| format!("  {node}"));
-    format!(
-        "  p{:<3}{node} {}{outcome}  {} – {end}  (line {})",
-        operation.process.0,
-        operation.op,
-        seconds(operation.invoked_at),
-        history.locate(operation.invoke_event).line,
-    )
+    let proof: Vec<_> = core.iter().map(|call| operations[call.id]).collect();
+    Anomaly::new(AnomalyKind::NotLinearizable, text, history.places(&proof))
 }

@@ -16,9 +16,8 @@
 
 use std::collections::HashMap;
 
-use super::call::Call;
-use crate::history::hash::BuildMix;
-use crate::model::{Held, Model, RegisterView};
+use crate::model::{Call, Held, Model, RegisterView};
+use rustc_hash::FxBuildHasher;
 
 /// A time before every invocation. The initial value counts as written at this time.
 const BEGINNING: u64 = 0;
@@ -39,7 +38,7 @@ fn at(time: u64) -> u64 {
 /// between them.
 pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec<usize>> {
     let mut writes = Vec::new();
-    let mut writers: HashMap<Held, Vec<Writer>, BuildMix> = HashMap::default();
+    let mut writers: HashMap<Held, Vec<Writer>, FxBuildHasher> = HashMap::default();
     writers.insert(held, vec![Writer { invoked: BEGINNING, returned: BEGINNING }]);
     let mut needs = Vec::new();
     for (position, call) in calls.iter().enumerate() {

@@ -5,14 +5,13 @@
 //! proves this quickly. The length of a turn is measured in work, not in time, and all engines run on one thread. So the
 //! result is the same on every machine. Each engine may use half of the budget.
 
-use super::call::Call;
+use super::breadth_first::Sets;
 use super::delayed::Delayed;
 use super::dense::Dense;
 use super::depth_first::{DepthFirst, Progress};
 use super::reductions::Reductions;
-use super::sets::Sets;
 use crate::finding::Budget;
-use crate::model::Model;
+use crate::model::{Call, Model};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,22 +88,24 @@ pub(crate) fn search_by<M: Model>(
     let mut sets: Option<Sets<'_, '_, M>> = None;
     let mut delayed: Option<Delayed<'_, '_, M>> = None;
     let mut depth_first: Option<DepthFirst<'_, '_, M>> = None;
-    let mut delayed_turn = Progress::OutOfBudget;
-    let mut sets_turn = Progress::OutOfBudget;
-    let mut depth_turn = Progress::OutOfBudget;
+    // An engine that has used up its budget stops in the middle of a step, and must not get another turn.
+    let start = |is_used| if is_used { Progress::Searching } else { Progress::OutOfBudget };
+    let (mut depth_turn, mut sets_turn) =
+        (start(engine != Engine::Sets), start(engine != Engine::DepthFirst));
+    let mut delayed_turn = start(engine == Engine::All);
     loop {
         let is_decided = |turn: &Progress| matches!(turn, Progress::Found(_) | Progress::Refuted);
-        if engine != Engine::Sets {
+        if depth_turn == Progress::Searching {
             let engine = depth_first.get_or_insert_with(|| DepthFirst::new(&dense, share, reductions));
             depth_turn = engine.run(DEPTH_FIRST_TURN);
         }
-        if engine == Engine::All && !is_decided(&depth_turn) {
+        if delayed_turn == Progress::Searching && !is_decided(&depth_turn) {
             if delayed.is_none() {
                 delayed = Delayed::new(&dense, share);
             }
             delayed_turn = delayed.as_mut().map_or(Progress::OutOfBudget, |engine| engine.run(DELAYED_TURN));
         }
-        if engine != Engine::DepthFirst && !is_decided(&depth_turn) && !is_decided(&delayed_turn) {
+        if sets_turn == Progress::Searching && !is_decided(&depth_turn) && !is_decided(&delayed_turn) {
             let engine = sets.get_or_insert_with(|| Sets::new(&dense, share, reductions));
             sets_turn = engine.run(SETS_TURN);
         }
@@ -146,7 +147,7 @@ mod tests {
     use super::*;
     use crate::finding::Stop;
     use crate::history::{Op, Reply};
-    use crate::linearizable::call::replay;
+    use crate::linearizable::replay::replay;
     use crate::model::Register;
 
     fn call(id: usize, op: Op, ret: Option<Reply>, invoked: u64, returned: Option<u64>) -> Call<Register> {

@@ -5,12 +5,11 @@
 
 use std::collections::HashSet;
 
-use super::call::Call;
 use super::reductions::Reductions;
 use super::search::{Outcome, Searched, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::model::{Held, Model, RegisterView};
+use crate::model::{Call, Held, Model, RegisterView};
 
 /// The maximum work to reduce a counterexample, in configurations. A check of [`CALLS_PER_CONFIGURATION`] calls without a
 /// search counts as one configuration.

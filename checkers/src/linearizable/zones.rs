@@ -33,10 +33,10 @@
 
 use std::collections::HashMap;
 
-use super::call::{Call, replay};
 use super::overwritten::overwritten;
-use crate::history::hash::BuildNear;
-use crate::model::{Held, Model, RegisterView};
+use super::replay::replay;
+use crate::linearizable::hash::BuildNear;
+use crate::model::{Call, Held, Model, RegisterView};
 
 /// The result of the fast check.
 #[derive(Clone, Debug, PartialEq, Eq)]

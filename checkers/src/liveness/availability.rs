@@ -43,7 +43,6 @@ impl Checker for Availability {
             (MajorityService::NotJudged(reason), _) => Err(reason.as_str()),
             (_, Some(limit_ms)) => Ok(limit_ms),
             (MajorityService::Required(times), None) => Ok(times.limit_ms),
-            (MajorityService::Unspecified, None) => Err("the plan sets no limit"),
         };
         let limit = limit_ms.map(|limit_ms| limit_ms.saturating_mul(1_000_000));
         let mut service = Service::of(evidence);

@@ -3,7 +3,7 @@
 //! the term does not rise in a run without PreVote, the run proves nothing.
 
 use crate::evidence::{Bound, Evidence, overload};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::{Event, FaultPhase, Outcome, Phase};
 use crate::liveness::measures::measure;
 
@@ -44,7 +44,10 @@ impl Checker for Bounds {
             };
             let mut out_of_bounds = |line| {
                 let title = format!("{name} out of bounds");
-                broken.push(Anomaly { title, text: vec![line], events: Vec::new() });
+                broken.push(Anomaly {
+                    title,
+                    ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new())
+                });
             };
             // An overload makes durations longer, and reduces the number of operations. It explains no other event.
             let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {

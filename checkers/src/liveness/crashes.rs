@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::{Event, NodeId, Time};
 use crate::text::log_lines::{is_error, printable};
 use crate::text::{count, seconds};
@@ -53,7 +53,10 @@ impl Checker for Crashes {
                     .map_or((index, event), |(index, event)| (*index, event));
                 let text = vec![format!("{node} panicked at {}: {text}", seconds(first.time()))];
                 let events = vec![evidence.history.locate(index)];
-                crashes.push(Anomaly { title: "node panicked".to_owned(), text, events });
+                crashes.push(Anomaly {
+                    at: Some(first.time()),
+                    ..Anomaly::new(AnomalyKind::NodePanicked, text, events)
+                });
             }
             let Event::Death { time, node, status, crash, log } = event else { continue };
             // The harness may notice the death of a node only after a disk fault was healed. So use the time at which
@@ -70,9 +73,9 @@ impl Checker for Crashes {
             }
             let mut text = vec![format!("{node} died at {} with {status}", seconds(*time))];
             text.extend(log.iter().map(|line| format!("{node}: {line}")));
-            let title = if *crash { "node crashed" } else { "node exited without a crash" };
+            let kind = if *crash { AnomalyKind::NodeCrashed } else { AnomalyKind::NodeExitedWithoutACrash };
             let anomaly =
-                Anomaly { title: title.to_owned(), text, events: vec![evidence.history.locate(index)] };
+                Anomaly { at: Some(*time), ..Anomaly::new(kind, text, vec![evidence.history.locate(index)]) };
             exited.insert(node);
             if *crash { crashes.push(anomaly) } else { others.push(anomaly) }
         }

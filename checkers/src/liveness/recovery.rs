@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::overload::counted_between;
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
 use crate::text::{count, seconds};
 
@@ -60,14 +60,14 @@ impl Checker for Recovery {
                 .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
             let first = succeeded.filter_map(|request| request.completed_at).min();
             served.extend(first.map(|at| (node, at)));
-            let (title, line) = match deadline.judge(first) {
+            let (kind, line) = match deadline.judge(first) {
                 Served::InTime => continue,
                 Served::Undecided => {
                     undecided.push(node.to_string());
                     continue;
                 }
                 Served::Late(took) => (
-                    "node did not recover in time",
+                    AnomalyKind::NodeDidNotRecoverInTime,
                     format!(
                         "{node} served its first {what} {} after the heal, the limit is {}",
                         seconds(took),
@@ -75,7 +75,7 @@ impl Checker for Recovery {
                     ),
                 ),
                 Served::Never => (
-                    "node did not recover",
+                    AnomalyKind::NodeDidNotRecover,
                     format!(
                         "{node} served 0 of {} within {} after the heal at {}",
                         count(requests.len(), what),
@@ -84,7 +84,7 @@ impl Checker for Recovery {
                     ),
                 ),
             };
-            let mut anomaly = deadline.anomaly(title, line, Some(node));
+            let mut anomaly = deadline.anomaly(kind, line, Some(node));
             let failed = requests.iter().rfind(|request| request.reply().is_none());
             anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
             late.push(anomaly);
@@ -95,7 +95,7 @@ impl Checker for Recovery {
         match deadline.judge(first_write) {
             Served::InTime => {}
             Served::Late(took) => late.push(deadline.anomaly(
-                "writes did not recover in time",
+                AnomalyKind::WritesDidNotRecoverInTime,
                 format!(
                     "the first write succeeded {} after the heal, the limit is {}",
                     seconds(took),
@@ -104,7 +104,7 @@ impl Checker for Recovery {
                 None,
             )),
             Served::Never => late.push(deadline.anomaly(
-                "writes did not recover",
+                AnomalyKind::WritesDidNotRecover,
                 format!("no write succeeded within {} after the heal", seconds(limit)),
                 None,
             )),
@@ -217,15 +217,15 @@ impl Deadline<'_> {
         (last.completed_at? - self.healed_at >= self.limit).then(|| {
             let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
             let line = format!("{node} served 0 of {reads} after the heal at {healed}");
-            let mut anomaly = self.anomaly("node did not recover", line, Some(node));
+            let mut anomaly = self.anomaly(AnomalyKind::NodeDidNotRecover, line, Some(node));
             anomaly.events.push(self.history.locate(last.invoke_event));
             anomaly
         })
     }
 
     /// Creates an anomaly, and lists the deaths of nodes that may explain the missing recovery.
-    fn anomaly(&self, title: &str, line: String, node: Option<NodeId>) -> Anomaly {
-        let mut anomaly = Anomaly { title: title.to_owned(), text: vec![line], events: Vec::new() };
+    fn anomaly(&self, kind: AnomalyKind, line: String, node: Option<NodeId>) -> Anomaly {
+        let mut anomaly = Anomaly::new(kind, vec![line], Vec::new());
         for &(index, ref event) in self.history.incidents() {
             match event {
                 Event::Phase { phase: Phase::Recovery, .. } => {

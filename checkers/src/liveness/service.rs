@@ -7,7 +7,7 @@ use crate::evidence::connectivity::{Connectivity, Period};
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::overload::{counted, counted_between};
 use crate::evidence::{Evidence, MajorityService, ServiceTimes};
-use crate::finding::Anomaly;
+use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
 use crate::liveness::exemption::{Excuse, Outage};
 use crate::liveness::outage::{ClientTimes, Unserved};
@@ -41,7 +41,7 @@ impl<'a> Service<'a> {
     pub(crate) fn of(evidence: &'a Evidence) -> Self {
         let times = match &evidence.expectations.majority_service {
             MajorityService::Required(times) => *times,
-            MajorityService::Unspecified | MajorityService::NotJudged(_) => USUAL_TIMES,
+            MajorityService::NotJudged(_) => USUAL_TIMES,
         };
         let times = ClientTimes {
             answer: times.answer_ms.saturating_mul(MILLISECOND),
@@ -149,7 +149,7 @@ impl<'a> Service<'a> {
         text.extend(outage.cause());
         text.extend(self.in_force(unserved));
         let events = vec![self.evidence.history.locate(unserved.event)];
-        Anomaly { title: "no service by a connected majority".to_owned(), text, events }
+        Anomaly::new(AnomalyKind::NoServiceByAConnectedMajority, text, events)
     }
 
     /// Describes the faults that were in force while clients were not served.
@@ -199,11 +199,7 @@ impl<'a> Service<'a> {
             ];
             text.extend(self.in_force(&unserved));
             let events = vec![self.evidence.history.locate(unserved.event)];
-            self.add(
-                Anomaly { title: "unavailable for too long".to_owned(), text, events },
-                &unserved,
-                limit,
-            );
+            self.add(Anomaly::new(AnomalyKind::UnavailableForTooLong, text, events), &unserved, limit);
         }
     }
 }

@@ -40,15 +40,6 @@ impl Model for Counter {
     fn is_pure(op: &Op, _ret: Option<&Reply>) -> bool {
         matches!(op, Op::Read { .. } | Op::Add { value: 0, .. })
     }
-
-    fn explain(&self, _op: &Op, ret: &Reply) -> String {
-        match ret {
-            Reply::Read { value } => {
-                format!("it saw {} while the counter is {}", value.unwrap_or(0), self.total)
-            }
-            _ => "the reply does not match the operation".to_owned(),
-        }
-    }
 }
 
 impl ObjectModel for Counter {

@@ -19,7 +19,7 @@
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, ProcessId, Reply, Value};
+use crate::history::{Op, Operation, ProcessId, Reply, Value, Values};
 
 /// One election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -98,10 +98,10 @@ impl Model for Election {
         *step == ElectionStep::Nothing
     }
 
-    fn explain(&self, step: &ElectionStep, _ret: &Reply) -> String {
+    fn explain(&self, step: &ElectionStep, _ret: &Reply, values: &Values) -> String {
         match (step, self.leader, self.newest) {
             (ElectionStep::Elected { .. }, _, Some(newest)) => {
-                format!("an earlier leader has token {newest}, and tokens must increase")
+                format!("an earlier leader has token {}, and tokens must increase", values.show(newest))
             }
             (_, Some(leader), _) => format!("p{} leads", leader.0),
             (_, None, _) => "no process leads".to_owned(),

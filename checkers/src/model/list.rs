@@ -2,12 +2,11 @@
 
 use stateright::semantics::SequentialSpec;
 
-use super::{Model, ObjectModel, unsupported};
-use crate::finding::Budget;
-use crate::history::{Op, Operation, Reply, Value, elements};
-use crate::linearizable::{Call, Judgement, judge_list};
+use super::{ObjectModel, unsupported};
 
-/// One list.
+use crate::history::{Op, Operation, Reply, Value};
+
+/// One list. Its [`Model`](super::Model) is in `linearizable::lists`, because it has a check without a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct List {
     /// The elements of the list, the oldest first.
@@ -39,25 +38,6 @@ impl SequentialSpec for List {
         match (op, ret) {
             (Op::Read { .. }, Reply::ReadList { values }) => *values == self.elements,
             (op, ret) => self.invoke(op) == *ret,
-        }
-    }
-}
-
-impl Model for List {
-    fn is_pure(op: &Op, _ret: Option<&Reply>) -> bool {
-        matches!(op, Op::Read { .. })
-    }
-
-    fn judge_without_search(&self, calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
-        if self.elements.is_empty() { judge_list(calls, budget) } else { None }
-    }
-
-    fn explain(&self, _op: &Op, ret: &Reply) -> String {
-        match ret {
-            Reply::ReadList { values } => {
-                format!("it saw {} while the list is {}", elements(values), elements(&self.elements))
-            }
-            _ => "the reply does not match the operation".to_owned(),
         }
     }
 }

@@ -7,7 +7,7 @@
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, ProcessId, Reply};
+use crate::history::{Op, Operation, ProcessId, Reply, Values};
 
 /// One lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -67,7 +67,7 @@ impl Model for Lock {
         self.step(request);
     }
 
-    fn explain(&self, _asked: &LockOp, _ret: &Reply) -> String {
+    fn explain(&self, _asked: &LockOp, _ret: &Reply, _: &Values) -> String {
         match self.owner {
             Some(owner) => format!("p{} holds the lock", owner.0),
             None => "no process holds the lock".to_owned(),

@@ -4,11 +4,11 @@
 //! that make the search faster and counterexamples clearer. The default of each optional method is always correct, so
 //! any stateright specification works unchanged if it is wrapped in [`Plain`].
 
+mod call;
 mod counter;
 mod election;
 mod list;
 mod lock;
-mod object;
 mod queue;
 mod register;
 mod set;
@@ -17,15 +17,14 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 use crate::finding::Budget;
-use crate::history::Op;
-use crate::linearizable::{Call, Judgement};
+use crate::history::{Op, Operation, Reply, Values};
 
+pub use crate::history::Object;
+pub use call::{Call, Judgement};
 pub(crate) use counter::Counter;
 pub(crate) use election::Election;
 pub use list::List;
 pub(crate) use lock::Lock;
-pub use object::Object;
-pub(crate) use object::ObjectModel;
 pub(crate) use queue::Queue;
 pub use register::Register;
 
@@ -71,7 +70,8 @@ pub trait Model:
 
     /// Explains why the operation cannot return this reply in the current state. The returned text is the end of a
     /// sentence.
-    fn explain(&self, op: &Self::Op, ret: &Self::Ret) -> String {
+    fn explain(&self, op: &Self::Op, ret: &Self::Ret, values: &Values) -> String {
+        let _ = values;
         let mut after = self.clone();
         format!("it would return {:?}, not {ret:?}", after.invoke(op))
     }
@@ -165,4 +165,10 @@ impl<S: SequentialSpec> SequentialSpec for Plain<S> {
 impl<S> Model for Plain<S> where
     S: SequentialSpec<Op: Clone + Debug + Sync, Ret: Clone + Debug + Sync> + Clone + PartialEq + Hash
 {
+}
+
+/// A model that can judge the operations of a history.
+pub(crate) trait ObjectModel: Model + SequentialSpec<Ret = Reply> + Default {
+    /// Converts an operation of the history to the form that the model uses.
+    fn op(operation: &Operation) -> Self::Op;
 }

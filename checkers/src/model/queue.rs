@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, Reply, Value};
+use crate::history::{Op, Operation, Reply, Value, Values};
 
 /// One queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -36,13 +36,13 @@ impl Model for Queue {
         matches!(ret, Some(Reply::Dequeue { value: None }))
     }
 
-    fn explain(&self, _op: &Op, ret: &Reply) -> String {
+    fn explain(&self, _op: &Op, ret: &Reply, values: &Values) -> String {
         let front = match self.waiting.front() {
-            Some(front) => format!("{front} is at the front"),
+            Some(front) => format!("{} is at the front", values.show(*front)),
             None => "the queue is empty".to_owned(),
         };
         match ret {
-            Reply::Dequeue { value: Some(value) } => format!("it took {value} while {front}"),
+            Reply::Dequeue { value: Some(value) } => format!("it took {} while {front}", values.show(*value)),
             Reply::Dequeue { value: None } => format!("it found the queue empty while {front}"),
             _ => "the reply does not match the operation".to_owned(),
         }

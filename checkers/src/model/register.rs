@@ -2,8 +2,8 @@
 
 use stateright::semantics::SequentialSpec;
 
-use super::{Held, Model, RegisterView, unsupported};
-use crate::history::{Op, Reply, show};
+use super::{Held, Model, ObjectModel, RegisterView, unsupported};
+use crate::history::{Op, Operation, Reply, Values};
 
 /// The state of one register. The model ignores the keys of operations, because each key has its own register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -75,22 +75,39 @@ impl Model for Register {
         Some(self.value)
     }
 
-    fn explain(&self, op: &Op, ret: &Reply) -> String {
+    fn explain(&self, op: &Op, ret: &Reply, values: &Values) -> String {
+        let show = |value: Held| values.show(value);
+        let expected = show(if let Op::Cas { from, .. } = *op { Some(from) } else { None });
         let held = show(self.value);
         match (op, ret) {
             (Op::Cas { from, .. }, Reply::NotSwapped { seen }) if *seen == Some(*from) => {
-                format!("it found the expected value {from} but did not replace it")
+                format!("it found the expected value {expected} but did not replace it")
             }
-            (Op::Cas { from, .. }, Reply::Mismatch) => {
-                format!("it was refused although the register holds the expected value {from}")
+            (Op::Cas { .. }, Reply::Mismatch) => {
+                format!("it was refused although the register holds the expected value {expected}")
             }
-            (Op::Cas { from, .. }, Reply::Swapped) => {
-                format!("it succeeded on {from} while the register holds {held}")
+            (Op::Cas { .. }, Reply::Swapped) => {
+                format!("it succeeded on {expected} while the register holds {held}")
             }
             (_, Reply::Read { value: seen } | Reply::NotSwapped { seen }) => {
                 format!("it saw {} while the register holds {held}", show(*seen))
             }
             _ => "the reply does not match the operation".to_owned(),
+        }
+    }
+}
+
+/// The converted operations have an empty key, because a copy of the key for each operation would need too much memory.
+/// The model of a register does not use the key.
+impl ObjectModel for Register {
+    fn op(operation: &Operation) -> Op {
+        let key = String::new();
+        match operation.op {
+            Op::Read { .. } => Op::Read { key },
+            Op::Write { value, .. } => Op::Write { key, value },
+            Op::Cas { from, to, .. } => Op::Cas { key, from, to },
+            Op::Delete { .. } => Op::Delete { key },
+            ref other => other.clone(),
         }
     }
 }

@@ -45,23 +45,6 @@ impl Model for Set {
     fn is_pure(op: &Op, _ret: Option<&Reply>) -> bool {
         matches!(op, Op::Read { .. })
     }
-
-    fn explain(&self, _op: &Op, ret: &Reply) -> String {
-        let Reply::ReadList { values } = ret else {
-            return "the reply does not match the operation".to_owned();
-        };
-        let seen: BTreeSet<Value> = values.iter().copied().collect();
-        if seen.len() < values.len() {
-            return format!("it saw an element twice: {values:?}");
-        }
-        if let Some(lost) = self.elements.difference(&seen).next() {
-            return format!("it did not see {lost}, which is in the set");
-        }
-        match seen.difference(&self.elements).next() {
-            Some(surplus) => format!("it saw {surplus}, which is not in the set"),
-            None => "the reply does not match the operation".to_owned(),
-        }
-    }
 }
 
 impl ObjectModel for Set {

@@ -6,7 +6,7 @@
 
 use super::{Anomalies, entry_map, events, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use crate::text::count;
 
@@ -35,7 +35,7 @@ impl Checker for AtMostOnce {
             requests += 1;
             let ((request, first_index), first) = same[0];
             for &((_, index), place) in &same[1..] {
-                anomalies.add("request applied twice", &[first, place], || {
+                anomalies.add(AnomalyKind::RequestAppliedTwice, &[first, place], || {
                     vec![
                         format!(
                             "{} applied request {request} at index {index}, although it was already applied at index {first_index}",

@@ -7,7 +7,7 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node, Tenure};
 use super::{Anomalies, when, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Time};
 use crate::text::{count, names, seconds};
@@ -49,7 +49,7 @@ impl Checker for CheckQuorum {
             let ended = tenure.ended.map(|step| step.place);
             text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
             let places: Vec<_> = [elected].into_iter().chain(ended).collect();
-            anomalies.add_at(period.until, "leader without a quorum", &places, || text);
+            anomalies.add_at(period.until, AnomalyKind::LeaderWithoutAQuorum, &places, || text);
         }
         let leaders = run.steps().tenures.len();
         let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 
 use super::{Anomalies, Wipes, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
-use crate::history::hash::FastMap;
 use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
+use rustc_hash::FxHashMap;
 
 pub(crate) struct DurableVotes;
 
@@ -58,7 +58,7 @@ struct Voter<'a> {
     wiped_at_ns: u64,
     /// The latest term whose vote is known to be on disk; `None` until the trace shows that it reports stored votes.
     stored: Option<Term>,
-    votes: FastMap<Term, (NodeId, Place<'a>)>,
+    votes: FxHashMap<Term, (NodeId, Place<'a>)>,
     /// The highest term that must be on disk, and the event that shows this.
     persisted: Option<(Term, Place<'a>)>,
     /// Entries that are not durable yet, in order, with the term of the node when it appended them.
@@ -116,7 +116,7 @@ impl<'a> Voter<'a> {
         if let Some((persisted, shown)) = self.persisted
             && term < persisted
         {
-            anomalies.add("term lost at a restart", &[shown, place], || {
+            anomalies.add(AnomalyKind::TermLostAtARestart, &[shown, place], || {
                 vec![
                     format!(
                         "{} restarted in term {term} after it had been in term {persisted}",
@@ -129,7 +129,7 @@ impl<'a> Voter<'a> {
         match self.votes.get(&term) {
             Some(&(candidate, cast)) if vote != Some(candidate) && cast.at_ns() >= self.wiped_at_ns => {
                 let found = vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
-                anomalies.add("vote lost at a restart", &[cast, place], || {
+                anomalies.add(AnomalyKind::VoteLostAtARestart, &[cast, place], || {
                     vec![
                         format!(
                             "{} restarted with {found} in term {term} after it had voted for {candidate}",
@@ -159,11 +159,11 @@ impl<'a> Voter<'a> {
     ) {
         if self.stored.is_some_and(|stored| stored < term) && !self.votes.contains_key(&term) {
             let what = format!("voted for {candidate} in term {term} before this vote was on its disk");
-            anomalies.add_step(evidence, "vote sent before it was durable", (place, what), []);
+            anomalies.add_step(evidence, AnomalyKind::VoteSentBeforeItWasDurable, (place, what), []);
         }
         let (first_candidate, first) = *self.votes.entry(term).or_insert((candidate, place));
         if first_candidate != candidate {
-            anomalies.add("two votes in one term", &[first, place], || {
+            anomalies.add(AnomalyKind::TwoVotesInOneTerm, &[first, place], || {
                 vec![
                     format!(
                         "{} voted for both {first_candidate} and {candidate} in term {term}",

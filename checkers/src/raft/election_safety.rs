@@ -13,7 +13,7 @@ use super::{Anomalies, ends_process, events, when, without_traces};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
 use crate::history::trace::{DiagnosticEvent, Place, Role, Term, TraceEvent};
 use crate::text::count;
@@ -104,8 +104,9 @@ impl Checker for ElectionSafety {
         let mut anomalies = Anomalies::new();
         for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
             let same_node = places.iter().all(|place| place.node() == places[0].node());
-            let title = if same_node { "elected twice in one term" } else { "two leaders in one term" };
-            anomalies.add(title, places, || {
+            let kind =
+                if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
+            anomalies.add(kind, places, || {
                 let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
                 nodes.dedup();
                 let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();

@@ -6,7 +6,7 @@
 use super::steps::{Kind, LogEnd, Reason, Step, Steps};
 use super::{Anomalies, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::text::{count, names};
@@ -96,7 +96,12 @@ impl<'a> Judge<'a> {
                 "restarted with a vote for {candidate} in term {}, in which {candidate} had not campaigned",
                 step.term
             );
-            self.anomalies.add_step(self.evidence, "vote without a candidate", (step.place, what), []);
+            self.anomalies.add_step(
+                self.evidence,
+                AnomalyKind::VoteWithoutACandidate,
+                (step.place, what),
+                [],
+            );
         }
     }
 
@@ -104,7 +109,12 @@ impl<'a> Judge<'a> {
         // Some implementations start a new cluster in term 1.
         if step.term > 1 && self.campaigns(step.term, step).next().is_none() {
             let what = format!("entered term {}, in which no node had campaigned", step.term);
-            self.anomalies.add_step(self.evidence, "term without a candidate", (step.place, what), []);
+            self.anomalies.add_step(
+                self.evidence,
+                AnomalyKind::TermWithoutACandidate,
+                (step.place, what),
+                [],
+            );
         }
     }
 
@@ -120,7 +130,7 @@ impl<'a> Judge<'a> {
             let campaign = (campaign.place, format!("campaigned in term {term}"));
             self.anomalies.add_step(
                 self.evidence,
-                "vote for an outdated log",
+                AnomalyKind::VoteForAnOutdatedLog,
                 (step.place, what),
                 [campaign],
             );
@@ -140,7 +150,12 @@ impl<'a> Judge<'a> {
             count(votes.len(), "vote"),
             names(step.voters)
         );
-        self.anomalies.add_step(self.evidence, "leader without a majority", (step.place, what), votes);
+        self.anomalies.add_step(
+            self.evidence,
+            AnomalyKind::LeaderWithoutAMajority,
+            (step.place, what),
+            votes,
+        );
     }
 
     /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held the entry.
@@ -152,7 +167,7 @@ impl<'a> Judge<'a> {
             let what = format!("sent TimeoutNow to {to}, which lacked the leader's last entry {last}");
             self.anomalies.add_step(
                 self.evidence,
-                "transfer to a node that is behind",
+                AnomalyKind::TransferToANodeThatIsBehind,
                 (step.place, what),
                 [],
             );

@@ -9,7 +9,7 @@
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::text::count;
 
@@ -113,7 +113,7 @@ impl<'a> LeaderLog<'a> {
 
     fn report(&self, place: Place<'a>, anomalies: &mut Anomalies, what: impl FnOnce() -> String) {
         let Some((term, began)) = self.leads else { return };
-        anomalies.add("a leader changed its log", &[began, place], || {
+        anomalies.add(AnomalyKind::ALeaderChangedItsLog, &[began, place], || {
             vec![
                 format!("{} {} while it was leader of term {term}", when(self.evidence, place), what()),
                 format!("{} became leader of term {term}", when(self.evidence, began)),

@@ -4,7 +4,7 @@
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, entry_map, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::text::count;
 
@@ -122,7 +122,7 @@ fn check_leader(
         let wrong_votes = wrong_votes(evidence, log, place, term);
         let places =
             [entry.place].into_iter().chain(wrong_votes.iter().map(|(vote, _)| *vote)).chain([place]);
-        anomalies.add("leader without a committed entry", &places.collect::<Vec<_>>(), || {
+        anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, &places.collect::<Vec<_>>(), || {
             let because = wrong_votes.first().map(|(vote, own)| {
                 format!(", but {} voted for it although its own log ended at {own}", vote.node())
             });

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conditions::{Conditions, Period, SECOND, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
 use crate::text::seconds;
@@ -54,7 +54,7 @@ impl Checker for MessageStorm {
             if let Some((first, last)) = storm(run, [from, to], marks)
                 && reported.insert((one, other))
             {
-                anomalies.add("endless exchange", &[first.place, last.place], || {
+                anomalies.add(AnomalyKind::EndlessExchange, &[first.place, last.place], || {
                     vec![
                         format!("message storm between {one} and {other} from {}", seconds(first.at)),
                         format!(

@@ -55,10 +55,11 @@ pub(crate) use state_machine_safety::StateMachineSafety;
 
 use self::wipes::Wipes;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{ANOMALIES_MAX, Anomaly, Checker, Finding, Verdict};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Checker, Finding, Verdict};
 use crate::history::NodeId;
-use crate::history::hash::{BuildMix, FastMap};
 use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
+use rustc_hash::FxBuildHasher;
+use rustc_hash::FxHashMap;
 
 /// Returns all trace events of all nodes, grouped by node.
 fn events(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
@@ -75,8 +76,8 @@ fn ends_process(event: &TraceEvent) -> bool {
 }
 
 /// Returns a map that holds an item for each log entry of a short run without growing.
-fn entry_map<K, V>() -> FastMap<K, V> {
-    FastMap::with_capacity_and_hasher(200, BuildMix)
+fn entry_map<K, V>() -> FxHashMap<K, V> {
+    FxHashMap::with_capacity_and_hasher(200, FxBuildHasher)
 }
 
 /// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the other nodes
@@ -140,18 +141,24 @@ impl Anomalies {
     }
 
     /// Adds an anomaly. The time of the latest event in `places` counts as the time of the violation.
-    fn add(&mut self, title: &str, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
-        self.add_at(places.iter().map(Place::at_ns).max().unwrap_or(0), title, places, text);
+    fn add(&mut self, kind: AnomalyKind, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
+        self.add_at(places.iter().map(Place::at_ns).max().unwrap_or(0), kind, places, text);
     }
 
     /// Adds an anomaly. `at_ns` is the time of the violation. `text` is called only if the anomaly is listed, because a
     /// broken log can have one anomaly per entry.
-    fn add_at(&mut self, at_ns: u64, title: &str, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
+    fn add_at(
+        &mut self,
+        at_ns: u64,
+        kind: AnomalyKind,
+        places: &[Place<'_>],
+        text: impl FnOnce() -> Vec<String>,
+    ) {
         self.found += 1;
         let position = self.listed.partition_point(|(listed, _)| *listed <= at_ns);
         if position < ANOMALIES_MAX {
             let events = places.iter().map(Place::locate).collect();
-            self.listed.insert(position, (at_ns, Anomaly { title: title.to_owned(), text: text(), events }));
+            self.listed.insert(position, (at_ns, Anomaly::new(kind, text(), events)));
             self.listed.truncate(ANOMALIES_MAX);
         }
     }
@@ -161,13 +168,19 @@ impl Anomalies {
     fn add_step<'a>(
         &mut self,
         evidence: &Evidence,
-        title: &str,
+        kind: AnomalyKind,
         wrong: (Place<'a>, String),
         proof: impl IntoIterator<Item = (Place<'a>, String)>,
     ) {
         let line = |(place, what)| (place, format!("{} {what}", when(evidence, place)));
         let (places, text): (Vec<_>, Vec<_>) = [wrong].into_iter().chain(proof).map(line).unzip();
-        self.add(title, &places, || text);
+        let at = Some(places[0].at_ns());
+        self.add(kind, &places, || text);
+        // The first line mentions the time of the wrong step, which need not be the latest event.
+        let added = |(_, anomaly): &&mut (u64, Anomaly)| {
+            anomaly.kind == kind && anomaly.events[0] == places[0].locate()
+        };
+        self.listed.iter_mut().filter(added).for_each(|(_, anomaly)| anomaly.at = at);
     }
 
     fn finding(self, checker: &dyn Checker, evidence: &Evidence, valid: String) -> Finding {
@@ -176,7 +189,10 @@ impl Anomalies {
             let summary = format!("{} left no trace; the other nodes: {valid}", silent.join(" and "));
             return Finding::new(checker, Verdict::Unknown, summary);
         }
-        let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
+        let origin_ns = evidence.history.header().origin_ns;
+        let on_history_clock =
+            |anomaly: Anomaly| Anomaly { at: anomaly.at.map(|at| at.saturating_sub(origin_ns)), ..anomaly };
+        let listed = self.listed.into_iter().map(|(_, anomaly)| on_history_clock(anomaly)).collect();
         Finding::from_anomalies(checker, listed, self.found, valid)
     }
 }

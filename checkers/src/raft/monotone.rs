@@ -13,7 +13,7 @@ use super::{Anomalies, Wipes, events, label, when, without_traces};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
 use crate::history::{Time, is_write};
 use crate::text::count;
@@ -197,13 +197,13 @@ impl<'a> Progress<'a> {
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());
         if term < from && last.is_some() {
-            anomalies.add("term decreased", &[place], || {
+            anomalies.add(AnomalyKind::TermDecreased, &[place], || {
                 vec![format!("{} returned from term {from} to {term}", when(evidence, place))]
             });
         } else if term < from {
             let wrong = (place, format!("was in term {term} after a restart, but had been in term {from}"));
             let proof = (entered, format!("had entered term {from}, and acknowledged writes in it"));
-            anomalies.add_step(evidence, "term lost in a restart", wrong, [proof]);
+            anomalies.add_step(evidence, AnomalyKind::TermLostAtARestart, wrong, [proof]);
         }
     }
 
@@ -232,7 +232,7 @@ impl<'a> Progress<'a> {
     fn commit(&mut self, place: Place<'a>, anomalies: &mut Anomalies, index: LogIndex) {
         let before = self.commit.replace((index, place));
         let Some((committed, shown)) = before.filter(|(committed, _)| *committed > index) else { return };
-        anomalies.add("commit index decreased", &[shown, place], || {
+        anomalies.add(AnomalyKind::CommitIndexDecreased, &[shown, place], || {
             vec![
                 format!(
                     "{} decreased its commit index from {committed} to {index}",
@@ -253,8 +253,9 @@ impl<'a> Progress<'a> {
         found: LogIndex,
     ) {
         let Some((index, shown)) = known.filter(|(index, _)| *index > found) else { return };
-        let title = if what == "log" { "durable entries lost" } else { "durable snapshot lost" };
-        anomalies.add(title, &[shown, place], || {
+        let kind =
+            if what == "log" { AnomalyKind::DurableEntriesLost } else { AnomalyKind::DurableSnapshotLost };
+        anomalies.add(kind, &[shown, place], || {
             vec![
                 format!(
                     "{} restarted with a {what} up to {found} instead of {index}",

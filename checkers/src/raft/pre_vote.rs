@@ -7,7 +7,7 @@ use super::conditions::{Conditions, MILLISECOND, Period, affects_link};
 use super::steps::{Kind, Reason, Step};
 use super::{Anomalies, time, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
 use crate::history::trace::{PreVoteAnswer, Role, Term};
 use crate::text::{count, names, seconds};
@@ -88,7 +88,12 @@ impl Judge<'_, '_> {
         let Some(round) = round.filter(|_| step.role == Role::PreCandidate) else {
             if !run.steps().is_transferred(candidate, previous, step.at) {
                 let what = format!("campaigned in term {term} without a PreVote round or a transfer");
-                self.anomalies.add_step(run.evidence, "campaign without PreVote", (step.place, what), []);
+                self.anomalies.add_step(
+                    run.evidence,
+                    AnomalyKind::CampaignWithoutPreVote,
+                    (step.place, what),
+                    [],
+                );
             }
             return;
         };
@@ -111,11 +116,11 @@ impl Judge<'_, '_> {
         {
             return;
         }
-        let (title, flaw) = if step.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
-            ("campaign with stale PreVotes", "with PreVotes of earlier rounds".to_owned())
+        let (kind, flaw) = if step.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
+            (AnomalyKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())
         } else {
             (
-                "campaign without a PreVote majority",
+                AnomalyKind::CampaignWithoutAPreVoteMajority,
                 format!("without PreVotes from a majority of {}", names(step.voters)),
             )
         };
@@ -124,7 +129,7 @@ impl Judge<'_, '_> {
         let proof = grants.chain([(round.place, "began its last round".to_owned())]);
         self.anomalies.add_step(
             run.evidence,
-            title,
+            kind,
             (step.place, format!("campaigned in term {term} {flaw}")),
             proof,
         );
@@ -132,7 +137,7 @@ impl Judge<'_, '_> {
 
     /// A node with a live leader grants nothing. Load makes timers late but never early, so no slack is needed.
     fn grant(&mut self, step: &Step<'_>, candidate: NodeId) {
-        const TITLE: &str = "PreVote granted despite a leader";
+        const TITLE: AnomalyKind = AnomalyKind::PreVoteGrantedDespiteALeader;
         let run = self.run;
         if step.role == Role::Leader {
             let what = format!("granted a PreVote to {candidate} while it led term {}", step.term);
@@ -171,7 +176,12 @@ impl Judge<'_, '_> {
             Role::Follower | Role::Leader => return,
         };
         let what = format!("refused a PreVote to {candidate} because of a live leader, although {flaw}");
-        self.anomalies.add_step(run.evidence, "PreVote refused without a leader", (step.place, what), []);
+        self.anomalies.add_step(
+            run.evidence,
+            AnomalyKind::PreVoteRefusedWithoutALeader,
+            (step.place, what),
+            [],
+        );
     }
 
     /// Returns whether a steady node certainly neither led nor received a message from a leader of any term.
@@ -215,7 +225,7 @@ impl Judge<'_, '_> {
             let first = (first.place, "granted a PreVote, so it had no leader".to_owned());
             self.anomalies.add_step(
                 run.evidence,
-                "PreVote resets the election timer",
+                AnomalyKind::PreVoteResetsTheElectionTimer,
                 (step.place, what),
                 [first],
             );
@@ -246,7 +256,7 @@ impl Judge<'_, '_> {
             ];
             self.anomalies.add_step(
                 run.evidence,
-                "pre-candidate misses a newer term",
+                AnomalyKind::PreCandidateMissesANewerTerm,
                 (step.place, what),
                 proof,
             );

@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Node};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
 use crate::text::{count, names, seconds};
 
@@ -55,7 +55,7 @@ impl Checker for ReadQuorum {
                         names(&silent),
                         seconds(period.from)
                     );
-                    anomalies.add_step(evidence, "read without a quorum", (place, what), []);
+                    anomalies.add_step(evidence, AnomalyKind::ReadWithoutAQuorum, (place, what), []);
                 }
             }
         }
@@ -86,7 +86,7 @@ fn restarts(run: &Conditions<'_>, node: &Node<'_>, anomalies: &mut Anomalies) {
             let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";
             anomalies.add_step(
                 run.evidence,
-                "lease forgotten at a restart",
+                AnomalyKind::LeaseForgottenAtARestart,
                 (grant.place, what.to_owned()),
                 [(boot.place, "restarted".to_owned())],
             );

@@ -9,7 +9,7 @@
 
 use super::{Anomalies, events, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
 use crate::text::count;
 
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
             (None, _) => "continued without an entry of this term",
         };
         self.no_op = None;
-        anomalies.add_at(elected.at_ns(), "new leader appended no no-op", &[elected, place], || {
+        anomalies.add_at(elected.at_ns(), AnomalyKind::NewLeaderAppendedNoNoOp, &[elected, place], || {
             vec![
                 format!(
                     "{} became leader of term {term}, but did not append a no-op",
@@ -162,26 +162,30 @@ impl<'a> Reader<'a> {
     fn check_read(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, index: LogIndex) {
         let served = || format!("{} served a read at index {index}", when(evidence, place));
         if let Some(elected) = self.unready {
-            anomalies.add("read before an entry of the term was committed", &[elected, place], || {
+            anomalies.add(AnomalyKind::ReadBeforeAnEntryOfTheTermWasCommitted, &[elected, place], || {
                 vec![
                     format!("{}, but had not committed an entry of its term {} yet", served(), self.term),
                     format!("{} became leader of term {}", when(evidence, elected), self.term),
                 ]
             });
         } else if let Some((applied, boot)) = self.before_boot.filter(|(applied, _)| index < applied.index) {
-            anomalies.add("read of an older state after a restart", &[applied.place, boot, place], || {
-                vec![
-                    format!("{}, but had applied index {} before its restart", served(), applied.index),
-                    format!("{} applied index {}", when(evidence, applied.place), applied.index),
-                    format!("{} restarted", when(evidence, boot)),
-                ]
-            });
+            anomalies.add(
+                AnomalyKind::ReadOfAnOlderStateAfterARestart,
+                &[applied.place, boot, place],
+                || {
+                    vec![
+                        format!("{}, but had applied index {} before its restart", served(), applied.index),
+                        format!("{} applied index {}", when(evidence, applied.place), applied.index),
+                        format!("{} restarted", when(evidence, boot)),
+                    ]
+                },
+            );
         }
     }
 
     fn check_lease(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, term: Term) {
         let Some((_, sent)) = self.timeout_now.filter(|(sent_in, _)| *sent_in == term) else { return };
-        anomalies.add("lease read after a leadership transfer", &[sent, place], || {
+        anomalies.add(AnomalyKind::LeaseReadAfterALeadershipTransfer, &[sent, place], || {
             vec![
                 format!(
                     "{} served a read under its lease of term {term} after it had sent TimeoutNow",

@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Node, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::Time;
 use crate::history::trace::{DiagnosticEvent, LogIndex, TraceEvent, TraceLine};
 use crate::text::{count, seconds};
@@ -40,7 +40,7 @@ impl Checker for Replication {
         for tenure in &steps.tenures {
             for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
                 let Some((period, index)) = stall(run, tenure, follower) else { continue };
-                anomalies.add_at(period.until, "follower does not catch up", &[tenure.elected.place], || {
+                anomalies.add_at(period.until, AnomalyKind::FollowerDoesNotCatchUp, &[tenure.elected.place], || {
                     let (from, until) = (seconds(period.from), seconds(period.until));
                     vec![
                         format!("{} made no progress from {from} to {until}, although no fault separated it from {}", follower.id, tenure.leader()),

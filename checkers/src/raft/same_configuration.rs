@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Evidence, receipts};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
 use crate::history::trace::{Configuration, DiagnosticEvent, Members, Place, Trace, TraceEvent};
 use crate::text::{count, names};
@@ -42,10 +42,12 @@ impl Checker for SameConfiguration {
         let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
         let mut anomalies = Vec::new();
         let members = difference(&reports, |reported| shown(&reported.members));
-        anomalies.extend(members.map(|each| ("different members", format!("the members differ: {each}"))));
+        anomalies.extend(
+            members.map(|each| (AnomalyKind::DifferentMembers, format!("the members differ: {each}"))),
+        );
         if anomalies.is_empty() && first.members != expected {
             let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
-            anomalies.push(("wrong members", text));
+            anomalies.push((AnomalyKind::WrongMembers, text));
         }
         let settings =
             reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
@@ -55,7 +57,7 @@ impl Checker for SameConfiguration {
             };
             let text =
                 difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
-            anomalies.extend(text.map(|text| ("different settings", text)));
+            anomalies.extend(text.map(|text| (AnomalyKind::DifferentSettings, text)));
         }
         let mut silent = expected.voters;
         silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
@@ -64,10 +66,8 @@ impl Checker for SameConfiguration {
             return Finding::new(self, Verdict::Unknown, summary);
         }
         let found = anomalies.len();
-        let anomalies = anomalies.into_iter().map(|(title, text)| Anomaly {
-            title: title.to_owned(),
-            text: vec![text],
-            events: reports.iter().map(|(place, _)| place.locate()).collect(),
+        let anomalies = anomalies.into_iter().map(|(kind, text)| {
+            Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
         });
         let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
         Finding::from_anomalies(self, anomalies.collect(), found, valid)

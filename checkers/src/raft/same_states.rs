@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
 use crate::history::trace::{DiagnosticEvent, Digest, LogIndex, Place, Trace, TraceEvent};
 use crate::text::{count, names};
@@ -65,11 +65,11 @@ impl Checker for SameStates {
                 }
             };
             let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
-            anomalies.push(Anomaly {
-                title: "different states after the same index".to_owned(),
-                text: std::iter::once(headline).chain(each).collect(),
-                events: states.iter().map(|(place, _)| place.locate()).collect(),
-            });
+            anomalies.push(Anomaly::new(
+                AnomalyKind::DifferentStatesAfterTheSameIndex,
+                std::iter::once(headline).chain(each).collect(),
+                states.iter().map(|(place, _)| place.locate()).collect(),
+            ));
         }
         let missing = missing(evidence);
         if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {

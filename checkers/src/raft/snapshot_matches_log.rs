@@ -11,10 +11,10 @@ use std::cell::OnceCell;
 use super::lineage::{Configuration, Lineage};
 use super::{Anomalies, entry_map, events, label, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
-use crate::history::hash::FastMap;
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 use crate::text::count;
+use rustc_hash::FxHashMap;
 
 pub(crate) struct SnapshotMatchesLog;
 
@@ -78,8 +78,8 @@ struct Applied<'a> {
 
 /// Returns the earliest event in which a node applied an entry, for each index. The checker `state-machine-safety`
 /// checks that all later events agree with the earliest event.
-fn applied(evidence: &Evidence) -> FastMap<LogIndex, Applied<'_>> {
-    let mut applied: FastMap<LogIndex, Applied<'_>> = entry_map();
+fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, Applied<'_>> {
+    let mut applied: FxHashMap<LogIndex, Applied<'_>> = entry_map();
     for (place, event) in events(evidence) {
         if let &TraceEvent::Apply { index, entry_term: term, state, .. } = event {
             let first = applied.entry(index).or_insert(Applied { term, state, place });
@@ -93,10 +93,10 @@ fn applied(evidence: &Evidence) -> FastMap<LogIndex, Applied<'_>> {
 
 struct Check<'a> {
     evidence: &'a Evidence,
-    applied: FastMap<LogIndex, Applied<'a>>,
+    applied: FxHashMap<LogIndex, Applied<'a>>,
     anomalies: Anomalies,
     /// The first snapshot that contains the entries up to each index.
-    encodings: FastMap<LogIndex, (Digest, Place<'a>)>,
+    encodings: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The last index that the node whose trace is being checked has applied since its last boot.
     reached: Option<LogIndex>,
     lineage: OnceCell<Lineage<'a>>,
@@ -146,7 +146,7 @@ impl<'a> Check<'a> {
         let Some(reached) = self.reached.filter(|reached| *reached < index) else {
             return;
         };
-        self.anomalies.add("snapshot of entries that were not applied", &[place], || {
+        self.anomalies.add(AnomalyKind::SnapshotOfEntriesThatWereNotApplied, &[place], || {
             vec![format!(
                 "{} took a snapshot up to index {index}, but had applied entries only up to {reached}",
                 when(self.evidence, place)
@@ -156,7 +156,7 @@ impl<'a> Check<'a> {
 
     fn last_term(&mut self, place: Place<'a>, index: LogIndex, term: Term) {
         let Some(&applied) = self.applied.get(&index).filter(|applied| applied.term != term) else { return };
-        self.anomalies.add("snapshot with a wrong last term", &[applied.place, place], || {
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongLastTerm, &[applied.place, place], || {
             vec![
                 format!(
                     "{}: the snapshot up to index {index} records term {term}, but that entry has term {}",
@@ -176,7 +176,7 @@ impl<'a> Check<'a> {
         let found = Configuration { index, voters: &members.voters, learners: &members.learners, place };
         let lineage = self.lineage.get_or_init(|| Lineage::of(self.evidence));
         let Some(latest) = lineage.contradiction((index, term), &found) else { return };
-        self.anomalies.add("snapshot with a wrong membership", &[latest.place, place], || {
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongMembership, &[latest.place, place], || {
             vec![
                 format!(
                     "{} stored a snapshot up to index {index} with {found} instead of {latest}",
@@ -192,7 +192,7 @@ impl<'a> Check<'a> {
         if known == data {
             return;
         }
-        self.anomalies.add("different snapshots up to the same index", &[first, place], || {
+        self.anomalies.add(AnomalyKind::DifferentSnapshotsUpToTheSameIndex, &[first, place], || {
             vec![
                 format!("{} and {} have different snapshots up to index {index}", first.node(), place.node()),
                 format!("{}: data {known}", label(self.evidence, first)),
@@ -205,7 +205,7 @@ impl<'a> Check<'a> {
         let Some(&applied) = self.applied.get(&index).filter(|applied| applied.state != state) else {
             return;
         };
-        self.anomalies.add("snapshot with a wrong state", &[applied.place, place], || {
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongState, &[applied.place, place], || {
             vec![
                 format!(
                     "{} restored a snapshot up to index {index} whose state differs from the applied state",

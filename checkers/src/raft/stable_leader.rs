@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Reason, Step, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Place, PreVoteAnswer, Term};
 use crate::text::count;
 
@@ -48,7 +48,7 @@ impl Checker for StableLeader {
                 campaigns += 1;
                 if step.term != previous + 1 {
                     let what = format!("raised its term from {previous} to {} for one campaign", step.term);
-                    anomalies.add_step(evidence, "term jump", (step.place, what), []);
+                    anomalies.add_step(evidence, AnomalyKind::TermJump, (step.place, what), []);
                 }
                 challenge(run, step, previous, &mut anomalies);
             } else if step.kind == Kind::PreVote {
@@ -70,7 +70,12 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
     if step.voters.contains(&leader) && step.has_majority(|voter| run.are_connected(leader, voter, period)) {
         let what =
             format!("stepped down in term {}, although no fault separated it from a majority", step.term);
-        anomalies.add_step(run.evidence, "step-down without a cause", (step.place, what), [election(tenure)]);
+        anomalies.add_step(
+            run.evidence,
+            AnomalyKind::StepDownWithoutACause,
+            (step.place, what),
+            [election(tenure)],
+        );
     }
 }
 
@@ -91,11 +96,11 @@ fn challenge(run: &Conditions<'_>, step: &Step<'_>, term: Term, anomalies: &mut 
         run.are_connected(leader, voter, period) && steps.latest(voter, granted, established).is_none()
     };
     let is_campaign = step.kind != Kind::PreVote;
-    let (title, connected) = if run.are_connected(leader, candidate, period) {
-        ("election timeout without a cause", "it")
+    let (kind, connected) = if run.are_connected(leader, candidate, period) {
+        (AnomalyKind::ElectionTimeoutWithoutACause, "it")
     } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && step.has_majority(refuses)
     {
-        ("campaign against a working leader", "a majority")
+        (AnomalyKind::CampaignAgainstAWorkingLeader, "a majority")
     } else {
         return;
     };
@@ -104,7 +109,7 @@ fn challenge(run: &Conditions<'_>, step: &Step<'_>, term: Term, anomalies: &mut 
         let what = format!(
             "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
         );
-        anomalies.add_step(run.evidence, title, (step.place, what), [election(tenure)]);
+        anomalies.add_step(run.evidence, kind, (step.place, what), [election(tenure)]);
     }
 }
 

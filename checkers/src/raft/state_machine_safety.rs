@@ -5,10 +5,10 @@
 
 use super::{Anomalies, entry_map, label, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
-use crate::history::hash::FastMap;
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 use crate::text::count;
+use rustc_hash::FxHashMap;
 
 pub(crate) struct StateMachineSafety;
 
@@ -57,11 +57,11 @@ struct Check<'a> {
     evidence: &'a Evidence,
     anomalies: Anomalies,
     /// The first entry applied at each index.
-    entries: FastMap<LogIndex, (Digest, Place<'a>)>,
+    entries: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The first state recorded after each index.
-    states: FastMap<LogIndex, (Digest, Place<'a>)>,
+    states: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The first term recorded for each committed or applied index.
-    terms: FastMap<LogIndex, (Term, Place<'a>)>,
+    terms: FxHashMap<LogIndex, (Term, Place<'a>)>,
     /// The progress of the node whose trace is being checked; `None` before its first boot.
     progress: Option<Progress<'a>>,
 }
@@ -111,7 +111,7 @@ impl<'a> Check<'a> {
     fn same_entry(&mut self, place: Place<'a>, index: LogIndex, digest: Digest) -> bool {
         let (known, first) = *self.entries.entry(index).or_insert((digest, place));
         if known != digest {
-            self.anomalies.add("different entries applied at the same index", &[first, place], || {
+            self.anomalies.add(AnomalyKind::DifferentEntriesAppliedAtTheSameIndex, &[first, place], || {
                 vec![
                     format!(
                         "{} and {} applied different entries at index {index}",
@@ -129,7 +129,7 @@ impl<'a> Check<'a> {
     fn state(&mut self, place: Place<'a>, index: LogIndex, state: Digest) {
         let (known, first) = *self.states.entry(index).or_insert((state, place));
         if known != state {
-            self.anomalies.add("different states after the same index", &[first, place], || {
+            self.anomalies.add(AnomalyKind::DifferentStatesAfterTheSameIndex, &[first, place], || {
                 vec![
                     format!(
                         "{} and {} have different states after index {index}",
@@ -148,7 +148,7 @@ impl<'a> Check<'a> {
         let (known, first) = *self.terms.entry(index).or_insert((term, place));
         if known != term {
             self.anomalies.add(
-                "entries of different terms committed at the same index",
+                AnomalyKind::EntriesOfDifferentTermsCommittedAtTheSameIndex,
                 &[first, place],
                 || {
                     vec![
@@ -169,7 +169,7 @@ impl<'a> Check<'a> {
         progress.applied = index;
         progress.place = place;
         if index != applied + 1 {
-            self.anomalies.add("applied out of order", &[before, place], || {
+            self.anomalies.add(AnomalyKind::AppliedOutOfOrder, &[before, place], || {
                 vec![
                     format!("{} applied index {index} right after {applied}", when(self.evidence, place)),
                     "each entry must be applied once, in the order of the log".to_owned(),

@@ -8,7 +8,7 @@ use history_checker::history::{
 };
 use history_checker::model::{Register, SequentialSpec};
 use history_checker::{
-    Append, Budget, Checker, Consistency, Evidence, Expectations, Finding, Sequential, Staleness, Verdict,
+    Budget, Checker, Consistency, Evidence, Expectations, Finding, Isolated, Sequential, Staleness, Verdict,
 };
 
 use crate::histories::dice::Dice;
@@ -128,6 +128,7 @@ fn run_transaction(lists: &mut Lists, operation: &Operation) -> bool {
         unreachable!("there are only transactions")
     };
     ops.iter().all(|op| match op {
+        MicroOp::Write { .. } | MicroOp::ReadValue { .. } => false,
         MicroOp::Append { key, value } => {
             lists.entry(key.clone()).or_default().push(*value);
             true
@@ -165,6 +166,7 @@ fn transactions(seed: u64, final_read: bool) -> History {
         let own = ops.clone();
         for op in &mut ops {
             match op {
+                MicroOp::Write { .. } | MicroOp::ReadValue { .. } => {}
                 MicroOp::Append { key, value } => lists.entry(key.clone()).or_default().push(*value),
                 MicroOp::Read { key, values } => {
                     let source = if is_stale { &stale } else { &lists };
@@ -209,7 +211,7 @@ fn compare_transactions(final_read: bool, consistency: Consistency) -> (u32, u32
     let (mut illegal, mut found) = (0, 0);
     for seed in 0..4_000 {
         let history = transactions(seed, final_read);
-        let finding = judge(&Append, &history, consistency);
+        let finding = judge(&Isolated, &history, consistency);
         let realtime = consistency == Consistency::Linearizable;
         let may_come_first = |first: &Operation, second: &Operation| {
             in_process_order(first, second) && (!realtime || in_real_time(first, second))
@@ -423,7 +425,7 @@ fn a_long_history_is_judged_without_recursion() {
         let read = |values| MicroOp::Read { key: key(number), values };
         perform(2 * number, vec![read(None), append.clone()], vec![read(Some(before)), append]);
     }
-    let valid = judge(&Append, &history(events.clone()), Consistency::Linearizable);
+    let valid = judge(&Isolated, &history(events.clone()), Consistency::Linearizable);
     assert_eq!(valid.verdict, Verdict::Valid, "{valid:#?}");
     let read = |values| vec![MicroOp::Read { key: key(0), values }];
     let process = ProcessId(7);
@@ -431,7 +433,7 @@ fn a_long_history_is_judged_without_recursion() {
     events.push(Event::Invoke { time, process, node: None, op: Op::Txn { ops: read(None) } });
     let completion = Completion::Ok(Reply::Txn { ops: read(Some(Vec::new())) });
     events.push(Event::Complete { time: time + 1, process, completion });
-    let invalid = judge(&Append, &history(events), Consistency::Linearizable);
+    let invalid = judge(&Isolated, &history(events), Consistency::Linearizable);
     assert_eq!(invalid.verdict, Verdict::Invalid, "{invalid:#?}");
     assert!(invalid.summary.starts_with("G-single-realtime"), "{}", invalid.summary);
 }

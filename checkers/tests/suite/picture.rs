@@ -12,14 +12,14 @@ const HEADER: &str =
 const STALE_READ: &str = r#"
 {"time":10000000,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":1}
 {"time":20000000,"type":"ok","process":0,"reply":"write"}
-{"time":40000000,"type":"fault","fault":"partition","phase":"inject","nodes":["n1"],"receipt":{"outcome":"installed","evidence":[]}}
+{"time":40000000,"began":40000000,"type":"fault","fault":"partition","phase":"inject","nodes":["n1"],"effect":{"impaired":["n1"]},"receipt":{"outcome":"installed","evidence":[]}}
 {"time":50000000,"type":"invoke","process":2,"node":"n2","f":"write","key":"x","value":2}
 {"time":60000000,"type":"ok","process":2,"reply":"write"}
 {"time":61000000,"type":"invoke","process":3,"node":"n2","f":"read","key":"x"}
 {"time":70000000,"type":"invoke","process":1,"node":"n1","f":"read","key":"x"}
 {"time":71000000,"type":"ok","process":1,"reply":"read","value":1}
 {"time":75000000,"type":"ok","process":3,"reply":"read","value":2}
-{"time":80000000,"type":"fault","fault":"partition","phase":"heal","nodes":["n1"],"receipt":{"outcome":"installed","evidence":[]}}
+{"time":80000000,"began":80000000,"type":"fault","fault":"partition","phase":"heal","nodes":["n1"],"effect":{},"receipt":{"outcome":"installed","evidence":[]}}
 "#;
 
 const N1: &str = r#"{"format":1,"node":"n1","at":6000000,"event":"role","role":"leader","term":1}

@@ -26,7 +26,7 @@ fn path(folder: &str, story: &str) -> String {
 }
 
 stories! {
-    append: aborted_read, all_in_order, circular_flow, duplicate_element, future_read, incompatible_order,
+    transactions: aborted_read, all_in_order, circular_flow, duplicate_element, future_read, incompatible_order,
         intermediate_read, internal_inconsistency, long_cycle, own_append_missed, read_skew,
         reordered_appends, repeated_elements, single_appends, single_appends_in_order, stale_but_sequential,
         stale_transaction, value_from_nowhere, write_cycle, write_skew;

@@ -6,9 +6,9 @@ use std::process::{self, ExitCode};
 use std::time::{Duration, Instant};
 
 use checkers::history::Phase;
-use checkers::judge::{InitialValue, ModelName, Question};
 use checkers::transactions::Level;
-use checkers::{Budget, Finding, Verdict, plain};
+use checkers::{Budget, Finding, History, Verdict, plain};
+use history_import::{InitialValue, ModelName, Question};
 
 use crate::cli::limits::{self, Limits};
 use crate::error::{Error, Result};
@@ -18,7 +18,7 @@ use crate::plan::Plan;
 use crate::report::files::judge_run_within;
 use crate::report::{self, JudgedRun};
 use crate::results::evidence::read_evidence;
-use crate::results::history_file::{Recorded, judge_history, unfinished};
+use crate::results::history_file::{judge_history, unfinished};
 use crate::results::judgement::Judgement;
 use crate::results::recorded::{STDIN, Source};
 use crate::results::run_dir::RunDir;
@@ -27,14 +27,14 @@ use crate::spec::Span;
 #[derive(clap::Args)]
 pub(super) struct Args {
     /// Run directories such as results/latest, store directories of Jepsen such as store/etcd/latest, or history files in
-    /// any known format, also compressed; - is standard input
+    /// any known format, also as gzip or Zstandard; - is standard input
     #[arg(required = true, value_name = "RUN|STORE|FILE")]
     runs: Vec<PathBuf>,
     /// Judge histories of other tools by this model, instead of the one that their operations show; `harness list models`
     /// describes the models
     #[arg(long, value_name = "MODEL")]
     model: Option<ModelName>,
-    /// Consistency level that transactions must satisfy [default: strict-serializable]; `harness list levels` describes the
+    /// Consistency level that transactions must satisfy [default: that of the run, or strict-serializable]; `harness list levels` describes the
     /// levels
     #[arg(long, value_name = "LEVEL")]
     consistency: Option<Level>,
@@ -77,7 +77,6 @@ impl Args {
     fn question_options(&self) -> impl Iterator<Item = String> {
         let options = [
             self.model.map(|model| format!("--model={model}")),
-            self.consistency.map(|level| format!("--consistency={}", level.name())),
             self.initial.as_ref().map(|initial| format!("--initial={initial}")),
             self.negative_balances.then(|| "--negative-balances".to_owned()),
         ];
@@ -118,7 +117,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
             let judge = || if args.watch { watch(path, args) } else { judge(path, args) };
             let judged = catch_unwind(AssertUnwindSafe(judge)).unwrap_or_else(|_| {
                 Err(Error::harness(format!(
-                    "{}: a checker panicked; this is a bug in harness, please report it",
+                    "{}: the check panicked; this is a bug in harness, please report it",
                     path.display()
                 )))
             });
@@ -146,6 +145,7 @@ fn judge_in_child(path: &Path, args: &Args) -> Result<Verdict> {
     let options = [
         args.max_time.map(|time| format!("--max-time={time}")),
         args.max_memory.map(|bytes| format!("--max-memory={}M", bytes >> 20)),
+        args.consistency.map(|level| format!("--consistency={level}")),
         args.verbose.then(|| "--verbose".to_owned()),
         args.json.then(|| "--json".to_owned()),
     ];
@@ -172,7 +172,7 @@ enum Origin {
     /// A run directory with its plan.
     Run(RunDir, Box<Plan>),
     /// A history without a run directory.
-    History(Recorded),
+    History(Box<History>),
 }
 
 /// Prints the verdict, and writes the additional files that the options request.
@@ -203,8 +203,8 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
     }
     if let Some(out) = &args.export_edn {
         let edn = match origin {
-            Origin::Run(run, _) => read_evidence(run)?.0.history.to_jepsen_edn(),
-            Origin::History(history) => history.to_edn(),
+            Origin::Run(run, _) => history_import::to_edn(&read_evidence(run)?.0.history),
+            Origin::History(history) => history_import::to_edn(history),
         };
         write_named("--export-edn", out, &edn, |_| false)?;
     }
@@ -253,15 +253,18 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
             budget,
         };
         let (judgement, history) = judge_history(&source, &question)?;
-        if matches!(history, Recorded::Own(_)) {
+        if !history.is_imported() {
             args.refuse_question(path)?;
         }
-        return Ok(Judged { judgement, origin: Origin::History(history) });
+        return Ok(Judged { judgement, origin: Origin::History(Box::new(history)) });
     }
     let run = RunDir::open(path)?;
     args.refuse_question(path)?;
     let plan = Box::new(run.read_plan()?);
-    Ok(Judged { judgement: judge_run_within(&run, budget)?, origin: Origin::Run(run, plan) })
+    Ok(Judged {
+        judgement: judge_run_within(&run, args.consistency, budget)?,
+        origin: Origin::Run(run, plan),
+    })
 }
 
 /// The minimum time between two checks of a growing history.
@@ -318,8 +321,7 @@ impl Judged {
     /// Returns whether the history contains the end of the run. Only the harness records the end.
     fn is_complete(&self) -> bool {
         match &self.origin {
-            Origin::History(Recorded::Own(history)) => history.phase_start(Phase::End).is_some(),
-            Origin::History(Recorded::Other(_)) => false,
+            Origin::History(history) => history.phase_start(Phase::End).is_some(),
             Origin::Run(..) => true,
         }
     }

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use checkers::judge::MODELS;
 use checkers::transactions::Level;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
+use history_import::MODELS;
 use nemesis::capability::Capabilities;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::GROUPS;

@@ -176,10 +176,7 @@ fn describe(plan: &Plan) -> String {
     };
     let consistency = match plan.expectations.consistency {
         Consistency::Linearizable => String::new(),
-        Consistency::Sequential => " · consistency sequential".to_owned(),
-        Consistency::AtLeastOnce => " · consistency at-least-once".to_owned(),
-        Consistency::Exclusive => " · consistency exclusive".to_owned(),
-        Consistency::StaleWithinMs(bound_ms) => format!(" · consistency stale-ms={bound_ms}"),
+        other => format!(" · consistency {other}"),
     };
     format!(
         "{} × {} · {}{reads}{consistency} · {} processes · {} s · {} · seed {}{bug}",

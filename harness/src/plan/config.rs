@@ -3,7 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
-use checkers::Expectations;
+use checkers::{Consistency, Expectations};
 use nemesis::faults::selection::Choice;
 use systems::Settings;
 use systems::program::Program;
@@ -12,7 +12,7 @@ use super::Plan;
 use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
-use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span, faults, parse_consistency, refuse_unused};
+use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span, faults, refuse_unused};
 use crate::workload::{self, Load};
 
 const WORKLOAD: &str = "register";
@@ -155,7 +155,8 @@ impl RunSpec {
         required_situations.extend(requested.map(|name| name.trim().to_owned()));
 
         let consistency = match &spec.consistency {
-            Some(text) => parse_consistency(text)
+            Some(text) => text
+                .parse::<Consistency>()
                 .map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?,
             None => workload.consistency,
         };
@@ -242,17 +243,17 @@ fn seconds(seconds: u64) -> Span {
 
 #[cfg(test)]
 mod tests {
-    use checkers::Consistency;
 
     use super::*;
 
     #[test]
     fn consistency_levels_are_parsed() {
-        assert_eq!(parse_consistency("sequential"), Ok(Consistency::Sequential));
-        assert_eq!(parse_consistency("stale-ms=250"), Ok(Consistency::StaleWithinMs(250)));
-        assert!(parse_consistency("stale-ms=fast").expect_err("not a number").contains("fast"));
+        assert_eq!("sequential".parse::<Consistency>(), Ok(Consistency::Sequential));
+        assert_eq!("stale-ms=250".parse::<Consistency>(), Ok(Consistency::StaleWithinMs(250)));
+        assert!(matches!("snapshot-isolation".parse(), Ok(Consistency::Isolation(_))));
+        assert!("stale-ms=fast".parse::<Consistency>().expect_err("not a number").contains("fast"));
         for unknown in ["strict", "stale-ms", "sequential=1"] {
-            assert!(parse_consistency(unknown).expect_err("not a level").contains("stale-ms=N"));
+            assert!(unknown.parse::<Consistency>().expect_err("not a level").contains("stale-ms=N"));
         }
     }
 

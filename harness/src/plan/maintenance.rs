@@ -91,7 +91,8 @@ fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
             "inject the two faults in separate runs",
         );
     }
-    let has_owners = matches!(Object::of_workload(&config.workload), Object::Lock | Object::Election);
+    let has_owners =
+        matches!(crate::workload::find(&config.workload)?.object, Object::Lock | Object::Election);
     if has_owners || workload::find(&config.workload)?.lease.is_some() {
         return refuse(
             format!(

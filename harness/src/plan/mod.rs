@@ -216,7 +216,7 @@ impl Plan {
         ClientOptions {
             timeout: Duration::from_millis(self.operation_timeout_ms),
             reads: self.settings.reads,
-            object: Object::of_workload(&self.workload),
+            object: workload::find(&self.workload).map_or(Object::Register, |workload| workload.object),
             guard: workload::find(&self.workload).map_or(Guard::Revision, |workload| workload.guard),
             lease: workload::find(&self.workload).ok().and_then(|workload| workload.lease),
             wait_replicas: self.settings.parameters.get("wait_replicas").unwrap_or(0),

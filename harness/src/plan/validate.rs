@@ -172,7 +172,7 @@ impl Plan {
 
     /// Refuses a consistency level that no checker supports for the workload, because every verdict would be unknown.
     pub(super) fn check_consistency(&self) -> Result<()> {
-        let object = Object::of_workload(&self.workload);
+        let object = workload::find(&self.workload)?.object;
         if self.expectations.consistency == Consistency::Exclusive && object != Object::Election {
             let message = format!("--consistency exclusive: the workload {} has no elections", self.workload);
             return Err(Error::usage(message).help("choose --workload election"));
@@ -185,6 +185,15 @@ impl Plan {
                 self.workload
             );
             return Err(Error::usage(message).help("choose --workload work-queue"));
+        }
+        if let Consistency::Isolation(level) = self.expectations.consistency
+            && !matches!(object, Object::Register | Object::List)
+        {
+            let message = format!(
+                "--consistency {level}: the workload {} has neither registers nor lists",
+                self.workload
+            );
+            return Err(Error::usage(message).help("choose --workload txn, append or register"));
         }
         let has_age_limit = matches!(self.expectations.consistency, Consistency::StaleWithinMs(_));
         if has_age_limit && object != Object::Register {

@@ -15,6 +15,7 @@ use crate::error::{Error, Result};
 use crate::results::evidence::read_evidence;
 use crate::results::judgement::{Judgement, judge};
 use crate::results::run_dir::RunDir;
+use checkers::transactions::Level;
 
 /// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
 /// and `report.html` if the run is not valid or already has a report. If a file cannot be written, this function still
@@ -28,17 +29,18 @@ pub fn judge_run(run: &RunDir) -> Result<Judgement> {
     judge_and_report(run, false)
 }
 
-/// Judges a run directory with the given budget. If the budget has a signal that ends the check early, this function writes
-/// no files, because the result could be worse than the one of an earlier check.
+/// Judges a run directory with the given budget, and by another level than that of its plan. With a level, or with a
+/// signal that ends the check early, this function writes no files, because they must show the verdict for the plan.
 ///
 /// # Errors
 ///
 /// Fails for the same reasons as [`judge_run`].
-pub fn judge_run_within(run: &RunDir, budget: Budget) -> Result<Judgement> {
-    if budget.stop.is_none() {
+pub fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> Result<Judgement> {
+    if budget.stop.is_none() && level.is_none() {
         return judge_run(run);
     }
-    let (evidence, warnings) = read_evidence(run)?;
+    let (mut evidence, warnings) = read_evidence(run)?;
+    evidence.expectations.consistency = level.map_or(evidence.expectations.consistency, Into::into);
     Ok(judge(CHECKERS, &evidence, budget, warnings))
 }
 

@@ -21,9 +21,9 @@ pub struct JudgedRun<'a> {
 /// The object that `--json` prints. The fields of the run are null for a history without a run directory.
 pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
-        let title = finding.anomalies.first().map(|anomaly| &anomaly.title);
-        let title = title.filter(|_| finding.verdict == Verdict::Invalid);
-        json!({ "checker": finding.checker, "verdict": finding.verdict, "title": title, "summary": finding.summary })
+        let anomaly = finding.anomalies.first().filter(|_| finding.verdict == Verdict::Invalid);
+        let (kind, title) = anomaly.map(|anomaly| (anomaly.kind, &anomaly.title)).unzip();
+        json!({ "checker": finding.checker, "verdict": finding.verdict, "kind": kind, "title": title, "summary": finding.summary })
     };
     let situation = |situation: &Observed| {
         let first = situation.sightings.first();
@@ -41,8 +41,8 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     json!({
         "format": FORMAT,
         "verdict": judgement.verdict,
-        "judged_as": judgement.judged_as.as_deref().and_then(|text| text.split("; see").next()),
-        "levels": judgement.levels,
+        "judged_as": judgement.judged_as.as_ref().map(|(judged_as, _)| judged_as),
+        "levels": judgement.levels.as_ref().map(ToString::to_string),
         "reported": judgement.reported,
         "title": judgement.diagnosis.as_ref().map(|diagnosis| &diagnosis.title),
         "cause": judgement.diagnosis,

@@ -41,8 +41,9 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
     for error in &judgement.unwritten {
         line(&mut text, "warning", &error.message);
     }
-    if let Some(judged_as) = &judgement.judged_as {
-        line(&mut text, "model", judged_as);
+    if let Some((judged_as, options)) = &judgement.judged_as {
+        let see = if options.is_empty() { String::new() } else { format!("; see {}", options.join(" and ")) };
+        line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
     text.push_str(&next.left_out.to_text());
@@ -114,7 +115,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         }
     }
     if let Some(levels) = &judgement.levels {
-        line(text, "levels", levels);
+        line(text, "levels", &levels.to_string());
     }
     if let Some(report) = &next.report {
         line(text, "report", report);

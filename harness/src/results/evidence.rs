@@ -25,7 +25,9 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
 
 pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
     let plan = run.read_plan()?;
-    let (history, warnings) = read_history(&run.history(), "history.jsonl")?;
+    let path = run.history();
+    let file = File::open(&path).map_err(|error| unreadable(&path, &error))?;
+    let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
     check_belongs(run, &plan, &history)?;
     Ok((plan, history, warnings))
 }
@@ -73,45 +75,26 @@ fn check_belongs(run: &RunDir, plan: &Plan, history: &History) -> Result<()> {
         .help("restore the plan that belongs to the history, or judge only the history by passing its file"))
 }
 
-/// Reads a history in the format of the harness. The history is read in chunks, because its text may be larger than the
-/// memory.
-pub(crate) fn read_history(path: &Path, name: &str) -> Result<(History, Vec<Warning>)> {
-    let mut chunks = Chunks::open(path)?;
-    let mut reader = HistoryReader::new(name);
-    while let Some(chunk) = chunks.next()? {
-        reader.read(&chunk).map_err(|malformed| damaged(path, &malformed))?;
-    }
-    reader.finish().map_err(|malformed| damaged(path, &malformed))
-}
+/// The number of bytes of a history that are read at a time, plus the rest of their last line.
+const CHUNK_BYTES: u64 = 8 << 20;
 
-/// Reads a text file in chunks of complete lines.
-struct Chunks<'a> {
-    path: &'a Path,
-    file: BufReader<File>,
-    lines: usize,
-}
-
-impl<'a> Chunks<'a> {
-    /// The size of a chunk in bytes. The chunk is extended to the end of its last line.
-    const BYTES: u64 = 8 << 20;
-
-    fn open(path: &'a Path) -> Result<Self> {
-        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-        Ok(Chunks { path, file: BufReader::new(file), lines: 0 })
-    }
-
-    /// The next chunk, or `None` at the end of the file.
-    fn next(&mut self) -> Result<Option<String>> {
+/// Reads a history in the format of the harness. It is read in chunks, because its text may be larger than the memory.
+pub(super) fn read_history(
+    input: &mut dyn BufRead,
+    path: &Path,
+    name: &str,
+) -> Result<(History, Vec<Warning>)> {
+    let (mut reader, mut lines) = (HistoryReader::new(name), 0);
+    loop {
         let mut bytes = Vec::new();
-        let read = (&mut self.file).take(Self::BYTES).read_to_end(&mut bytes);
-        read.and_then(|_| self.file.read_until(b'\n', &mut bytes))
-            .map_err(|error| unreadable(self.path, &error))?;
+        let read = input.take(CHUNK_BYTES).read_to_end(&mut bytes);
+        read.and_then(|_| input.read_until(b'\n', &mut bytes)).map_err(|error| unreadable(path, &error))?;
         if bytes.is_empty() {
-            return Ok(None);
+            return reader.finish().map_err(|malformed| damaged(path, &malformed));
         }
-        let chunk = text(bytes, self.path, self.lines)?;
-        self.lines += chunk.bytes().filter(|byte| *byte == b'\n').count();
-        Ok(Some(chunk))
+        let chunk = text(bytes, path, lines)?;
+        lines += chunk.bytes().filter(|byte| *byte == b'\n').count();
+        reader.read(&chunk).map_err(|malformed| damaged(path, &malformed))?;
     }
 }
 

@@ -8,6 +8,7 @@ use systems::file;
 
 use super::signature::is_of_kind;
 use crate::error::{Error, Result};
+use checkers::finding::AnomalyKind;
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -47,14 +48,14 @@ impl SavedFindings {
     }
 
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the
-    /// titles of their anomalies. The explanations may change, and new checkers may be added.
-    pub fn anomalies(&self) -> Vec<(&str, &str)> {
+    /// kinds of their anomalies. The explanations may change, and new checkers may be added.
+    pub fn anomalies(&self) -> Vec<(&str, AnomalyKind)> {
         let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-        let titles = invalid.flat_map(|finding| {
-            finding.anomalies.iter().map(|anomaly| (finding.checker.as_str(), anomaly.title.as_str()))
+        let kinds = invalid.flat_map(|finding| {
+            finding.anomalies.iter().map(|anomaly| (finding.checker.as_str(), anomaly.kind))
         });
-        let mut titles = titles.collect::<Vec<_>>();
-        titles.sort_unstable();
-        titles
+        let mut kinds = kinds.collect::<Vec<_>>();
+        kinds.sort_unstable();
+        kinds
     }
 }

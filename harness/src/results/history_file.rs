@@ -1,53 +1,39 @@
 //! Judges a history without a run directory: one of the harness, or one that another tool recorded.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::io::{self, BufReader};
+use std::path::Path;
 
-use checkers::history::{Format, Phase, Recording};
-use checkers::judge::{Judged, Question};
-use checkers::{CHECKERS, Evidence, Expectations, Finding, History, NotChecked, Verdict, Warning};
+use checkers::history::{Header, Phase};
+use checkers::{Budget, CHECKERS, Evidence, Finding, History, NotChecked, Verdict, Warning};
+use history_import::{Assessment, Format, Question, Recording};
 
 use super::evidence::{damaged, read_history};
 use super::judgement::{Judgement, findings, judgement};
+use super::recorded::{Input, STDIN, Source};
 use crate::error::{Error, Result};
-use crate::results::recorded::{self, Source};
 
-/// A history without a run directory.
-pub enum Recorded {
+/// The content of a file.
+enum Content {
     /// A history in the format of the harness.
     Own(Box<History>),
     /// A history that another tool recorded.
-    Other(Recording),
+    Other(Box<Recording>),
 }
 
-impl Recorded {
-    /// Converts the history to Jepsen's EDN format, for Knossos and Elle.
-    pub fn to_edn(&self) -> String {
-        match self {
-            Recorded::Own(history) => history.to_jepsen_edn(),
-            Recorded::Other(recording) => recording.to_edn(),
-        }
-    }
-}
-
-/// Judges a history without a run directory. Without a plan, the checkers have no expectations for the run. Without traces,
-/// the checkers can judge only the responses to clients.
+/// Judges a history without a run directory, and returns it with the judgement. Without a plan, the checkers have no
+/// expectations for the run. Without traces, the checkers can judge only the responses to clients.
 ///
 /// # Errors
 ///
 /// Fails if no file of the source contains a history. The error reports the file, line and field.
-pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement, Recorded)> {
-    let (recorded, warnings) = read_source(source)?;
-    match recorded {
-        Recorded::Own(history) => {
-            let evidence =
-                Evidence { history: *history, traces: Vec::new(), expectations: Expectations::default() };
-            let checkers: Vec<_> = CHECKERS
-                .iter()
-                .copied()
-                .filter(|checker| matches!(checker.name(), "linearizable" | "append" | "watch" | "crashes"))
-                .collect();
+pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement, History)> {
+    match read_first(&source.files)? {
+        (Content::Own(history), warnings) => {
+            let mut evidence = Evidence::from(*history);
+            evidence.expectations.consistency = question.level.map(Into::into).unwrap_or_default();
+            let names = ["linearizable", "transactions", "watch", "crashes"];
+            let checkers: Vec<_> =
+                CHECKERS.iter().copied().filter(|checker| names.contains(&checker.name())).collect();
             let mut findings = findings(&checkers, &evidence, question.budget);
             // The history of another program need not record crashes.
             findings.retain(|finding| finding.checker != "crashes" || finding.verdict != Verdict::Valid);
@@ -60,20 +46,18 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
                     missing: "they need the directory of the finished run, not only its history".to_owned(),
                 });
             }
-            Ok((judgement(&evidence, findings, warnings), Recorded::Own(Box::new(evidence.history))))
+            Ok((judgement(&evidence, findings, question.budget, warnings), evidence.history))
         }
-        Recorded::Other(recording) => {
-            let Judged { evidence, findings, values, judged_as, reported, levels, .. } =
-                checkers::judge::judge(&recording, question).map_err(Error::usage)?;
-            let mut judgement = judgement(&evidence, findings, warnings);
-            // Many tools record no times, so all events seem to happen at the beginning.
-            if let Some(diagnosis) = &mut judgement.diagnosis {
-                diagnosis.cause = diagnosis.cause.replace("(0.000 s, ", "(");
-            }
-            let picture = judgement.picture.map(|picture| values.restore_in_xml(&picture));
+        (Content::Other(mut recording), earlier) => {
+            let results =
+                source.results.as_deref().and_then(|path| io::read_to_string(Input::open(path).ok()?).ok());
+            results.inspect(|text| recording.add_results(text));
+            let Assessment { evidence, findings, judged_as, open_options, reported, warnings, .. } =
+                history_import::judge(*recording, question).map_err(Error::usage)?;
+            let judgement = judgement(&evidence, findings, question.budget, [earlier, warnings].concat());
             Ok((
-                Judgement { picture, judged_as: Some(judged_as), reported, levels, ..judgement },
-                Recorded::Other(recording),
+                Judgement { judged_as: Some((judged_as, open_options)), reported, ..judgement },
+                evidence.history,
             ))
         }
     }
@@ -81,80 +65,44 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
 
 /// Returns the judgement of a check that a limit ended before it had a result.
 pub(crate) fn unfinished(limit: Finding) -> Judgement {
-    let header =
-        checkers::history::Header { origin_ns: 0, system: String::new(), workload: String::new(), seed: 0 };
+    let header = Header { origin_ns: 0, system: String::new(), workload: String::new(), seed: 0 };
     let history = History::new(header, Vec::new()).expect("a history without events is well-formed");
-    let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    judgement(&evidence, vec![limit], Vec::new())
+    judgement(&history.into(), vec![limit], Budget::default(), Vec::new())
 }
 
-/// Reads the first file of a source that can be read.
-fn read_source(source: &Source) -> Result<(Recorded, Vec<Warning>)> {
-    let first = match read_files(&source.files) {
-        Ok((mut recorded, warnings)) => {
-            if let (Recorded::Other(recording), Some(results)) = (&mut recorded, &source.results)
-                && let Ok((results, _)) = recorded::read(results)
-            {
-                recording.add_results(&String::from_utf8_lossy(&results));
-            }
-            return Ok((recorded, warnings));
-        }
-        Err(error) => error,
-    };
-    let Some((next, alternatives)) = source.alternatives.split_first() else { return Err(first) };
-    let next = Source {
-        files: vec![next.clone()],
-        alternatives: alternatives.to_vec(),
-        results: source.results.clone(),
-    };
-    // If no file can be read, the error about the best file is the most useful.
-    let Ok((recorded, mut warnings)) = read_source(&next) else { return Err(first) };
-    let name = next.files[0].display();
-    let text = format!("{}; {name} was judged instead", first.message);
-    warnings.insert(0, Warning { file: source.files[0].display().to_string(), line: 1, text });
-    Ok((recorded, warnings))
+/// Reads the first file that can be read. If there is none, the error about the first file is the most useful.
+fn read_first(files: &[impl AsRef<Path>]) -> Result<(Content, Vec<Warning>)> {
+    let first = files[0].as_ref();
+    read_file(first).or_else(|error| {
+        let Some((next, Ok((content, mut warnings)))) = files[1..]
+            .iter()
+            .map(|file| (file.as_ref(), read_file(file.as_ref())))
+            .find(|(_, read)| read.is_ok())
+        else {
+            return Err(error);
+        };
+        let text = format!("{}; {} was judged instead", error.message, next.display());
+        warnings.insert(0, Warning { file: first.display().to_string(), line: 1, text, lacks_end: false });
+        Ok((content, warnings))
+    })
 }
 
-fn read_files(files: &[PathBuf]) -> Result<(Recorded, Vec<Warning>)> {
-    let named = |path: &Path| {
-        if path == Path::new(recorded::STDIN) {
-            "standard input".to_owned()
-        } else {
-            path.display().to_string()
-        }
-    };
-    if let [path] = files
-        && is_own_format(path)
+fn read_file(path: &Path) -> Result<(Content, Vec<Warning>)> {
+    let name =
+        if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() };
+    let mut input = BufReader::new(Input::open(path)?);
+    let (content, mut warnings) = if Format::of(&String::from_utf8_lossy(&input.get_ref().start))
+        == Format::JsonLines
     {
-        let (history, warnings) = read_history(path, &named(path))?;
-        return Ok((Recorded::Own(Box::new(history)), warnings));
+        let (history, warnings) = read_history(&mut input, path, &name)?;
+        (Content::Own(Box::new(history)), warnings)
+    } else {
+        let recording = Recording::read(&mut input, &name).map_err(|malformed| damaged(path, &malformed))?;
+        (Content::Other(Box::new(recording)), Vec::new())
+    };
+    if let Some(error) = input.into_inner().error {
+        let text = format!("the compressed file is incomplete ({error}); the end of the history is missing");
+        warnings.push(Warning { file: name, line: 1, text, lacks_end: true });
     }
-    let (mut parts, mut incomplete) = (Vec::new(), Vec::new());
-    for path in files {
-        let (bytes, warning) = recorded::read(path)?;
-        parts.push((named(path), bytes));
-        incomplete.extend(warning);
-    }
-    if let [(name, bytes)] = &parts[..]
-        && let Ok(text) = std::str::from_utf8(bytes)
-        && Format::of(text) == Format::JsonLines
-    {
-        let (history, mut warnings) =
-            History::parse(text, name).map_err(|malformed| damaged(&files[0], &malformed))?;
-        warnings.extend(incomplete);
-        return Ok((Recorded::Own(Box::new(history)), warnings));
-    }
-    let recording = Recording::parse(&String::from_utf8_lossy(&parts[0].1), &parts[0].0)
-        .map_err(|malformed| damaged(&files[0], &malformed))?;
-    let warnings = [incomplete.as_slice(), recording.warnings()].concat();
-    Ok((Recorded::Other(recording), warnings))
-}
-
-/// Returns whether a file starts like a history of the harness. Such a file can be larger than the memory, so it is read in
-/// chunks.
-fn is_own_format(path: &Path) -> bool {
-    let mut start = [0; 512];
-    let read = File::open(path).and_then(|mut file| file.read(&mut start));
-    path.is_file()
-        && read.is_ok_and(|read| Format::of(&String::from_utf8_lossy(&start[..read])) == Format::JsonLines)
+    Ok((content, warnings))
 }

@@ -1,13 +1,12 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
-use std::collections::BTreeMap;
-
 use checkers::history::Phase;
 use checkers::situations::Observed;
 use checkers::{Budget, Checker, Diagnosis, Evidence, Finding, Summary, Verdict, Warning, picture};
 use nemesis::mutant;
 
 use crate::error::Error;
+use checkers::transactions::{self, Boundary};
 
 /// The result of the checkers for a run.
 pub struct Judgement {
@@ -29,10 +28,10 @@ pub struct Judgement {
     pub has_report: bool,
     /// Errors while writing to the run directory.
     pub unwritten: Vec<Error>,
-    /// What a history without a plan was judged by.
-    pub judged_as: Option<String>,
-    /// The consistency levels that recorded transactions satisfy and refute, in one line.
-    pub levels: Option<String>,
+    /// What the history of another tool was judged by, and the options that can change it.
+    pub judged_as: Option<(String, &'static [&'static str])>,
+    /// The consistency levels that transactions satisfy and refute, if they violate their level.
+    pub levels: Option<Boundary>,
     /// The results of Jepsen's own checkers, if they were stored beside the history.
     pub reported: Option<String>,
 }
@@ -43,7 +42,7 @@ pub(crate) fn judge(
     budget: Budget,
     warnings: Vec<Warning>,
 ) -> Judgement {
-    judgement(evidence, findings(checkers, evidence, budget), warnings)
+    judgement(evidence, findings(checkers, evidence, budget), budget, warnings)
 }
 
 /// Runs the checkers that apply to the evidence.
@@ -58,12 +57,13 @@ pub(crate) fn findings(checkers: &[&dyn Checker], evidence: &Evidence, budget: B
 pub(super) fn judgement(
     evidence: &Evidence,
     mut findings: Vec<Finding>,
+    budget: Budget,
     warnings: Vec<Warning>,
 ) -> Judgement {
     findings.extend(truncated_history(evidence, &findings, &warnings));
     let (verdict, picture) = (checkers::verdict(&findings), picture::draw_first(evidence, &findings));
     let diagnosis = Diagnosis::of(evidence, &findings);
-    let summary = Summary::of(evidence);
+    let (summary, levels) = (Summary::of(evidence), transactions::boundary(evidence, &findings, budget));
     Judgement {
         verdict,
         findings,
@@ -75,7 +75,7 @@ pub(super) fn judgement(
         has_report: false,
         unwritten: Vec::new(),
         judged_as: None,
-        levels: None,
+        levels,
         reported: None,
     }
 }
@@ -87,20 +87,15 @@ fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warn
     let is_recorded_run = history.phase_start(Phase::Drive).is_some();
     let has_no_end = is_recorded_run && history.phase_start(Phase::End).is_none();
     // A partly written line at the end of a trace is normal, because nodes are killed.
-    let lost =
-        warnings.iter().find(|warning| warning.is_cut_short() && !warning.file.ends_with("trace.jsonl"));
+    let lost = warnings.iter().find(|warning| warning.lacks_end && !warning.file.ends_with("trace.jsonl"));
     let is_reported =
         findings.iter().any(|finding| finding.checker == "coverage" && finding.verdict != Verdict::Valid);
     if is_reported || (lost.is_none() && !has_no_end) {
         return None;
     }
-    Some(Finding {
-        checker: "coverage".to_owned(),
-        verdict: Verdict::Unknown,
-        summary: "the end of the history is missing, so it was not judged".to_owned(),
-        anomalies: Vec::new(),
-        checked: BTreeMap::new(),
-        not_checked: Vec::new(),
-        is_skipped: false,
-    })
+    Some(Finding::named(
+        "coverage",
+        Verdict::Unknown,
+        "the end of the history is missing, so it was not judged",
+    ))
 }

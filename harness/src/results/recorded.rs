@@ -1,11 +1,9 @@
 //! Finds and reads histories that other tools recorded: files, compressed files, standard input, and the store directories
 //! of Jepsen and Maelstrom.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
-
-use checkers::Warning;
 
 use crate::error::{Error, Result};
 
@@ -14,14 +12,12 @@ pub(crate) const STDIN: &str = "-";
 
 /// The files in which Jepsen stores a history, the most complete first. Jepsen writes `history.txt` and `jepsen.log` also
 /// if a test is interrupted.
-const OF_JEPSEN: [&str; 5] = ["history.edn", "test.jepsen", "test.fressian", "history.txt", "jepsen.log"];
+const OF_JEPSEN: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
 
 /// A history to judge.
 pub struct Source {
-    /// The files that together contain the history. Only the reports of etcd's robustness tests have several.
+    /// The files that contain the history. A later one is used only if the earlier ones cannot be read.
     pub files: Vec<PathBuf>,
-    /// The other files in which the same history is stored, in case the first one cannot be read.
-    pub alternatives: Vec<PathBuf>,
     /// The results that Jepsen's own checkers reported.
     pub results: Option<PathBuf>,
 }
@@ -30,83 +26,87 @@ impl Source {
     /// Finds the history in a file or directory. Returns `None` if the directory contains no history of another tool.
     pub fn find(path: &Path) -> Option<Source> {
         if !path.is_dir() {
-            return Some(Source { files: vec![path.to_owned()], alternatives: Vec::new(), results: None });
+            return Some(Source { files: vec![path.to_owned()], results: None });
         }
-        let existing = |name: &str| Some(path.join(name)).filter(|file| file.is_file());
-        let mut stored: Vec<PathBuf> = OF_JEPSEN.iter().filter_map(|name| stored(path, name)).collect();
-        if !stored.is_empty() {
-            let files = vec![stored.remove(0)];
-            return Some(Source { files, alternatives: stored, results: existing("results.edn") });
-        }
-        let clients = of_etcd(path);
-        if !clients.is_empty() {
-            return Some(Source { files: clients, alternatives: Vec::new(), results: None });
+        let stored = |name: &str| {
+            ["", ".gz", ".zst"]
+                .into_iter()
+                .map(|ending| path.join(format!("{name}{ending}")))
+                .find(|file| file.is_file())
+        };
+        let files: Vec<PathBuf> = OF_JEPSEN.into_iter().filter_map(stored).collect();
+        if !files.is_empty() {
+            return Some(Source { files, results: stored("results.edn") });
         }
         // The directory of a test contains one directory per run, and a link to the latest.
         let latest = path.join("latest");
         if latest.is_dir() { Source::find(&latest) } else { None }
     }
-}
 
-impl Source {
-    /// Returns the size of all files, in bytes.
+    /// Returns the size of the first file, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.files.iter().filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
+        self.files[0].metadata().map_or(0, |metadata| metadata.len())
     }
 }
 
-/// Returns the file with this name, or its compressed form.
-fn stored(directory: &Path, name: &str) -> Option<PathBuf> {
-    let names = ["", ".gz", ".zst", ".xz", ".bz2"].map(|ending| directory.join(format!("{name}{ending}")));
-    names.into_iter().find(|file| file.is_file())
+/// The decompressed content of a file or of standard input. A file of a tool that was interrupted ends early, and the part
+/// before the end is still useful. So an error after the first bytes counts as the end.
+pub(super) struct Input {
+    /// The first bytes, which show the format.
+    pub(super) start: Vec<u8>,
+    content: Box<dyn Read>,
+    /// The error that ended the content early.
+    pub(super) error: Option<io::Error>,
 }
 
-/// Returns the operations of each client in a report of etcd's robustness tests.
-fn of_etcd(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let operations = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("client-"));
-    let mut files: Vec<PathBuf> = operations.map(|entry| entry.path().join("operations.json")).collect();
-    files.retain(|file| file.is_file());
-    files.sort();
-    files
-}
-
-/// Reads a file or standard input, and decompresses it. If a compressed file is incomplete, returns the part that can be
-/// read, with a warning.
-pub(crate) fn read(path: &Path) -> Result<(Vec<u8>, Option<Warning>)> {
-    let fail = |error: io::Error| Error::usage(format!("cannot read {}: {error}", path.display()));
-    let mut bytes = Vec::new();
-    if path == Path::new(STDIN) {
-        io::stdin().lock().read_to_end(&mut bytes).map_err(fail)?;
-    } else {
-        File::open(path).and_then(|mut file| file.read_to_end(&mut bytes)).map_err(fail)?;
+impl Input {
+    pub(super) fn open(path: &Path) -> Result<Input> {
+        let fail = |error: io::Error| Error::usage(format!("cannot read {}: {error}", path.display()));
+        let file: Box<dyn Read> = if path == Path::new(STDIN) {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path).map_err(fail)?)
+        };
+        let input = Input::of(file).map_err(fail)?;
+        let content: Box<dyn Read> = match input.start[..] {
+            [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input.content)),
+            [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
+                ruzstd::decoding::StreamingDecoder::new(input.content)
+                    .map_err(io::Error::other)
+                    .map_err(fail)?,
+            ),
+            [0xfd, b'7', b'z', b'X', b'Z', ..] | [b'B', b'Z', b'h', ..] => {
+                let error = fail(io::Error::other(
+                    "of the compressed formats, only gzip and Zstandard are supported",
+                ));
+                return Err(error.help("decompress it into `harness check -`"));
+            }
+            _ => return Ok(input),
+        };
+        Input::of(content).map_err(fail)
     }
-    let Some((_, decompress)) = COMPRESSED.iter().find(|(magic, _)| bytes.starts_with(magic)) else {
-        return Ok((bytes, None));
-    };
-    let mut text = Vec::new();
-    // A file of a tool that was interrupted ends early, and the part before the end is still useful.
-    match decompress(&bytes, &mut text) {
-        Err(error) if text.is_empty() => Err(fail(error)),
-        Err(error) => {
-            let lines = text.iter().filter(|byte| **byte == b'\n').count();
-            let problem = format!("the compressed file is incomplete ({error})");
-            Ok((text, Some(Warning::end_missing(&path.display().to_string(), lines, &problem))))
+
+    fn of(mut content: Box<dyn Read>) -> io::Result<Input> {
+        let mut start = Vec::new();
+        match content.by_ref().take(512).read_to_end(&mut start) {
+            Err(error) if start.is_empty() => Err(error),
+            read => Ok(Input {
+                content: Box::new(Cursor::new(start.clone()).chain(content)),
+                start,
+                error: read.err(),
+            }),
         }
-        Ok(()) => Ok((text, None)),
     }
 }
 
-/// Decompresses the bytes to the end of the vector.
-type Decompress = fn(&[u8], &mut Vec<u8>) -> io::Result<()>;
-
-/// The first bytes of each supported compression format, and its decompressor.
-const COMPRESSED: &[(&[u8], Decompress)] = &[
-    (b"\x1f\x8b", |bytes, text| flate2::read::MultiGzDecoder::new(bytes).read_to_end(text).map(drop)),
-    (b"\x28\xb5\x2f\xfd", |bytes, text| {
-        let mut decoder = ruzstd::decoding::StreamingDecoder::new(bytes).map_err(io::Error::other)?;
-        decoder.read_to_end(text).map(drop)
-    }),
-    (b"\xfd7zXZ\0", |bytes, text| lzma_rust2::XzReader::new(bytes, true).read_to_end(text).map(drop)),
-    (b"BZh", |bytes, text| bzip2::read::MultiBzDecoder::new(bytes).read_to_end(text).map(drop)),
-];
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.content.read(buffer).or_else(|error| {
+            if error.kind() == io::ErrorKind::Interrupted {
+                return Err(error);
+            }
+            (self.error, self.content) = (Some(error), Box::new(io::empty()));
+            Ok(0)
+        })
+    }
+}

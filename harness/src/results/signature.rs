@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use checkers::finding::Anomaly;
-use checkers::history::OpKind;
+use checkers::finding::{Anomaly, AnomalyKind};
+use checkers::history::{Event, OpKind};
 use checkers::{Counterexample, Evidence, Finding, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,8 @@ pub(crate) struct Signature {
     /// The system without its version, and its planted bug.
     pub system: String,
     pub checker: String,
-    /// The kind of the first anomaly.
-    pub title: String,
+    /// The kind of the first anomaly, if there is one.
+    pub kind: Option<AnomalyKind>,
     /// The operations that prove it, in order, or the first line of the panic of a node.
     pub shape: String,
 }
@@ -30,44 +30,53 @@ impl Signature {
         Self {
             system: system.to_owned(),
             checker: finding.checker.clone(),
-            title: without_numbers(anomaly.map_or(&finding.summary, |anomaly| &anomaly.title)),
+            kind: anomaly.map(|anomaly| anomaly.kind),
             shape: anomaly.map(|anomaly| shape(anomaly, evidence)).unwrap_or_default(),
         }
     }
 
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
-        let digest = systems::program::sha256_of(self.to_string().as_bytes());
+        let kind = self.kind.map(|kind| format!("-{kind}")).unwrap_or_default();
+        let digest = systems::program::sha256_of(
+            format!("{} {}{kind} {}", self.system, self.checker, self.shape).as_bytes(),
+        );
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
-        let name = format!("{} {}", self.checker, self.title).chars().map(plain).take(60).collect::<String>();
+        let name = format!("{}{kind}", self.checker).chars().map(plain).take(60).collect::<String>();
         format!("{name}-{}", &digest[..6])
     }
 }
 
 impl fmt::Display for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} · {} · {}", self.system, self.checker, self.title)?;
+        write!(f, "{} · {}", self.system, self.checker)?;
+        self.kind.map_or(Ok(()), |kind| write!(f, " · {}", kind.title()))?;
         if self.shape.is_empty() { Ok(()) } else { write!(f, " ({})", self.shape) }
     }
 }
 
-/// Whether a finding is a violation of one of these kinds. A kind is `any`, `CHECKER`, or `CHECKER: START OF A TITLE`.
+/// Whether a finding is a violation of one of these kinds. A kind is `any`, `CHECKER`, or `CHECKER: KIND OF ANOMALY`.
 pub(crate) fn is_of_kind(finding: &Finding, kinds: &[String]) -> bool {
-    let has_title = |start: &str| {
-        finding
-            .anomalies
-            .iter()
-            .any(|anomaly| without_numbers(&anomaly.title).starts_with(&without_numbers(start)))
-    };
+    let has_kind = |name: &str| finding.anomalies.iter().any(|anomaly| name.parse() == Ok(anomaly.kind));
     let matches = |kind: &String| match kind.split_once(": ") {
-        Some((checker, title)) => checker == finding.checker && has_title(title),
+        Some((checker, name)) => checker == finding.checker && has_kind(name),
         None => kind == "any" || *kind == finding.checker,
     };
     finding.verdict == Verdict::Invalid && kinds.iter().any(matches)
 }
 
 fn shape(anomaly: &Anomaly, evidence: &Evidence) -> String {
-    let panic = anomaly.text.iter().find_map(|line| Some(line.split_once("panicked at ")?.1));
+    let history = &evidence.history;
+    let named =
+        history.incidents().iter().filter(|(index, _)| anomaly.events.contains(&history.locate(*index)));
+    let mut logged = named.flat_map(|(_, event)| match event {
+        Event::NodeError { text, panic: true, .. } => std::slice::from_ref(text),
+        Event::Death { log, .. } => log,
+        _ => &[],
+    });
+    let is_panic = anomaly.kind == AnomalyKind::NodePanicked;
+    let panic = logged
+        .find_map(|line| line.split_once("panicked at ").map(|parts| parts.1).or(is_panic.then_some(line)));
     if let Some(panic) = panic {
         return without_numbers(panic).chars().take(PANIC_MAX).collect();
     }

@@ -218,10 +218,10 @@ impl Driver {
     /// If a violation has ended the run, reads the affected key once more through every node, now without faults. These
     /// reads show whether the newer value still exists: a stale read is less serious than a lost write.
     async fn read_again(self: &Arc<Self>) {
-        let Some(violation) = self.recorder.violation() else { return };
+        let Some(key) = self.recorder.violation() else { return };
         self.recorder.phase(Phase::FinalReads);
         let reads = self.generator.lock().final_reads();
-        let Some(read) = reads.into_iter().find(|read| read.key() == Some(&violation.key)) else { return };
+        let Some(read) = reads.into_iter().find(|read| read.key() == Some(&key)) else { return };
         let mut readers = JoinSet::new();
         for mut process in self.processes(self.plan.operation_timeout_ms) {
             let read = read.clone();

@@ -64,7 +64,7 @@ pub async fn run(
     cluster.sync_disks()?;
     // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
     let is_restored = plan.schedule.needs(Needs::Backups);
-    let is_judged_live = Object::of_workload(&plan.workload) == Object::Register
+    let is_judged_live = crate::workload::find(&plan.workload)?.object == Object::Register
         && plan.expectations.consistency == Consistency::Linearizable;
     if is_judged_live && !is_restored && !options.keep_going {
         recorder.judge_live();
@@ -112,8 +112,8 @@ pub async fn run(
         ));
     }
     let driven = driven.map(|packets| run.write_traffic(packets).unwrap_or_else(warn));
-    if let Some(violation) = recorder.violation() {
-        progress.phase("stop", &format!("the run ends early: {violation}"));
+    if let Some(key) = recorder.violation() {
+        progress.phase("stop", &format!("the run ends early: the operations on {key} are not linearizable"));
     }
     if !switch_is_running {
         return Err(Error::harness(

@@ -15,7 +15,7 @@ use std::time::Duration;
 use checkers::history::{
     Completion, Event, FaultPhase, Header, NodeId, Op, Outcome, Phase, ProcessId, Time, write_line,
 };
-use checkers::linearizable::{StreamChecker, Violation};
+use checkers::linearizable::LiveCheck;
 use nemesis::actor::FaultRecord;
 use nemesis::faults::heal::FINAL_HEAL;
 use nemesis::mutant;
@@ -49,9 +49,9 @@ struct HistoryWriter {
     /// not recorded.
     file: io::Result<File>,
     /// Checks operations during the run, if requested by [`Recorder::judge_live`].
-    stream_checker: Option<StreamChecker>,
-    /// The first violation that `stream_checker` found.
-    violation: Option<Violation>,
+    live_check: Option<LiveCheck>,
+    /// The key of the first violation that `live_check` found.
+    violation: Option<String>,
 }
 
 impl Recorder {
@@ -64,7 +64,7 @@ impl Recorder {
         Ok(Self {
             origin_ns: header.origin_ns,
             path: path.to_owned(),
-            writer: Mutex::new(HistoryWriter { file: Ok(file), stream_checker: None, violation: None }),
+            writer: Mutex::new(HistoryWriter { file: Ok(file), live_check: None, violation: None }),
             next_process: AtomicU32::new(0),
             ok_operations: AtomicU64::new(0),
             overloaded: AtomicU64::new(0),
@@ -77,11 +77,11 @@ impl Recorder {
     /// Enables the check of operations during the run. The recorder stops the run as soon as the recorded events prove
     /// a violation.
     pub(crate) fn judge_live(&self) {
-        self.writer.lock().stream_checker = Some(StreamChecker::new());
+        self.writer.lock().live_check = Some(LiveCheck::default());
     }
 
-    /// The violation that ended the run early, if any.
-    pub(crate) fn violation(&self) -> Option<Violation> {
+    /// The key of the violation that ended the run early, if any.
+    pub(crate) fn violation(&self) -> Option<String> {
         self.writer.lock().violation.clone()
     }
 
@@ -169,12 +169,11 @@ impl Recorder {
             writer.file = Err(error);
             self.stop.request();
         }
-        if let Some(violation) =
-            writer.stream_checker.as_mut().and_then(|stream_checker| stream_checker.on_event(&event))
+        if let Some(violation) = writer.live_check.as_mut().and_then(|live_check| live_check.on_event(&event))
         {
             // The first violation stops the run. Events that are recorded while the run stops are judged after the run,
             // with the whole history.
-            writer.stream_checker = None;
+            writer.live_check = None;
             writer.violation = Some(violation);
             self.stop.request();
         }

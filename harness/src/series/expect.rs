@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use systems::names;
 
 use super::suite::{Suite, SuiteEntry};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::is_of_kind;
 use crate::spec::refuse_unused;
+use checkers::finding::AnomalyKind;
 
 /// The entries of the suite `finds`.
 pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
@@ -56,7 +57,10 @@ impl Expect {
 
     pub(super) fn check(&self) -> Result<()> {
         let kinds = self.violations.iter().chain(&self.allowed).filter(|kind| *kind != "any");
-        for name in kinds.filter_map(|kind| kind.split(": ").next()) {
+        for kind in kinds {
+            let (name, anomaly) =
+                kind.split_once(": ").map_or((&**kind, None), |(name, anomaly)| (name, Some(anomaly)));
+            anomaly.map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
             names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name())?;
         }
         let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();

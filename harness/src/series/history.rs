@@ -159,7 +159,7 @@ mod tests {
         let signature = Signature {
             system: "mykv".to_owned(),
             checker: "linearizable".to_owned(),
-            title: "stale read".to_owned(),
+            kind: "stale-read".parse().ok(),
             shape: "write → read".to_owned(),
         };
         if failures > 0 {

@@ -206,29 +206,8 @@ pub fn list(text: &str) -> std::result::Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Parses `linearizable`, `sequential`, `stale-ms=N`, `exclusive` or `at-least-once`.
-///
-/// # Errors
-///
-/// Fails if the text is not a consistency level. The error lists the possible values.
-pub fn parse_consistency(text: &str) -> std::result::Result<Consistency, String> {
-    match text.split_once('=') {
-        None if text == "linearizable" => Ok(Consistency::Linearizable),
-        None if text == "sequential" => Ok(Consistency::Sequential),
-        None if text == "exclusive" => Ok(Consistency::Exclusive),
-        None if text == "at-least-once" => Ok(Consistency::AtLeastOnce),
-        Some(("stale-ms", bound)) => bound
-            .parse()
-            .map(Consistency::StaleWithinMs)
-            .map_err(|_| format!("`{bound}` is not a whole number of milliseconds")),
-        None | Some(_) => {
-            Err("choose linearizable, sequential, stale-ms=N, exclusive or at-least-once".to_owned())
-        }
-    }
-}
-
 fn consistency(text: &str) -> std::result::Result<String, String> {
-    parse_consistency(text).map(|_| text.to_owned())
+    text.parse::<Consistency>().map(|_| text.to_owned())
 }
 
 /// The default system.

@@ -1,6 +1,6 @@
 //! Counters, which clients increment and read.
 
-use checkers::history::{Completion, Op, OpKind, Value};
+use checkers::history::{Completion, Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Guard;
@@ -17,6 +17,7 @@ const UNCERTAIN_MAX: Value = 6;
 /// another increment, because the sum would differ.
 pub(super) const COUNTER: Workload = Workload {
     name: "counter",
+    object: Object::Counter,
     about: "independent counters: increment by a unique amount (guarded by the revision), read",
     operation_kinds: &[OpKind::Add, OpKind::Read],
     generator: || Box::new(Counters { keys: Keys::usual("c"), is_guarded: true }),
@@ -30,6 +31,7 @@ pub(super) const COUNTER: Workload = Workload {
 /// checker and can hide one repetition. So a counter with several uncertain increments is replaced early.
 pub(super) const UNGUARDED_COUNTER: Workload = Workload {
     name: "unguarded-counter",
+    object: Object::Counter,
     about: "independent counters: increment by 1 without a guard, read; shows requests that are applied twice",
     operation_kinds: &[OpKind::Add, OpKind::Read],
     guard: Guard::Unguarded,

@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use checkers::history::{Completion, Op, OpKind};
+use checkers::history::{Completion, Object, Op, OpKind};
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::Keys;
@@ -31,6 +31,7 @@ const SILENCE: Duration = Duration::from_secs(4);
 
 pub(super) const ELECTION: Workload = Workload {
     name: "election",
+    object: Object::Election,
     about: "leader election among clients, with sessions that expire: campaign, resign",
     operation_kinds: &[OpKind::Campaign, OpKind::Resign],
     // Most clients wait in the queue of an election most of the time, so the default rate of operations is low.

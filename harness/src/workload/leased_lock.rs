@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use checkers::history::{Completion, Op, OpKind};
+use checkers::history::{Completion, Object, Op, OpKind};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Lease;
@@ -31,6 +31,7 @@ const HOLDS_MS: std::ops::Range<u64> = 100..4000;
 
 pub(super) const LEASED_LOCK: Workload = Workload {
     name: "leased-lock",
+    object: Object::Lock,
     about: "independent locks with a lease that the owner renews: acquire, release",
     operation_kinds: &[OpKind::Acquire, OpKind::Release],
     // The owner of a lock sends no requests, and the other clients wait for the lock, so the default rate of

@@ -11,7 +11,7 @@
 
 use std::collections::HashMap;
 
-use checkers::history::{Completion, Op, OpKind};
+use checkers::history::{Completion, Object, Op, OpKind};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -29,6 +29,7 @@ const RELEASES_MAX: u32 = 50;
 
 pub(super) const LOCK: Workload = Workload {
     name: "lock",
+    object: Object::Lock,
     about: "independent locks without leases, each with the token of its owner: acquire, release",
     operation_kinds: &[OpKind::Acquire, OpKind::Release],
     generator: || {

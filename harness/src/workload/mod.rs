@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use checkers::Consistency;
-use checkers::history::{Completion, MicroOp, NodeId, Op, OpKind, Reply};
+use checkers::history::{Completion, MicroOp, NodeId, Object, Op, OpKind, Reply};
 use rand_pcg::Pcg64Mcg;
 use systems::{Guard, Lease, System, names};
 
@@ -48,12 +48,14 @@ pub fn find(name: &str) -> Result<&'static Workload> {
     Ok(names::find("workload", name, WORKLOADS.iter().copied(), |workload| workload.name)?)
 }
 
-/// A workload. The history contains the name of the workload. The checkers use this name to select the model.
+/// A workload: the operations that clients send.
 pub struct Workload {
     /// The name of the workload on the command line.
     pub name: &'static str,
     /// Description of the workload in one line.
     pub about: &'static str,
+    /// The kind of object that the keys represent.
+    pub object: Object,
     /// The kinds of operations that clients send. If no operation of one of these kinds succeeds in a run, the verdict
     /// is unknown.
     pub operation_kinds: &'static [OpKind],
@@ -185,7 +187,7 @@ pub fn has_written(op: &Op, completion: &Completion) -> bool {
         | Op::Release { .. }
         | Op::Campaign { .. }
         | Op::Resign { .. } => true,
-        Op::Other { .. } => false,
+        Op::Drain { .. } | Op::Other(_) => false,
     }
 }
 

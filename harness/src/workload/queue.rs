@@ -4,7 +4,7 @@
 //! clients are of type [`Part::Mixed`] and mostly enqueue, so queues stay short. A node with old data may report that a
 //! queue is empty although it contains an element. The checkers detect this violation.
 
-use checkers::history::{Completion, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -13,6 +13,7 @@ use super::{ClientSlot, DEFAULTS, Generator, Part, Workload};
 
 pub(super) const QUEUE: Workload = Workload {
     name: "queue",
+    object: Object::Queue,
     about: "independent queues: enqueue a unique element, dequeue (both guarded by the revision)",
     operation_kinds: &[OpKind::Enqueue, OpKind::Dequeue],
     generator: || Box::new(Queues { keys: Keys::usual("q"), next_element: 0, waiting: Vec::new() }),

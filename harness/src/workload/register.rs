@@ -4,7 +4,7 @@
 //! the last value that any client has read or written, so that many compare-and-set operations succeed.
 
 use checkers::Consistency;
-use checkers::history::{Completion, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::Guard;
@@ -14,6 +14,7 @@ use super::{ClientSlot, Generator, Part, Workload};
 
 pub(super) const REGISTER: Workload = Workload {
     name: "register",
+    object: Object::Register,
     about: "independent registers: read, write a unique value, compare-and-set",
     operation_kinds: &[OpKind::Read, OpKind::Write, OpKind::Cas],
     generator: || Box::new(CasRegisters { keys: Keys::usual("r"), next_value: 0 }),

@@ -52,7 +52,7 @@ fn reply(op: &Op) -> Reply {
         Op::Resign { .. } => Reply::Resigned,
         Op::Txn { ops } => Reply::Txn { ops: ops.clone() },
         Op::Watch { from } => Reply::Compacted { revision: from + 1 },
-        Op::Other { .. } => Reply::Other { value: String::new() },
+        Op::Drain { .. } | Op::Other(_) => unreachable!("no workload sends {op}"),
     }
 }
 
@@ -73,7 +73,7 @@ fn written(op: &Op) -> Vec<(String, Value)> {
             .iter()
             .filter_map(|op| match op {
                 MicroOp::Append { key, value } => Some((key.clone(), *value)),
-                MicroOp::Read { .. } => None,
+                _ => None,
             })
             .collect(),
         Op::Read { .. }
@@ -84,7 +84,8 @@ fn written(op: &Op) -> Vec<(String, Value)> {
         | Op::Campaign { .. }
         | Op::Resign { .. }
         | Op::Watch { .. }
-        | Op::Other { .. } => Vec::new(),
+        | Op::Drain { .. }
+        | Op::Other(_) => Vec::new(),
     }
 }
 
@@ -103,7 +104,7 @@ proptest! {
         for workload in WORKLOADS {
             let name = workload.name;
             let generated = generate(workload, seed, fail_every, info_every);
-            let object = Object::of_workload(name);
+            let object = workload.object;
 
             let kinds: BTreeSet<OpKind> = generated.iter().map(|(_, op)| op.kind()).collect();
             let expected: BTreeSet<OpKind> = workload.operation_kinds.iter().copied().collect();
@@ -142,7 +143,7 @@ proptest! {
             for (_, op) in generate(workload, seed, 7, 1999) {
                 // Skip locks and elections, because the limit of operations per key does not count releases and
                 // repeated attempts of the owner.
-                let counts = !is_held(Object::of_workload(workload.name));
+                let counts = !is_held(workload.object);
                 keys(&op).into_iter().filter(|_| counts).for_each(|key| *operations.entry(key).or_default() += 1);
             }
             prop_assert!(operations.values().all(|&operations| operations <= 120), "{}", workload.name);
@@ -159,7 +160,7 @@ fn the_final_reads_include_every_used_key() {
         let used: BTreeSet<String> = ops.flat_map(|op| keys(&op)).collect();
         let read: BTreeSet<String> = generator.final_reads().iter().flat_map(keys).collect();
         // There is no read operation for locks and elections.
-        let expected = if is_held(Object::of_workload(workload.name)) { BTreeSet::new() } else { used };
+        let expected = if is_held(workload.object) { BTreeSet::new() } else { used };
         assert_eq!(read, expected, "{}", workload.name);
     }
 }
@@ -286,7 +287,7 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
                     applied.extend(std::iter::repeat_n(value, copies));
                     Completion::Ok(reply(&op))
                 }
-                None if Object::of_workload(workload.name) == Object::Counter => {
+                None if workload.object == Object::Counter => {
                     Completion::Ok(Reply::Read { value: Some(applied.iter().sum()) })
                 }
                 None => Completion::Ok(Reply::ReadList { values: applied.clone() }),

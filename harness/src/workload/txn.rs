@@ -4,7 +4,7 @@
 //! does. A transaction that appends fails if another client changes one of its lists at the same time. A failed
 //! transaction has no effect, so no read may return its elements.
 
-use checkers::history::{MicroOp, Op, OpKind, Value};
+use checkers::history::{MicroOp, Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -19,6 +19,7 @@ const FINAL_READS: usize = 8;
 
 pub(super) const TXN: Workload = Workload {
     name: "txn",
+    object: Object::List,
     about: "transactions that append to and read several lists (guarded by the revision of each list)",
     operation_kinds: &[OpKind::Txn],
     generator: || Box::new(ListTransactions { keys: Keys::usual("t"), next_element: 0 }),

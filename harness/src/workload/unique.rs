@@ -1,7 +1,7 @@
 //! Workloads whose clients either read a key or update it with a value that is unique in the run. So a read identifies the
 //! updates that it shows.
 
-use checkers::history::{Op, OpKind, Value};
+use checkers::history::{Object, Op, OpKind, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use systems::{Guard, Lease};
@@ -14,6 +14,7 @@ use super::{ClientSlot, DEFAULTS, Generator, Load, Part, Workload};
 /// A read returns the order of all earlier appends, so each read checks many operations.
 pub(super) const APPEND: Workload = Workload {
     name: "append",
+    object: Object::List,
     about: "independent lists: append a unique element (guarded by the revision), read the whole list",
     operation_kinds: &[OpKind::Append, OpKind::Read],
     generator: || updates(Keys::usual("a"), 3, |key, value| Op::Append { key, value }),
@@ -57,6 +58,7 @@ pub(super) const FENCED_APPEND: Workload = Workload {
 /// is a range request. Elements are never removed, so every read after the loss of an element shows the loss.
 pub(super) const SET: Workload = Workload {
     name: "set",
+    object: Object::Set,
     about: "independent sets: add a unique element as a separate key, read all elements as one range",
     operation_kinds: &[OpKind::Add, OpKind::Read],
     generator: || updates(Keys::usual("s"), 3, |key, value| Op::Add { key, value }),

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use checkers::Consistency;
-use checkers::history::{Completion, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, Object, Op, OpKind, Reply, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
@@ -19,6 +19,7 @@ const DEQUEUE_EVERY: u32 = 20;
 
 pub(super) const WORK_QUEUE: Workload = Workload {
     name: "work-queue",
+    object: Object::Queue,
     about: "one queue of a message broker: every acknowledged element is dequeued at least once, in any order",
     operation_kinds: &[OpKind::Enqueue, OpKind::Dequeue],
     consistency: Consistency::AtLeastOnce,

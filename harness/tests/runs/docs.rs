@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use checkers::judge::MODELS;
 use checkers::transactions::Level;
 use checkers::{CHECKERS, SITUATIONS};
 use harness::spec::scenario::{self, SCENARIOS, Scenario};
 use harness::workload::WORKLOADS;
+use history_import::MODELS;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
 use systems::Settings;

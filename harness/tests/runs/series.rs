@@ -346,7 +346,11 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
     let entries = [
         ("calm", KILLS, "expect = 'valid'"),
         ("alarm", LEASES, ""),
-        ("found", LEASES, "expect.violations = ['linearizable: stale']"),
+        (
+            "found",
+            LEASES,
+            "expect.violations = ['linearizable: stale-read', 'linearizable: stale-read-or-lost-write']",
+        ),
         ("other-fault", LEASES, "expect = { violations = ['linearizable'], faults = ['kill'] }"),
         ("missed", KILLS, "expect = 'invalid'"),
         ("too-available", KILLS, "expect.at-least = { write_gap_ms = 60000 }"),

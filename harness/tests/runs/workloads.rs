@@ -34,18 +34,18 @@ fn assert_valid(workload: &str, checkers: &[&str]) {
 
 #[test]
 fn the_append_workload_is_valid() {
-    assert_valid("append", &["linearizable", "append"]);
+    assert_valid("append", &["linearizable", "transactions"]);
 }
 
 #[test]
 fn the_unguarded_workloads_are_valid() {
-    assert_valid("unguarded-append", &["linearizable", "append"]);
+    assert_valid("unguarded-append", &["linearizable", "transactions"]);
     assert_valid("unguarded-counter", &["linearizable"]);
 }
 
 #[test]
 fn the_txn_workload_is_valid() {
-    assert_valid("txn", &["append"]);
+    assert_valid("txn", &["transactions"]);
 }
 
 #[test]

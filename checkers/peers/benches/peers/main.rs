@@ -10,7 +10,6 @@
 
 mod heap;
 mod rows;
-mod streams;
 
 use std::process::{Command, ExitCode};
 
@@ -49,7 +48,7 @@ fn main() -> ExitCode {
             }
         }
     }
-    let table = format!("{}\n{}", table(&options), streams::table(&options.only));
+    let table = table(&options);
     println!("{table}");
     if options.write {
         rows::write_readme(&table);

@@ -172,7 +172,7 @@ fn etcd() -> Vec<(Vec<Call<Register>>, bool)> {
     let history = |line: &str| {
         let file = line.split(',').next().expect("a line has a first cell");
         let text = fs::read_to_string(etcd_folder().join(file)).expect("the history can be read");
-        let (history, _) = History::parse_any(&text, file).expect("the history is well-formed");
+        let history = history_import::Recording::parse(&text, file).expect("the history is well-formed").to_history();
         (calls(&history), line.ends_with(",linearizable"))
     };
     table.lines().skip(1).map(history).collect()

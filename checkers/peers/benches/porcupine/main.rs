@@ -53,7 +53,7 @@ fn main() -> ExitCode {
             continue;
         }
         let text = fs::read_to_string(&file).expect("the history can be read");
-        let (history, _) = History::parse_any(&text, &name).expect("the history can be read");
+        let history = history_import::Recording::parse(&text, &name).expect("the history can be read").to_history();
         let operations = history.operations().len();
         // One of the files is empty, because the cluster had failed to start.
         if operations == 0 {

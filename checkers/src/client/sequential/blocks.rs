@@ -19,7 +19,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::super::graph::{Graph, Step};
-use crate::history::{Operation, ProcessId, show};
+use crate::finding::AnomalyKind;
+use crate::history::{Operation, ProcessId, Values};
 use crate::model::{Held, Model, Register, RegisterView};
 
 /// The judgement of one register.
@@ -228,11 +229,11 @@ fn value_of(view: RegisterView) -> Option<Held> {
 }
 
 impl Argument {
-    pub(super) fn title(&self) -> &'static str {
+    pub(super) fn kind(&self) -> AnomalyKind {
         match self {
-            Argument::FromNowhere { .. } => "value from nowhere",
-            Argument::TwoSuccessors { .. } => "lost update",
-            Argument::BackInBlock { .. } | Argument::Cycle { .. } => "not sequential",
+            Argument::FromNowhere { .. } => AnomalyKind::ValueFromNowhere,
+            Argument::TwoSuccessors { .. } => AnomalyKind::LostUpdate,
+            Argument::BackInBlock { .. } | Argument::Cycle { .. } => AnomalyKind::NotSequential,
         }
     }
 
@@ -252,7 +253,8 @@ impl Argument {
                 format!("{} came before {} in one process", phrase(*earlier), phrase(*later))
             }
             Argument::Cycle { steps, values } => {
-                let names: Vec<String> = steps.iter().take(6).map(|step| show(values[step.from])).collect();
+                let names: Vec<String> =
+                    steps.iter().take(6).map(|step| Values::default().show(values[step.from])).collect();
                 format!("the values {} must each come before the next, in a cycle,", names.join(", "))
             }
         }
@@ -282,17 +284,22 @@ impl Argument {
                 )]
             }
             Argument::BackInBlock { earlier_value, later_value, .. } if earlier_value == later_value => {
-                vec![format!("but {} must be written before it is read", show(*later_value))]
+                vec![format!(
+                    "but {} must be written before it is read",
+                    Values::default().show(*later_value)
+                )]
             }
             Argument::BackInBlock { earlier_value, later_value, .. } => {
-                let (earlier, later) = (show(*earlier_value), show(*later_value));
+                let (earlier, later) =
+                    (Values::default().show(*earlier_value), Values::default().show(*later_value));
                 vec![format!(
                     "but {earlier} replaced {later} by compare-and-set, and no operation wrote {later} again"
                 )]
             }
             Argument::Cycle { steps, values } => {
                 let reason = |step: &Step<Order>| {
-                    let (from, to) = (show(values[step.from]), show(values[step.to]));
+                    let (from, to) =
+                        (Values::default().show(values[step.from]), Values::default().show(values[step.to]));
                     match step.reason {
                         Order::Process { earlier, later } => {
                             format!("{from} before {to}: {} came before {}", phrase(earlier), phrase(later))

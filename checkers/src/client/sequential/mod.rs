@@ -9,13 +9,12 @@
 mod blocks;
 mod search;
 
-use super::words::{phrase, row};
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::{by_key, for_each_key};
-use crate::history::{History, Operation};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::history::keys::for_each_key;
+use crate::history::{History, Object, Operation, by_key};
 use crate::linearizable::{self, Call};
-use crate::model::{Counter, Election, List, Lock, Object, ObjectModel, Queue, Register, Set};
+use crate::model::{Counter, Election, List, Lock, ObjectModel, Queue, Register, Set};
 use crate::text::count;
 
 use blocks::Blocks;
@@ -41,7 +40,7 @@ impl Checker for Sequential {
 
     fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
         let history = &evidence.history;
-        let object = Object::of(history);
+        let object = history.object();
         if let Some(reason) = object.unsupported_reason(history) {
             return Finding::new(self, Verdict::Unknown, reason);
         }
@@ -180,23 +179,23 @@ fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
     let mut rows: Vec<&&Operation> = core.iter().collect();
     rows.sort_by_key(|operation| (operation.process, operation.invoke_event));
     for operation in rows.iter().take(LISTED_MAX) {
-        text.push(format!("{} on {}", row(history, operation), operation.op.key().unwrap_or_default()));
+        text.push(format!("{} on {}", history.row(operation), operation.op.key().unwrap_or_default()));
     }
     if core.len() > LISTED_MAX {
         text.push(format!("  … and {} more", core.len() - LISTED_MAX));
     }
     let events = core.iter().map(|operation| history.locate(operation.invoke_event)).collect();
-    Anomaly { title: "not sequential".to_owned(), text, events }
+    Anomaly::new(AnomalyKind::NotSequential, text, events)
 }
 
 impl blocks::Argument {
     fn to_anomaly(&self, history: &History, key: &str, operations: &[&Operation]) -> Anomaly {
-        let mut text = vec![format!("{} on {key}", self.headline(|id| phrase(operations[id])))];
+        let mut text = vec![format!("{} on {key}", self.headline(|id| history.phrase(operations[id])))];
         let mut shown = self.operations();
         shown.sort_by_key(|&id| (operations[id].process, operations[id].invoke_event));
         shown.dedup();
-        text.extend(shown.iter().take(LISTED_MAX / 2).map(|&id| row(history, operations[id])));
-        let reasons = self.reasons(|id| phrase(operations[id]));
+        text.extend(shown.iter().take(LISTED_MAX / 2).map(|&id| history.row(operations[id])));
+        let reasons = self.reasons(|id| history.phrase(operations[id]));
         if reasons.len() > LISTED_MAX / 2 {
             text.extend_from_slice(&reasons[..LISTED_MAX / 2 - 1]);
             text.push(format!("… and {} more steps", reasons.len() - LISTED_MAX / 2));
@@ -210,6 +209,6 @@ impl blocks::Argument {
             events.extend(operations[id].complete_event.map(|event| history.locate(event)));
         }
         events.sort_unstable();
-        Anomaly { title: self.title().to_owned(), text, events }
+        Anomaly::new(self.kind(), text, events)
     }
 }

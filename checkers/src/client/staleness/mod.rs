@@ -19,13 +19,11 @@ mod by_node;
 
 use std::collections::BTreeMap;
 
-use super::words::{phrase, row};
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::keys::by_key;
-use crate::history::{History, Operation, Time, show};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::history::{History, Object, Operation, Time, by_key};
 use crate::linearizable::{Call, Judgement, judge};
-use crate::model::{Held, Model, Object, Register, RegisterView};
+use crate::model::{Held, Model, Register, RegisterView};
 use crate::text::{count, seconds};
 
 use by_node::ByNode;
@@ -60,10 +58,11 @@ impl Checker for Staleness {
             Consistency::Linearizable
             | Consistency::Exclusive
             | Consistency::Sequential
-            | Consistency::AtLeastOnce => None,
+            | Consistency::AtLeastOnce
+            | Consistency::Isolation(_) => None,
         };
         let unsupported = Object::Register.first_unsupported(history);
-        if Object::of(history) != Object::Register || unsupported.is_some() {
+        if history.object() != Object::Register || unsupported.is_some() {
             let summary = "the age of a read is only known for registers";
             return Finding::new(self, Verdict::Unknown, summary);
         }
@@ -174,9 +173,9 @@ fn judge_updates(history: &History, key: &str, operations: &[&Operation], budget
         Judgement::NotLinearizable(core) => {
             let mut text =
                 vec![format!("no valid order exists for these {} on {key}", count(core.len(), "update"))];
-            text.extend(core.iter().take(LISTED_MAX).map(|call| row(history, operations[call.id])));
+            text.extend(core.iter().take(LISTED_MAX).map(|call| history.row(operations[call.id])));
             let events = core.iter().map(|call| history.locate(operations[call.id].invoke_event)).collect();
-            Updates::NotLinearizable(Anomaly { title: "updates not linearizable".to_owned(), text, events })
+            Updates::NotLinearizable(Anomaly::new(AnomalyKind::UpdatesNotLinearizable, text, events))
         }
     }
 }
@@ -288,23 +287,23 @@ fn view(operation: &Operation) -> RegisterView {
 fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter: &Operation) -> Anomaly {
     let RegisterView::Read(held) = view(read) else { unreachable!("only reads have an age") };
     let text = vec![
-        format!("{} on {key} is {} old", phrase(read), seconds(age)),
-        row(history, overwriter),
-        row(history, read),
+        format!("{} on {key} is {} old", history.phrase(read), seconds(age)),
+        history.row(overwriter),
+        history.row(read),
         format!(
             "{} was overwritten by {} at {} at the latest, and the read began at {}",
-            show(held),
-            phrase(overwriter),
+            history.values().show(held),
+            history.phrase(overwriter),
             seconds(read.invoked_at - age),
             seconds(read.invoked_at)
         ),
     ];
-    Anomaly { title: "read too old".to_owned(), text, events: events(history, &[overwriter, read]) }
+    Anomaly::new(AnomalyKind::ReadTooOld, text, events(history, &[overwriter, read]))
 }
 
 fn impossible(history: &History, key: &str, read: &Operation, why: &str) -> Anomaly {
-    let text = vec![format!("{} on {key}: {why}", phrase(read)), row(history, read)];
-    Anomaly { title: "impossible read".to_owned(), text, events: events(history, &[read]) }
+    let text = vec![format!("{} on {key}: {why}", history.phrase(read)), history.row(read)];
+    Anomaly::new(AnomalyKind::ImpossibleRead, text, events(history, &[read]))
 }
 
 fn events(history: &History, operations: &[&Operation]) -> Vec<crate::history::EventRef> {

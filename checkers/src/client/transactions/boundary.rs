@@ -2,12 +2,14 @@
 
 use std::fmt;
 
-use super::level::Level;
 use super::observed::Observed;
 use super::rules::Rules;
 use super::search::{Searched, search};
 use super::transaction::Transactions;
+use super::work;
+use crate::evidence::level::Level;
 use crate::finding::Budget;
+use crate::text::count;
 
 /// The strongest levels that a history satisfies, and the weakest levels that it refutes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,19 +18,30 @@ pub struct Boundary {
     pub satisfied: Vec<Level>,
     /// The weakest levels that the history refutes.
     pub refuted: Vec<Level>,
+    /// The number of levels for which the search used up its share of the budget.
+    pub undecided: usize,
 }
 
 impl Boundary {
-    pub(super) fn of(transactions: &Transactions, budget: Budget) -> Boundary {
-        let (mut satisfied, mut refuted): (Vec<Level>, Vec<Level>) = Default::default();
-        let mut open: Vec<Level> = Level::all().filter(|level| !level.is_guarantee()).collect();
+    /// Determines the boundary for transactions that violate the level `violated`. The verdict is already known, so this
+    /// search gets only a small share of the work.
+    pub(super) fn of(transactions: &Transactions, violated: Level, budget: Budget) -> Boundary {
+        let (mut satisfied, mut refuted, mut undecided) = (Vec::new(), vec![violated], Vec::new());
+        let mut open: Vec<Level> =
+            Level::all().filter(|level| !level.is_guarantee() && !level.implies(violated)).collect();
+        let mut left = (budget.configurations / 2 + work(budget, transactions) / 16)
+            .min(budget.configurations.saturating_mul(4));
         // Each answer also decides all weaker or all stronger levels. So ask first about a level in the middle.
         while let Some(&level) = open.iter().max_by_key(|level| {
             let weaker = open.iter().filter(|other| level.implies(**other)).count();
             let stronger = open.iter().filter(|other| other.implies(**level)).count();
             weaker.min(stronger)
         }) {
-            match is_satisfied(transactions, level, budget) {
+            let mut share = left / 3;
+            left -= share;
+            let answer = is_satisfied(transactions, level, budget, &mut share);
+            left += share;
+            match answer {
                 Some(true) => {
                     open.retain(|other| !level.implies(*other));
                     satisfied.push(level);
@@ -37,29 +50,36 @@ impl Boundary {
                     open.retain(|other| !other.implies(level));
                     refuted.push(level);
                 }
-                None => open.retain(|other| *other != level),
+                None => {
+                    open.retain(|other| *other != level);
+                    undecided.push(level);
+                }
             }
         }
+        undecided.retain(|&level| !satisfied.iter().any(|other| other.implies(level)));
+        undecided.retain(|level| !refuted.iter().any(|&other| level.implies(other)));
         let strongest =
             |level: &Level| !satisfied.iter().any(|other| other != level && other.implies(*level));
         let weakest = |level: &Level| !refuted.iter().any(|other| other != level && level.implies(*other));
         Boundary {
             satisfied: satisfied.iter().copied().filter(strongest).collect(),
             refuted: refuted.iter().copied().filter(weakest).collect(),
+            undecided: undecided.len(),
         }
     }
 }
 
 /// Returns whether the transactions satisfy a level; `None` if this is not known.
-fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget) -> Option<bool> {
-    if budget.is_stopped() {
+fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work: &mut u64) -> Option<bool> {
+    // One graph has about ten nodes and edges for each transaction.
+    if budget.is_stopped() || *work < 10 * transactions.list.len() as u64 {
         return None;
     }
     let observed = Observed::of(transactions, level.isolation);
     if !observed.anomalies.is_empty() {
         return Some(false);
     }
-    match search(transactions, &observed, Rules::of(level), budget) {
+    match search(transactions, &observed, Rules::of(level), budget, work) {
         Searched::Allowed => observed.repeated.is_empty().then_some(true),
         Searched::Forbidden(_) => Some(false),
         Searched::OutOfBudget => None,
@@ -72,18 +92,15 @@ impl fmt::Display for Boundary {
             let names: Vec<String> = levels.iter().map(|level| level.name().replace('-', " ")).collect();
             names.join(" and ")
         };
-        match (self.satisfied.as_slice(), self.refuted.as_slice()) {
-            (satisfied, []) => write!(f, "satisfies {} and everything weaker", list(satisfied)),
-            ([], refuted) => write!(f, "refutes {} and everything stronger", list(refuted)),
-            (satisfied, refuted) => {
-                let holds = if satisfied.len() == 1 { "holds" } else { "hold" };
-                write!(
-                    f,
-                    "refutes {} and everything stronger; {} still {holds}",
-                    list(refuted),
-                    list(satisfied)
-                )
-            }
+        write!(f, "refutes {} and everything stronger", list(&self.refuted))?;
+        match self.satisfied.as_slice() {
+            [] => {}
+            [_] => write!(f, "; {} still holds", list(&self.satisfied))?,
+            satisfied => write!(f, "; {} still hold", list(satisfied))?,
         }
+        if self.undecided > 0 {
+            write!(f, "; {} undecided, check one with --consistency", count(self.undecided, "level"))?;
+        }
+        Ok(())
     }
 }

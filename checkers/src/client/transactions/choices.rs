@@ -146,7 +146,7 @@ impl<'a> Choices<'a> {
         let is_first = pair.0 == earlier;
         let writer = |version: VersionId| &self.transactions.list[self.observed.versions[version].writer];
         let precedes = |a: VersionId, b: VersionId| {
-            writer(a).returned().is_some_and(|returned| returned.time < writer(b).invoked.time)
+            writer(a).returned().is_some_and(|returned| returned < writer(b).invoked)
         };
         let solver = &mut self.solver;
         let variable = *self.orders.entry(pair).or_insert_with(|| {
@@ -162,5 +162,5 @@ impl<'a> Choices<'a> {
 
 /// Returns the time at which a transaction ended, or at which it began if its outcome is unknown.
 fn ends(transaction: &Transaction) -> Time {
-    transaction.returned().unwrap_or(transaction.invoked).time
+    transaction.returned().unwrap_or(transaction.invoked)
 }

@@ -364,8 +364,8 @@ impl Builder<'_> {
         for (index, transaction) in self.transactions.list.iter().enumerate() {
             let is_affected = self.rules.real_time == RealTime::All || transaction.writes();
             if self.candidate.included[index] && is_affected {
-                events.push((transaction.invoked.time, false, index));
-                events.extend(transaction.returned().map(|returned| (returned.time, true, index)));
+                events.push((transaction.invoked, false, index));
+                events.extend(transaction.returned().map(|returned| (returned, true, index)));
             }
         }
         events.sort_unstable();

@@ -5,14 +5,15 @@ use super::dependencies::Dependency;
 use super::names;
 use super::observed::{Observed, ReadAnomaly, ReadAnomalyKind, ReadId, Seen, Version, VersionId};
 use super::search::Case;
-use super::transaction::{Outcome, Step as Operation, TransactionId, Transactions, Value};
+use super::transaction::{NIL, Step as Access, TransactionId, Transactions, Value};
 use crate::client::graph::Step;
-use crate::finding::Anomaly;
-use crate::history::{EventRef, Time};
+use crate::finding::{Anomaly, AnomalyKind};
+use crate::history::{EventRef, History, Op, Operation, Reply, Time};
 use crate::text::{count, seconds};
 
 /// The data from which the texts of anomalies are built.
 pub(super) struct Explainer<'a> {
+    pub(super) history: &'a History,
     pub(super) transactions: &'a Transactions,
     pub(super) observed: &'a Observed,
 }
@@ -41,13 +42,15 @@ impl Explainer<'_> {
             [only] if !is_list => self.value(*only),
             list => self.list(list),
         };
-        let (title, headline) = match anomaly.kind {
-            ReadAnomalyKind::FromNowhere => {
-                ("value from nowhere", format!("T1 read {value} in {key}, which no transaction {wrote}"))
-            }
-            ReadAnomalyKind::Duplicate => {
-                ("duplicate element", format!("T1 read {seen}; {value} was appended once but occurs twice"))
-            }
+        let (kind, headline) = match anomaly.kind {
+            ReadAnomalyKind::FromNowhere => (
+                AnomalyKind::ValueFromNowhere,
+                format!("T1 read {value} in {key}, which no transaction {wrote}"),
+            ),
+            ReadAnomalyKind::Duplicate => (
+                AnomalyKind::DuplicateElement,
+                format!("T1 read {seen}; {value} was appended once but occurs twice"),
+            ),
             ReadAnomalyKind::Internal => {
                 let how = match (anomaly.value, is_list) {
                     (Some(_), true) => {
@@ -57,39 +60,45 @@ impl Explainer<'_> {
                     (None, true) => format!("but after T1's own reads and appends it must be {expected}"),
                     (None, false) => format!("but T1 had read {key} = {expected} before"),
                 };
-                ("internal inconsistency", format!("T1 read {seen}, {how}"))
+                (AnomalyKind::InternalInconsistency, format!("T1 read {seen}, {how}"))
             }
             ReadAnomalyKind::FutureRead => {
                 let to = if is_list { "and appended" } else { "and wrote" };
-                ("future read", format!("T1 read {seen}, {to} {value} to it only after that read"))
+                (AnomalyKind::FutureRead, format!("T1 read {seen}, {to} {value} to it only after that read"))
             }
             ReadAnomalyKind::AbortedRead => (
-                "aborted read (G1a)",
+                AnomalyKind::AbortedRead,
                 format!("T1 read {value} in {key}, which T2 had {written}, and T2 failed"),
             ),
             ReadAnomalyKind::IntermediateRead if is_list => (
-                "intermediate read (G1b)",
+                AnomalyKind::IntermediateRead,
                 format!(
                     "T1 read {seen}, which ends with {value}; T2 appended that and then more, in one step"
                 ),
             ),
             ReadAnomalyKind::IntermediateRead => (
-                "intermediate read (G1b)",
+                AnomalyKind::IntermediateRead,
                 format!("T1 read {seen}; T2 wrote that and then another value, in one transaction"),
             ),
             ReadAnomalyKind::IncompatibleOrder => (
-                "incompatible order",
+                AnomalyKind::IncompatibleOrder,
                 format!("T1 read {seen}, T2 read {key} = {expected}: neither came before the other"),
             ),
             ReadAnomalyKind::Reordered => (
-                "reordered appends",
+                AnomalyKind::ReorderedAppends,
                 format!("T1 read {seen}; T2 {write}ed {expected} to it, in this order and in one step"),
             ),
         };
         let transactions: Vec<TransactionId> = std::iter::once(anomaly.reader).chain(anomaly.other).collect();
         let mut text = vec![headline];
         text.extend(transactions.iter().enumerate().map(|(number, &index)| self.line(number, index)));
-        Anomaly { title: title.to_owned(), text, events: self.events(&transactions) }
+        let mut found = Anomaly::new(kind, text, self.events(&transactions));
+        match anomaly.kind {
+            ReadAnomalyKind::AbortedRead => found.title += " (G1a)",
+            ReadAnomalyKind::IntermediateRead => found.title += " (G1b)",
+            _ => {}
+        }
+        found
     }
 
     /// Explains a cycle that every candidate contains.
@@ -125,14 +134,14 @@ impl Explainer<'_> {
             });
         }
         let transactions: Vec<TransactionId> = shown.iter().map(|&position| steps[position].from).collect();
-        Anomaly { title: names::of_cycle(self.observed, &steps), text, events: self.events(&transactions) }
+        names::of_cycle(self.observed, &steps, text, self.events(&transactions))
     }
 
     /// Explains why each possible order of the writes leads to a cycle.
     pub(super) fn cases(&self, cases: &[Case]) -> Anomaly {
         if cases.is_empty() {
             let text = vec!["no possible order of the writes explains all reads".to_owned()];
-            return Anomaly { title: "no valid order".to_owned(), text, events: Vec::new() };
+            return Anomaly::new(AnomalyKind::NoValidOrder, text, Vec::new());
         }
         let shown = &cases[..cases.len().min(CASES_MAX)];
         let mut transactions: Vec<TransactionId> = Vec::new();
@@ -173,10 +182,11 @@ impl Explainer<'_> {
         if shown.len() < cases.len() {
             text.push(format!("… and {} more", cases.len() - shown.len()));
         }
-        let name = |case: &Case| names::of_cycle(self.observed, &case.cycle.steps);
+
         // The system can have installed the versions in any of the orders, so only the mildest anomaly is certain.
-        let mildest = cases.iter().max_by_key(|case| names::severity(&case.cycle.steps)).map(name);
-        Anomaly { title: mildest.unwrap_or_default(), text, events: self.events(&transactions) }
+        let mildest =
+            cases.iter().max_by_key(|case| names::severity(&case.cycle.steps)).expect("there are cases");
+        names::of_cycle(self.observed, &mildest.cycle.steps, text, self.events(&transactions))
     }
 
     fn reason(&self, step: &Step<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
@@ -220,9 +230,12 @@ impl Explainer<'_> {
             Dependency::Process => {
                 format!("process {} invoked T{this} first", self.transactions.list[step.from].process)
             }
+            Dependency::RealTime if !self.history.has_times() => {
+                format!("T{this} completed before T{next} began")
+            }
             Dependency::RealTime => {
-                let over = self.transactions.list[step.from].completed.map_or(0, |moment| moment.time);
-                let began = self.transactions.list[step.to].invoked.time;
+                let over = self.transactions.list[step.from].completed.unwrap_or(0);
+                let began = self.transactions.list[step.to].invoked;
                 format!(
                     "T{this} completed at {}, {} before T{next} began",
                     seconds(over),
@@ -255,14 +268,14 @@ impl Explainer<'_> {
     fn result(&self, read: ReadId) -> String {
         let read = &self.observed.reads[read];
         match self.transactions.list[read.reader].steps.get(read.step) {
-            Some(Operation::Read { value: Some(value), .. }) => self.value(*value),
-            _ => self.value(Value::NIL),
+            Some(Access::Read { value: Some(value), .. }) => self.value(*value),
+            _ => self.value(NIL),
         }
     }
 
     fn is_list(&self, version: VersionId) -> bool {
         let version = self.observed.versions[version];
-        let append = Operation::Append { key: version.key, value: version.value };
+        let append = Access::Append { key: version.key, value: version.value };
         self.transactions.list[version.writer].steps.contains(&append)
     }
 
@@ -274,43 +287,41 @@ impl Explainer<'_> {
     /// Describes a transaction as a table row, for example
     /// `T1 = p0 n1: append x 1, r y []  0.900 s – 1.000 s  (lines 2, 3)`.
     fn line(&self, number: usize, index: TransactionId) -> String {
-        let transaction = &self.transactions.list[index];
-        let node = transaction.node.map_or_else(String::new, |node| format!(" {node}"));
-        let steps: Vec<String> = transaction.steps.iter().map(|step| self.transactions.show(step)).collect();
-        let invoke = transaction.invoked.line;
-        let (end, lines) = match transaction.returned() {
-            Some(moment) => (seconds(moment.time), format!("lines {invoke}, {}", moment.line)),
-            None => ("never returned".to_owned(), format!("line {invoke}")),
+        let (operation, values) = (self.operation(index), self.history.values());
+        let node = operation.node.map_or_else(String::new, |node| format!(" {node}"));
+        let steps = match (&operation.op, operation.reply()) {
+            (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => values.steps(ops),
+            (op, Some(_)) => format!(
+                "{} on {}",
+                values.result(op, operation.completion.as_ref()),
+                op.key().unwrap_or_default()
+            ),
+            (op, None) => format!("{} on {}", values.request(op), op.key().unwrap_or_default()),
         };
-        let failed = if transaction.outcome == Outcome::Aborted { ", failed" } else { "" };
+        let failed = if operation.failed() { ", failed" } else { "" };
+        let (period, lines) = (self.history.period(operation), self.history.lines(operation));
         format!(
-            "  T{} = p{}{node}: {}  {} – {end}{failed}  ({lines})",
+            "  T{} = p{}{node}: {}{failed}  {period}({lines})",
             number + 1,
-            transaction.process,
-            clip(steps.join(", ")),
-            seconds(transaction.invoked.time),
+            operation.process.0,
+            clip(steps)
         )
     }
 
-    fn events(&self, transactions: &[TransactionId]) -> Vec<EventRef> {
-        let mut events = Vec::new();
-        for &index in transactions {
-            let transaction = &self.transactions.list[index];
-            let moments = std::iter::once(transaction.invoked).chain(transaction.completed);
-            let event = |line| EventRef { file: self.transactions.file.clone(), line };
-            events.extend(moments.map(|moment| event(moment.line)));
-        }
-        events.sort_unstable();
-        events.dedup();
-        events
+    fn operation(&self, index: TransactionId) -> &Operation {
+        &self.history.operations()[self.transactions.list[index].operation]
     }
 
-    fn value(&self, value: Value) -> String {
-        self.transactions.values.show(value)
+    fn events(&self, transactions: &[TransactionId]) -> Vec<EventRef> {
+        self.history.places(&transactions.iter().map(|&index| self.operation(index)).collect::<Vec<_>>())
+    }
+
+    pub(super) fn value(&self, value: Value) -> String {
+        self.history.values().show(Some(value).filter(|value| *value != NIL))
     }
 
     fn list(&self, values: &[Value]) -> String {
-        clip(self.transactions.values.show_list(values))
+        clip(self.history.values().list(values))
     }
 }
 

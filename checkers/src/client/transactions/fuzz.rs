@@ -4,15 +4,14 @@
 //! The environment variables `TRANSACTION_HISTORIES` and `TRANSACTION_SEED` set the number of histories and the first
 //! seed.
 
-use super::level::{Isolation, Level};
 use super::observed::Observed;
 use super::oracle;
 use super::rules::{RealTime, Rules, Sees, Sessions};
 use super::search::{Searched, search};
-use super::transaction::{Outcome, Step, Transaction, Transactions, Value};
+use super::serial::{self, Serial};
+use super::transaction::{NIL, Outcome, Step, Transaction, Transactions, Value};
+use crate::evidence::level::{Isolation, Level};
 use crate::finding::Budget;
-use crate::history::Moment;
-use crate::history::edn::Edn;
 
 struct Dice(u64);
 
@@ -41,10 +40,10 @@ fn history(seed: u64) -> Transactions {
     let is_list = dice.one_in(2);
     // Registers whose values repeat are the hardest.
     let values = if !is_list && dice.one_in(2) { 3 } else { usize::MAX };
-    let initial = if dice.one_in(2) { Edn::Nil } else { Edn::Integer(0) };
+    let initial = if dice.one_in(2) { NIL } else { 0 };
     let mut fresh = 0;
-    transactions.initial = Some(transactions.values.number(&initial));
-    let start = if is_list { Vec::new() } else { transactions.initial.into_iter().collect() };
+    transactions.initial = initial;
+    let start = if is_list { Vec::new() } else { vec![initial] };
     let mut states: Vec<State> = vec![[start.clone(), start]];
     let (stale, split) = (dice.below(5), dice.below(3));
     let count = 2 + dice.below(4).max(dice.below(4));
@@ -62,7 +61,7 @@ fn history(seed: u64) -> Transactions {
             if dice.below(5) < 2 {
                 fresh += 1;
                 let number = if values == usize::MAX { fresh } else { dice.below(values) };
-                let value = transactions.values.number(&Edn::Integer(number as i128));
+                let value = number as Value;
                 for state in [&mut state, &mut snapshot] {
                     if is_list {
                         state[key].push(value);
@@ -97,11 +96,11 @@ fn history(seed: u64) -> Transactions {
         if takes_effect {
             states.push(state);
         }
-        let moment = |time: usize| Moment { time: time as u64, line: time };
+        let moment = |time: usize| time as u64;
         let (invoked, returned) = (20 * (index + 3) - dice.below(50), 20 * (index + 3) + dice.below(50));
         transactions.list.push(Transaction {
             process: 0,
-            node: None,
+            operation: 0,
             invoked: moment(invoked),
             completed: Some(moment(returned)),
             outcome,
@@ -116,9 +115,9 @@ fn history(seed: u64) -> Transactions {
 /// Assigns each transaction to a process that is idle when the transaction begins.
 fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
     // The time at which each process completed its last transaction. After an unknown outcome, a process ends.
-    let mut idle_since: Vec<Option<Moment>> = Vec::new();
+    let mut idle_since: Vec<Option<u64>> = Vec::new();
     for transaction in &mut transactions.list {
-        let is_idle = |since: &Option<Moment>| since.is_some_and(|since| since < transaction.invoked);
+        let is_idle = |since: &Option<u64>| since.is_some_and(|since| since < transaction.invoked);
         let idle = idle_since.iter().position(is_idle).filter(|_| !dice.one_in(4));
         let process = idle.unwrap_or(idle_since.len());
         idle_since.resize(idle_since.len().max(process + 1), None);
@@ -129,21 +128,19 @@ fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
 
 /// Returns whether the checker allows the history. Panics if the checker cannot decide.
 fn is_allowed(transactions: &Transactions, observed: &Observed, rules: Rules) -> bool {
-    let decided = search(transactions, observed, rules, Budget::default());
+    let decided = search(
+        transactions,
+        observed,
+        rules,
+        Budget::default(),
+        &mut super::work(Budget::default(), transactions),
+    );
     assert!(!matches!(decided, Searched::OutOfBudget), "undecided: {}", shown(transactions));
     observed.anomalies.is_empty() && matches!(decided, Searched::Allowed)
 }
 
-/// Formats a history with one line for each transaction.
 fn shown(transactions: &Transactions) -> String {
-    let line = |transaction: &Transaction| {
-        let steps: Vec<String> = transaction.steps.iter().map(|step| transactions.show(step)).collect();
-        let (invoked, returned) =
-            (transaction.invoked.time, transaction.returned().map(|moment| moment.time));
-        let Transaction { process, outcome, .. } = transaction;
-        format!("\np{process} {invoked}-{returned:?} {outcome:?}: {}", steps.join(", "))
-    };
-    transactions.list.iter().map(line).collect()
+    transactions.list.iter().map(|transaction| format!("\n{transaction:?}")).collect::<Vec<_>>().concat()
 }
 
 fn from_environment(name: &str, default: u64) -> u64 {
@@ -163,6 +160,18 @@ fn every_level_agrees_with_the_oracle() {
             let observed = Observed::of(&transactions, level.isolation);
             let found = is_allowed(&transactions, &observed, Rules::of(level));
             assert_eq!(found, expected, "{level}, seed {seed}: {}", shown(&transactions));
+            let is_serial =
+                matches!(serial::find(&transactions, &observed, Budget::default()), Serial::Found);
+            assert!(
+                expected || !is_serial || !observed.anomalies.is_empty(),
+                "{level}, seed {seed}: {}",
+                shown(&transactions)
+            );
+            if level == Level::STRICT_SERIALIZABLE
+                && observed.reads.iter().all(|read| read.sources.len() == 1)
+            {
+                assert!(is_serial || !expected, "seed {seed}: {}", shown(&transactions));
+            }
             forbidden += u64::from(!expected);
         }
         println!("{level:>35}: {forbidden} forbidden");
@@ -188,23 +197,24 @@ fn a_history_satisfies_all_levels_that_a_satisfied_level_implies() {
 #[test]
 fn a_long_history_of_registers_is_decided() {
     let mut dice = Dice(1);
-    let mut transactions = Transactions { keys: vec!["x".into(); 12], ..Transactions::default() };
-    let mut registers = [Value::NIL; 12];
+    let mut transactions =
+        Transactions { keys: vec!["x".into(); 12], initial: NIL, ..Transactions::default() };
+    let mut registers = [NIL; 12];
     for index in 0..2_000 {
         let mut step = |_| {
             let key = dice.below(12);
             if dice.one_in(2) {
-                registers[key] = transactions.values.number(&Edn::Integer(index as i128));
+                registers[key] = index as Value;
                 Step::Write { key, value: registers[key] }
             } else {
                 Step::Read { key, value: Some(registers[key]) }
             }
         };
         let steps = (0..3).map(&mut step).collect();
-        let moment = |time: usize| Moment { time: time as u64, line: time };
+        let moment = |time: usize| time as u64;
         transactions.list.push(Transaction {
             process: 0,
-            node: None,
+            operation: 0,
             invoked: moment(100 * (index + 10) - dice.below(900)),
             completed: Some(moment(100 * (index + 10) + dice.below(900))),
             outcome: Outcome::Committed,

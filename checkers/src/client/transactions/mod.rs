@@ -1,77 +1,118 @@
 //! Checks transactions over lists and registers for every common consistency level, as Elle does (Kingsbury and Alvaro,
 //! VLDB 2020).
 //!
-//! The module [`level`] defines the levels. The check has these steps:
+//! [`Level`] defines the levels. The check has these steps:
 //!
-//! 1. [`live`] and [`recorded`] read the transactions of a history.
+//! 1. [`transaction`] reads the transactions of a history.
 //! 2. [`observed`] determines which version each read returned, and what the reads show about the order of the versions.
-//! 3. [`dependencies`] builds the graph in which a cycle violates the level, by the [`rules`] of the level.
-//! 4. If the order of some versions is unknown, [`search`] tries all orders, guided by a solver.
-//! 5. [`explain`] describes the anomalies.
+//! 3. [`serial`] tries to find an order that satisfies all levels, which most correct systems have.
+//! 4. [`dependencies`] builds the graph in which a cycle violates the level, by the [`rules`] of the level.
+//! 5. If the order of some versions is unknown, [`search`] tries all orders, guided by a solver.
+//! 6. [`explain`] describes the anomalies.
 
-mod append;
 mod boundary;
 mod candidate;
 mod choices;
 mod cycles;
 mod dependencies;
-#[cfg(test)]
-mod examples;
 mod explain;
 #[cfg(test)]
 mod fuzz;
 mod hidden;
-mod level;
-mod live;
 mod names;
 mod observed;
 #[cfg(test)]
 mod oracle;
-mod recorded;
 mod report;
 mod rules;
 mod schedule;
 mod search;
+mod serial;
 mod solver;
 mod transaction;
 
-use crate::finding::{Budget, Finding, Verdict};
-use crate::history::Recording;
-use crate::judge::InitialValue;
+use rustc_hash::FxHashSet;
+
+use crate::evidence::{Consistency, Evidence};
+use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::history::{History, Object, Op};
 use crate::text::count;
 
-pub use append::Append;
+pub use crate::evidence::level::Level;
 pub use boundary::Boundary;
-pub use level::Level;
-use report::Report;
 use transaction::Transactions;
 
-/// The name of the findings about recorded transactions.
-const NAME: &str = "transactions";
+/// The checker of transactions. It treats a single operation on a register or a list as a transaction.
+pub struct Isolated;
 
-/// Checks whether the transactions of a recording satisfy a consistency level. `initial` is the value of every register
-/// at the beginning; `None` for nil.
-pub fn check(recording: &Recording, level: Level, initial: Option<&InitialValue>, budget: Budget) -> Finding {
-    let transactions = match recorded::transactions(recording, initial) {
-        Ok(transactions) => transactions,
-        Err(problem) => return Finding::named(NAME, Verdict::Unknown, problem),
-    };
-    let committed = transactions.committed();
-    if committed == 0 {
-        return Finding::named(NAME, Verdict::Unknown, NOTHING_COMMITTED);
+impl Checker for Isolated {
+    fn name(&self) -> &'static str {
+        "transactions"
     }
-    let report = Report::of(&transactions, level, budget);
-    report
-        .finding(NAME, format!("{} satisfy {level}", count(committed, "transaction")))
-        .with_checked("transactions", committed)
+
+    fn about(&self) -> &'static str {
+        "transactions satisfy their isolation level, by default strict serializability; likewise single appends and reads"
+    }
+
+    fn applies(&self, evidence: &Evidence) -> bool {
+        matches!(evidence.expectations.consistency, Consistency::Isolation(_))
+            || evidence.history.operations().iter().any(|operation| matches!(operation.op, Op::Txn { .. }))
+            || has_unique_appends(&evidence.history)
+    }
+
+    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
+        let unknown = |reason: &str| Finding::new(self, Verdict::Unknown, reason);
+        let transactions = match Transactions::of(&evidence.history) {
+            Ok(transactions) => transactions,
+            Err(problem) => return unknown(&problem),
+        };
+        let committed = transactions.list.iter().filter(|transaction| transaction.has_committed()).count();
+        if committed == 0 {
+            return unknown("no transaction succeeded, so there is nothing to check");
+        }
+        let level = level(evidence);
+        let finding = match report::violations(&evidence.history, &transactions, level, budget) {
+            Ok((anomalies, total)) => {
+                let valid = format!("{} satisfy {level}", count(committed, "transaction"));
+                Finding::from_anomalies(self, anomalies, total, valid)
+            }
+            Err(reason) => unknown(&reason),
+        };
+        finding.with_checked("transactions", committed).with_checked("keys", transactions.keys.len())
+    }
 }
 
-const NOTHING_COMMITTED: &str = "no transaction succeeded, so there is nothing to check";
+fn level(evidence: &Evidence) -> Level {
+    match evidence.expectations.consistency {
+        Consistency::Isolation(level) => level,
+        Consistency::Linearizable | Consistency::Exclusive => Level::STRICT_SERIALIZABLE,
+        // These guarantees do not require that the order of transactions respects real time.
+        Consistency::Sequential | Consistency::StaleWithinMs(_) | Consistency::AtLeastOnce => {
+            Level::STRONG_SESSION_SERIALIZABLE
+        }
+    }
+}
 
-/// Determines which levels the transactions of a recording satisfy. Returns `None` if the recording contains other
-/// operations.
-pub fn boundary(recording: &Recording, initial: Option<&InitialValue>, budget: Budget) -> Option<Boundary> {
-    recorded::transactions(recording, initial).ok().map(|transactions| Boundary::of(&transactions, budget))
+/// Returns whether the history contains only single reads and appends, and no element is appended to a list twice. The
+/// reads then show the order of each list.
+fn has_unique_appends(history: &History) -> bool {
+    let mut elements = FxHashSet::default();
+    let mut operations = history.operations().iter();
+    history.object() == Object::List
+        && Object::List.first_unsupported(history).is_none()
+        && operations.all(|operation| match &operation.op {
+            Op::Append { key, value } => elements.insert((key.as_str(), *value)),
+            op => matches!(op, Op::Read { .. }),
+        })
+        && !elements.is_empty()
+}
+
+/// Determines which levels the transactions satisfy, if the findings show that they violate their own level.
+pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Option<Boundary> {
+    findings
+        .iter()
+        .find(|finding| finding.checker == Isolated.name() && finding.verdict == Verdict::Invalid)?;
+    Some(Boundary::of(&Transactions::of(&evidence.history).ok()?, level(evidence), budget))
 }
 
 /// Returns the number of edges that a search may examine. A search examines the whole history for each order of the writes
@@ -79,10 +120,4 @@ pub fn boundary(recording: &Recording, initial: Option<&InitialValue>, budget: B
 fn work(budget: Budget, transactions: &Transactions) -> u64 {
     let steps: usize = transactions.list.iter().map(|transaction| transaction.steps.len()).sum();
     budget.configurations.saturating_mul(30_000 + 2 * steps as u64) / 10_000
-}
-
-impl Transactions {
-    fn committed(&self) -> usize {
-        self.list.iter().filter(|transaction| transaction.has_committed()).count()
-    }
 }

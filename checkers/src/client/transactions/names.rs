@@ -14,10 +14,18 @@
 use super::dependencies::Dependency;
 use super::observed::{Observed, VersionId};
 use crate::client::graph::Step;
+use crate::finding::{Anomaly, AnomalyKind};
+use crate::history::EventRef;
 
-/// Returns the name of a cycle, for example `G-single-realtime` or `G2-item (write skew)`.
-pub(super) fn of_cycle(observed: &Observed, steps: &[Step<Dependency>]) -> String {
-    let name = ["G0", "G1c", "G-single", "G-nonadjacent", "G2-item"][severity(steps)];
+/// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
+pub(super) fn of_cycle(
+    observed: &Observed,
+    steps: &[Step<Dependency>],
+    text: Vec<String>,
+    events: Vec<EventRef>,
+) -> Anomaly {
+    use AnomalyKind::{G0, G1c, G2Item, GNonadjacent, GSingle};
+    let kind = [G0, G1c, GSingle, GNonadjacent, G2Item][severity(steps)];
     let has = |reason| steps.iter().any(|step| step.reason == reason);
     let order = if has(Dependency::RealTime) {
         "-realtime"
@@ -27,7 +35,7 @@ pub(super) fn of_cycle(observed: &Observed, steps: &[Step<Dependency>]) -> Strin
         ""
     };
     let known = pattern(observed, steps).map_or_else(String::new, |pattern| format!(" ({pattern})"));
-    format!("{name}{order}{known}")
+    Anomaly { title: format!("{}{order}{known}", kind.title()), ..Anomaly::new(kind, text, events) }
 }
 
 /// Returns the position in the table above. The first anomaly is the most severe one.

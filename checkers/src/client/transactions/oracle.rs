@@ -4,8 +4,8 @@
 //! committed, and every choice of their outcomes. For each order, it computes which transactions a transaction *sees*
 //! (Cerone, Bernardi and Gotsman 2015), or from which snapshot it can have read.
 
-use super::level::{Isolation, Level, Order};
 use super::transaction::{Key, Outcome, Step, Transactions, Value};
+use crate::evidence::level::{Isolation, Level, Order};
 
 /// Returns whether the transactions satisfy a level. The elements of each list must be unique.
 pub(super) fn satisfies(transactions: &Transactions, level: Level) -> bool {
@@ -94,7 +94,7 @@ impl<'a> History<'a> {
     fn must_precede(&self, a: usize, b: usize) -> bool {
         let (first, second) =
             (&self.transactions.list[self.order[a]], &self.transactions.list[self.order[b]]);
-        let in_real_time = first.returned().is_some_and(|returned| returned.time < second.invoked.time);
+        let in_real_time = first.returned().is_some_and(|returned| returned < second.invoked);
         match (self.level.isolation, self.level.order) {
             (Isolation::MonotonicReads | Isolation::WritesFollowReads, _) | (_, Order::None) => false,
             (Isolation::MonotonicWrites, _) => {
@@ -127,7 +127,7 @@ impl<'a> History<'a> {
                 Step::Read { value, .. } if !own.is_empty() => return own.last() == value.as_ref(),
                 Step::Read { value, .. } => {
                     let initial = self.transactions.initial;
-                    (0..=earlier).filter(|&versions| last(versions).or(initial) == *value).collect()
+                    (0..=earlier).filter(|&versions| last(versions).or(Some(initial)) == *value).collect()
                 }
                 Step::ReadList { elements: Some(seen), .. } => {
                     let is_seen =
@@ -159,7 +159,7 @@ impl<'a> History<'a> {
                 Step::Read { value, .. } => {
                     let value = value.expect("the transaction committed");
                     let is_other = |writer| writer != self.order[reader];
-                    self.transactions.initial == Some(value) || writers_of(key, value).any(is_other)
+                    self.transactions.initial == value || writers_of(key, value).any(is_other)
                 }
                 Step::ReadList { elements: Some(seen), .. } => {
                     let is_known = |value: &Value| writers_of(key, *value).next().is_some();

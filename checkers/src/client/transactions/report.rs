@@ -3,23 +3,15 @@
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, shortened};
 use super::explain::Explainer;
-use super::level::{Isolation, Level, Order};
 use super::observed::Observed;
 use super::rules::Rules;
 use super::search::{Searched, search};
+use super::serial::{self, Serial};
 use super::transaction::Transactions;
 use super::work;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Finding, Verdict};
-
-/// The judgement of transactions by one level.
-pub(super) struct Report {
-    verdict: Verdict,
-    anomalies: Vec<Anomaly>,
-    /// The number of anomalies, including those that are not in the list.
-    found: usize,
-    /// The reason for an unknown verdict.
-    unknown: String,
-}
+use crate::evidence::level::{Isolation, Level, Order};
+use crate::finding::{ANOMALIES_MAX, Anomaly, Budget};
+use crate::history::History;
 
 /// The isolation levels whose cycles have different names, from the most severe cycles to the mildest.
 const REPORTED: &[Isolation] = &[
@@ -30,99 +22,99 @@ const REPORTED: &[Isolation] = &[
     Isolation::Serializable,
 ];
 
-impl Report {
-    pub(super) fn of(transactions: &Transactions, level: Level, budget: Budget) -> Report {
-        let observed = Observed::of(transactions, level.isolation);
-        let explainer = Explainer { transactions, observed: &observed };
-        let searched = if observed.anomalies.is_empty() {
-            search(transactions, &observed, Rules::of(level), budget)
-        } else {
-            Searched::Forbidden(Vec::new())
-        };
-        let mut report =
-            Report { verdict: Verdict::Valid, anomalies: Vec::new(), found: 0, unknown: String::new() };
-        match searched {
-            Searched::Allowed => {
-                if let Some(&(key, value)) = observed.repeated.first() {
-                    report.verdict = Verdict::Unknown;
-                    report.unknown = format!(
-                        "{} was appended to {} more than once; the order of a list is only known if its elements are \
-                         unique",
-                        transactions.values.show(value),
-                        transactions.keys[key]
-                    );
-                }
-            }
-            Searched::OutOfBudget => {
-                report.verdict = Verdict::Unknown;
-                "the search reached its limit before it found an order of the writes"
-                    .clone_into(&mut report.unknown);
-            }
-            Searched::Forbidden(cases) => {
-                report.verdict = Verdict::Invalid;
-                report.found = observed.anomalies.len();
-                let direct = observed.anomalies.iter().take(ANOMALIES_MAX);
-                report.anomalies.extend(direct.map(|anomaly| explainer.anomaly(anomaly)));
-                report.add_cycles(transactions, &observed, level, &explainer, budget);
-                if report.found == 0 {
-                    report.found = 1;
-                    report.anomalies.push(match cases.as_slice() {
-                        [only] => explainer.cycle(&only.cycle.steps),
-                        cases => explainer.cases(cases),
-                    });
-                }
-            }
-        }
-        report
-    }
+/// The number of transactions from which a violation is first searched in a part of the history: if the history has
+/// registers, and if it has only lists. The search for an order of the writes to registers is much more expensive.
+const WHOLE_MAX: (usize, usize) = (5_000, 100_000);
 
-    /// Adds the cycles that every candidate contains. If a component contains a cycle that was already found, its other
-    /// cycles are left out, because they usually show the same problem.
-    fn add_cycles(
-        &mut self,
-        transactions: &Transactions,
-        observed: &Observed,
-        level: Level,
-        explainer: &Explainer<'_>,
-        budget: Budget,
-    ) {
-        let mut work = work(budget, transactions);
-        let mut choices = Choices::new(transactions, observed);
-        let candidate = choices.candidate();
-        let mut found: Vec<Cycle> = Vec::new();
-        for order in [Order::None, Order::Session, Order::RealTime] {
-            for &isolation in REPORTED {
-                let weaker = Level { isolation, order };
-                if !level.implies(weaker) {
-                    continue;
-                }
-                let rules = Rules::of(weaker);
-                for cycle in forbidden(transactions, observed, &candidate, rules, &mut work) {
-                    let is_known = |other: &Cycle| {
-                        let mut members = other.steps.iter().map(|step| step.from);
-                        members.all(|member| cycle.component.binary_search(&member).is_ok())
-                    };
-                    let is_certain = choices.clause(&candidate, &cycle, rules.one_point).is_empty();
-                    if cycle.steps.len() > 1 && is_certain && !found.iter().any(is_known) {
-                        let steps = shortened(&cycle.steps, rules.one_point);
-                        if found.len() < ANOMALIES_MAX {
-                            self.anomalies.push(explainer.cycle(&steps));
-                        }
-                        found.push(cycle);
-                    }
-                }
+/// Returns the first anomalies by which the transactions violate a level, and the number of all anomalies.
+///
+/// # Errors
+///
+/// Fails with the reason if the transactions cannot be judged.
+pub(super) fn violations(
+    history: &History,
+    transactions: &Transactions,
+    level: Level,
+    budget: Budget,
+) -> Result<(Vec<Anomaly>, usize), String> {
+    let observed = Observed::of(transactions, level.isolation);
+    let explainer = Explainer { history, transactions, observed: &observed };
+    let searched = match observed.anomalies.is_empty().then(|| serial::find(transactions, &observed, budget))
+    {
+        None => Searched::Forbidden(Vec::new()),
+        Some(Serial::Found) => Searched::Allowed,
+        Some(Serial::StuckAt(position)) => {
+            let has_lists = observed.keys.iter().any(|versions| !versions.ordered.is_empty());
+            if transactions.list.len() > if has_lists { WHOLE_MAX.1 } else { WHOLE_MAX.0 }
+                && level.isolation != Isolation::ReadUncommitted
+                && let Some(part) = serial::excerpt(transactions, &observed, position)
+                && let Ok((mut anomalies, total @ 1..)) = violations(history, &part, level, budget)
+            {
+                let searched = part.list.len();
+                anomalies[0].text.push(format!(
+                    "only the {searched} transactions around this anomaly were searched for others"
+                ));
+                return Ok((anomalies, total));
             }
+            search(transactions, &observed, Rules::of(level), budget, &mut work(budget, transactions))
         }
-        self.found += found.len();
-    }
+    };
+    let cases = match (searched, observed.repeated.first()) {
+        (Searched::Forbidden(cases), _) => cases,
+        (Searched::Allowed, None) => return Ok((Vec::new(), 0)),
+        (Searched::Allowed, Some(&(key, value))) => {
+            let (value, key) = (explainer.value(value), &transactions.keys[key]);
+            return Err(format!(
+                "{value} was appended to {key} more than once; the order of a list is only known if its elements are unique"
+            ));
+        }
+        (Searched::OutOfBudget, _) => {
+            return Err("the search reached its limit before it found an order of the writes".to_owned());
+        }
+    };
+    let is_cheap = observed.anomalies.is_empty() || transactions.list.len() <= WHOLE_MAX.1;
+    let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
+    let direct = observed.anomalies.iter().map(|anomaly| explainer.anomaly(anomaly));
+    let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.steps)));
+    let anomalies: Vec<Anomaly> = all.take(ANOMALIES_MAX).collect();
+    Ok(match cases.as_slice() {
+        _ if !anomalies.is_empty() => (anomalies, observed.anomalies.len() + cycles.len()),
+        [only] => (vec![explainer.cycle(&only.cycle.steps)], 1),
+        cases => (vec![explainer.cases(cases)], 1),
+    })
+}
 
-    /// Creates the finding. `valid` is the summary if the transactions satisfy the level.
-    pub(super) fn finding(self, checker: &str, valid: String) -> Finding {
-        match self.verdict {
-            Verdict::Unknown => Finding::named(checker, Verdict::Unknown, self.unknown),
-            Verdict::Valid | Verdict::Invalid => {
-                Finding::named_from_anomalies(checker, self.anomalies, self.found, valid)
+/// Returns the cycles that every candidate contains. If a component contains a cycle that was already found, its other
+/// cycles are left out, because they usually show the same problem.
+fn certain_cycles(
+    transactions: &Transactions,
+    observed: &Observed,
+    level: Level,
+    budget: Budget,
+) -> Vec<Cycle> {
+    let mut work = work(budget, transactions);
+    let mut choices = Choices::new(transactions, observed);
+    let candidate = choices.candidate();
+    let mut found: Vec<Cycle> = Vec::new();
+    for order in [Order::None, Order::Session, Order::RealTime] {
+        for &isolation in REPORTED {
+            let weaker = Level { isolation, order };
+            if !level.implies(weaker) {
+                continue;
+            }
+            let rules = Rules::of(weaker);
+            for cycle in forbidden(transactions, observed, &candidate, rules, &mut work) {
+                let is_known = |other: &Cycle| {
+                    let mut members = other.steps.iter().map(|step| step.from);
+                    members.all(|member| cycle.component.binary_search(&member).is_ok())
+                };
+                let is_certain = choices.clause(&candidate, &cycle, rules.one_point).is_empty();
+                if cycle.steps.len() > 1 && is_certain && !found.iter().any(is_known) {
+                    let steps = shortened(&cycle.steps, rules.one_point);
+                    found.push(Cycle { steps, ..cycle });
+                }
             }
         }
     }
+    found
 }

@@ -60,14 +60,12 @@ struct Schedule<'a> {
 /// from, and before the first reader of its writes returned.
 fn likely_times(transactions: &Transactions, observed: &Observed, candidate: &Candidate) -> Vec<Time> {
     let list = &transactions.list;
-    let mut earliest: Vec<Time> = list.iter().map(|transaction| transaction.invoked.time).collect();
-    let mut latest: Vec<Time> = list
-        .iter()
-        .map(|transaction| transaction.returned().map_or(Time::MAX, |returned| returned.time))
-        .collect();
+    let mut earliest: Vec<Time> = list.iter().map(|transaction| transaction.invoked).collect();
+    let mut latest: Vec<Time> =
+        list.iter().map(|transaction| transaction.returned().unwrap_or(Time::MAX)).collect();
     for (read, source) in observed.reads.iter().zip(&candidate.sources) {
         if let Some(writer) = source.map(|version| observed.versions[version].writer) {
-            earliest[read.reader] = earliest[read.reader].max(list[writer].invoked.time);
+            earliest[read.reader] = earliest[read.reader].max(list[writer].invoked);
             latest[writer] = latest[writer].min(latest[read.reader]);
         }
     }

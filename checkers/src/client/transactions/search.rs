@@ -7,12 +7,12 @@
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, in_graph};
 use super::dependencies::Dependencies;
-use super::level::{Isolation, Level, Order};
 use super::observed::Observed;
 use super::rules::{RealTime, Rules, Sees};
+use super::schedule;
 use super::solver::{Literal, Solver};
 use super::transaction::Transactions;
-use super::{schedule, work};
+use crate::evidence::level::{Isolation, Level, Order};
 use crate::finding::Budget;
 
 /// The result of a search.
@@ -35,15 +35,17 @@ pub(super) struct Case {
 /// The maximum number of cycles that a search keeps. They need about 100 MB of memory.
 const CASES_MAX: usize = 200_000;
 
+/// Searches for a candidate without a forbidden cycle. Examines at most `work` edges, and subtracts their number.
 pub(super) fn search(
     transactions: &Transactions,
     observed: &Observed,
     rules: Rules,
     budget: Budget,
+    work: &mut u64,
 ) -> Searched {
-    let work = &mut work(budget, transactions);
     // Most histories also satisfy a stronger condition, which leaves much fewer orders to try: their transactions respect
-    // real time. So if the first guesses are wrong, try stronger conditions. Snapshots come first where a guess is expensive.
+    // real time. So if the first guesses are wrong, try stronger conditions. Checking a guess is expensive for the levels in which transactions
+    // see others, so these levels first try strong snapshot isolation, which implies them.
     let strong_snapshots = Rules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
     let attempts = [
         (rules.sees != Sees::Nothing, strong_snapshots, usize::MAX),

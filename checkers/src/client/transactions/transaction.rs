@@ -1,39 +1,36 @@
-//! Transactions over lists and registers, independent of the format of the history.
+//! Transactions over lists and registers.
 
-use std::collections::HashMap;
+use rustc_hash::FxHashMap;
 
-use crate::history::edn::Edn;
-use crate::history::{Moment, NodeId, elements};
+pub(super) use crate::history::Value;
+use crate::history::{History, MicroOp, Op, Operation, Reply, Time};
 
 /// The position of a transaction in [`Transactions::list`].
 pub(super) type TransactionId = usize;
 /// The position of a key in [`Transactions::keys`].
 pub(super) type Key = usize;
 
-/// A value that was written or read, as a number. Equal values have equal numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Value(u32);
+/// The value of a register that is empty.
+pub(super) const NIL: Value = Value::MAX;
 
 /// The transactions of a history, in the order of their invocations.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Transactions {
-    /// The name of the file that contains the history.
-    pub(super) file: String,
     pub(super) list: Vec<Transaction>,
     pub(super) keys: Vec<String>,
-    pub(super) values: Values,
-    /// The initial value of every register. `None` for nil.
-    pub(super) initial: Option<Value>,
+    /// The initial value of every register.
+    pub(super) initial: Value,
 }
 
 /// One transaction.
 #[derive(Clone, Debug)]
 pub(super) struct Transaction {
+    /// The index of the operation in the history.
+    pub(super) operation: usize,
     pub(super) process: u32,
-    pub(super) node: Option<NodeId>,
-    pub(super) invoked: Moment,
-    /// The moment when the client received the reply or gave up.
-    pub(super) completed: Option<Moment>,
+    pub(super) invoked: Time,
+    /// The time when the client received the reply or gave up.
+    pub(super) completed: Option<Time>,
     pub(super) outcome: Outcome,
     pub(super) steps: Vec<Step>,
 }
@@ -79,76 +76,103 @@ impl Transaction {
         self.steps.iter().any(|step| matches!(step, Step::Append { .. } | Step::Write { .. }))
     }
 
-    /// Returns the moment after which the transaction has no further effect. `None` if its outcome is unknown, because
+    /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown, because
     /// it can then take effect at any later time.
-    pub(super) fn returned(&self) -> Option<Moment> {
+    pub(super) fn returned(&self) -> Option<Time> {
         self.completed.filter(|_| self.outcome != Outcome::Unknown)
     }
 }
 
-/// The values of a history, by their numbers.
-#[derive(Clone, Debug)]
-pub(super) struct Values {
-    numbers: HashMap<Edn, Value>,
-    forms: Vec<Edn>,
-}
-
-impl Default for Values {
-    fn default() -> Self {
-        Values { numbers: HashMap::from([(Edn::Nil, Value::NIL)]), forms: vec![Edn::Nil] }
-    }
-}
-
-impl Value {
-    pub(super) const NIL: Value = Value(0);
-}
-
-impl Values {
-    pub(super) fn number(&mut self, form: &Edn) -> Value {
-        if let Some(&value) = self.numbers.get(form) {
-            return value;
-        }
-        let value = Value(u32::try_from(self.forms.len()).expect("a file has fewer than 2³² values"));
-        self.forms.push(form.clone());
-        self.numbers.insert(form.clone(), value);
-        value
-    }
-
-    /// Formats a value, for example `7`, `nil` or `"a"`.
-    pub(super) fn show(&self, value: Value) -> String {
-        self.forms[value.0 as usize].shown()
-    }
-
-    /// Formats the elements of a list in brackets.
-    pub(super) fn show_list(&self, list: &[Value]) -> String {
-        let number = |value: &Value| match &self.forms[value.0 as usize] {
-            Edn::Integer(number) => u64::try_from(*number).ok(),
-            _ => None,
-        };
-        match list.iter().map(number).collect::<Option<Vec<u64>>>() {
-            Some(numbers) => elements(&numbers),
-            None => {
-                format!("[{}]", list.iter().map(|value| self.show(*value)).collect::<Vec<_>>().join(", "))
-            }
-        }
-    }
-}
-
 impl Transactions {
-    /// Formats a step, for example `append x 1` or `r x [1, 2]`.
-    pub(super) fn show(&self, step: &Step) -> String {
-        match step {
-            Step::Append { key, value } => format!("append {} {}", self.keys[*key], self.values.show(*value)),
-            Step::Write { key, value } => format!("w {} {}", self.keys[*key], self.values.show(*value)),
-            Step::ReadList { key, elements: Some(elements) } => {
-                format!("r {} {}", self.keys[*key], self.values.show_list(elements))
-            }
-            Step::Read { key, value: Some(value) } => {
-                format!("r {} {}", self.keys[*key], self.values.show(*value))
-            }
-            Step::ReadList { key, elements: None } | Step::Read { key, value: None } => {
-                format!("r {}", self.keys[*key])
+    /// Reads the transactions of a history.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the reason if the history is not about lists and registers.
+    pub(super) fn of(history: &History) -> Result<Transactions, String> {
+        let list = Vec::with_capacity(history.operations().len());
+        let mut found = Transactions { list, keys: Vec::new(), initial: history.initial().unwrap_or(NIL) };
+        let mut numbers: FxHashMap<&str, Key> = FxHashMap::default();
+        for operation in history.operations() {
+            let mut number = |name| {
+                *numbers.entry(name).or_insert_with(|| {
+                    found.keys.push(name.to_owned());
+                    found.keys.len() - 1
+                })
+            };
+            let Some(steps) = steps(operation, &mut number) else {
+                if operation.failed() || matches!(operation.op, Op::Watch { .. }) {
+                    continue;
+                }
+                return Err(format!(
+                    "line {}: `{}` is neither a transaction nor a single read, write or append; a consistency level \
+                     applies only to these",
+                    history.line(operation.invoke_event),
+                    history.values().request(&operation.op)
+                ));
+            };
+            let outcome = match operation.reply() {
+                Some(_) => Outcome::Committed,
+                None if operation.failed() => Outcome::Aborted,
+                None => Outcome::Unknown,
+            };
+            let Operation { index, process, invoked_at: invoked, completed_at: completed, .. } = *operation;
+            found.list.push(Transaction {
+                operation: index,
+                process: process.0,
+                invoked,
+                completed,
+                outcome,
+                steps,
+            });
+        }
+        let mut is_list: Vec<Option<bool>> = vec![None; found.keys.len()];
+        for step in found.list.iter().flat_map(|transaction| &transaction.steps) {
+            let (key, as_list) = match *step {
+                Step::Append { key, .. } | Step::ReadList { key, elements: Some(_) } => (key, true),
+                Step::Write { key, .. } | Step::Read { key, value: Some(_) } => (key, false),
+                Step::ReadList { .. } | Step::Read { .. } => continue,
+            };
+            if *is_list[key].get_or_insert(as_list) != as_list {
+                return Err(format!("{} is both a list and a register", found.keys[key]));
             }
         }
+        Ok(found)
     }
+}
+
+/// Returns the steps of an operation on lists or registers. A compare-and-set is a read and, unless it was refused, a write.
+fn steps<'h>(operation: &'h Operation, number: &mut impl FnMut(&'h str) -> Key) -> Option<Vec<Step>> {
+    if let (Op::Txn { .. }, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) =
+        (&operation.op, operation.reply())
+    {
+        let step = |op: &'h MicroOp| match (number(op.key()), op) {
+            (key, &MicroOp::Append { value, .. }) => Step::Append { key, value },
+            (key, &MicroOp::Write { value, .. }) => Step::Write { key, value },
+            (key, MicroOp::Read { values, .. }) => Step::ReadList { key, elements: values.clone() },
+            (key, &MicroOp::ReadValue { value, .. }) => Step::Read { key, value: Some(value) },
+        };
+        return Some(ops.iter().map(step).collect());
+    }
+    let key = number(operation.op.key()?);
+    let read = |value: Option<Value>| Step::Read { key, value: Some(value.unwrap_or(NIL)) };
+    Some(match (&operation.op, operation.reply()) {
+        (&Op::Append { value, .. }, _) => vec![Step::Append { key, value }],
+        (&Op::Write { value, .. } | &Op::Cas { to: value, .. }, None | Some(Reply::Write)) => {
+            vec![Step::Write { key, value }]
+        }
+        (Op::Delete { .. }, _) => vec![Step::Write { key, value: NIL }],
+        (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {
+            vec![read(Some(from)), Step::Write { key, value: to }]
+        }
+        (
+            Op::Read { .. } | Op::Cas { .. },
+            Some(&(Reply::Read { value } | Reply::NotSwapped { seen: value })),
+        ) => vec![read(value)],
+        (Op::Read { .. }, Some(Reply::ReadList { values })) => {
+            vec![Step::ReadList { key, elements: Some(values.clone()) }]
+        }
+        (Op::Read { .. } | Op::Cas { .. }, _) => Vec::new(),
+        _ => return None,
+    })
 }

@@ -16,17 +16,17 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget, Checker, Finding, Verdict};
-use crate::history::{History, Op, OpKind, Operation, Reply, Revision, Time, WatchEvent, phrase};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::history::{History, Op, OpKind, Operation, Reply, Revision, Time, WatchEvent};
 use crate::text::{count, seconds};
 
 mod updates;
 
 pub(crate) struct Watch;
 
-const LOST: &str = "lost event";
-const DUPLICATED: &str = "duplicated event";
-const REORDERED: &str = "events out of order";
+const LOST: AnomalyKind = AnomalyKind::LostEvent;
+const DUPLICATED: AnomalyKind = AnomalyKind::DuplicatedEvent;
+const REORDERED: AnomalyKind = AnomalyKind::EventsOutOfOrder;
 
 impl Checker for Watch {
     fn name(&self) -> &'static str {
@@ -121,16 +121,20 @@ impl<'h> Watched<'h> {
                 old.revision
             );
             let (_, first) = self.log[&old.revision];
-            return Some(Violation::new("event before the requested revision", text, [first, batch.watch]));
+            return Some(Violation::new(
+                AnomalyKind::EventBeforeTheRequestedRevision,
+                text,
+                [first, batch.watch],
+            ));
         }
         let at = batch.events.windows(2).position(|pair| pair[1].revision <= pair[0].revision)?;
         let (before, event) = (batch.events[at].revision, &batch.events[at + 1]);
-        let (title, how) = match batch.events[..=at].contains(event) {
+        let (kind, how) = match batch.events[..=at].contains(event) {
             true => (DUPLICATED, "twice".to_owned()),
             false => (REORDERED, format!("after revision {before}")),
         };
         let text = format!("{client} received revision {}, {event}, {how}", event.revision);
-        Some(Violation::new(title, text, [batch.watch]))
+        Some(Violation::new(kind, text, [batch.watch]))
     }
 
     /// Compares a reply, whose revisions must increase, with the events that other watches received.
@@ -142,7 +146,11 @@ impl<'h> Watched<'h> {
         if revision == event.revision {
             let text =
                 format!("at revision {revision}, {client} received {event}, but {other} received {expected}");
-            return Some(Violation::new("different events at one revision", text, [witness, batch.watch]));
+            return Some(Violation::new(
+                AnomalyKind::DifferentEventsAtOneRevision,
+                text,
+                [witness, batch.watch],
+            ));
         }
         let compaction = self.compactions.get(&revision).copied();
         let text = format!(
@@ -157,22 +165,18 @@ impl<'h> Watched<'h> {
 
 /// A violation, before it is formatted as an anomaly.
 struct Violation {
-    title: &'static str,
+    kind: AnomalyKind,
     headline: String,
     /// The indexes of the operations that prove the violation, in ascending order.
     operations: Vec<usize>,
 }
 
 impl Violation {
-    fn new<'h>(
-        title: &'static str,
-        headline: String,
-        proof: impl IntoIterator<Item = &'h Operation>,
-    ) -> Self {
+    fn new<'h>(kind: AnomalyKind, headline: String, proof: impl IntoIterator<Item = &'h Operation>) -> Self {
         let mut operations = proof.into_iter().map(|operation| operation.index).collect::<Vec<_>>();
         operations.sort_unstable();
         operations.dedup();
-        Self { title, headline, operations }
+        Self { kind, headline, operations }
     }
 
     fn proof<'h>(&self, history: &'h History) -> impl Iterator<Item = &'h Operation> {
@@ -182,17 +186,17 @@ impl Violation {
     fn anomaly(&self, history: &History) -> Anomaly {
         let rows = self.proof(history).map(|operation| {
             let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-            let what = phrase(&operation.op, operation.completion.as_ref());
+            let what = history.values().result(&operation.op, operation.completion.as_ref());
             let (from, until) = (seconds(operation.invoked_at), seconds(ended(operation)));
             format!("  {from} – {until}  {}: {what}{key}", client(operation))
         });
         let events =
             self.proof(history).map(|operation| operation.complete_event.unwrap_or(operation.invoke_event));
-        Anomaly {
-            title: self.title.to_owned(),
-            text: std::iter::once(self.headline.clone()).chain(rows).collect(),
-            events: events.map(|event| history.locate(event)).collect(),
-        }
+        Anomaly::new(
+            self.kind,
+            std::iter::once(self.headline.clone()).chain(rows).collect(),
+            events.map(|event| history.locate(event)).collect(),
+        )
     }
 }
 

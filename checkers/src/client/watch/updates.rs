@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::{DUPLICATED, LOST, REORDERED, Violation, Watched, client, ended};
+use crate::finding::AnomalyKind;
 use crate::history::{History, Op, Operation, Revision, Time, Value};
 
 /// A write with the revision of its event.
@@ -102,7 +103,7 @@ fn locate<'h>(
                 "{} received {event} at revision {revision}, but no update of a client explains it",
                 client(watch)
             );
-            violations.push(Violation::new("event without an update", text, [watch]));
+            violations.push(Violation::new(AnomalyKind::EventWithoutAnUpdate, text, [watch]));
         }
     }
     located

@@ -29,7 +29,7 @@ use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::leadership_intervals;
 use crate::explain::counterexample::Counterexample;
 use crate::finding::{Anomaly, Finding, Verdict};
-use crate::history::{Completion, NodeId, ProcessId, Time, phrase};
+use crate::history::{Completion, NodeId, ProcessId, Time};
 use crate::text::seconds;
 
 /// The maximum size of a picture, in bytes.
@@ -190,7 +190,10 @@ impl<'a> Picture<'a> {
             rows.entry(operation.process).or_default().push(Bar {
                 core: Some(index),
                 span: self.span(operation.invoked_ns, ended.or(operation.completed_ns)),
-                label: self.label(&phrase(&operation.op, operation.completion.as_ref()), operation.node),
+                label: self.label(
+                    &self.evidence.history.values().result(&operation.op, operation.completion.as_ref()),
+                    operation.node,
+                ),
                 class: class_of(operation.completion.as_ref()),
             });
         }
@@ -200,7 +203,10 @@ impl<'a> Picture<'a> {
                 rows.entry(operation.process).or_default().push(Bar {
                     core: None,
                     span: self.span(operation.invoked_at, operation.completed_at),
-                    label: self.label(&phrase(&operation.op, operation.completion.as_ref()), operation.node),
+                    label: self.label(
+                        &self.evidence.history.values().result(&operation.op, operation.completion.as_ref()),
+                        operation.node,
+                    ),
                     class: class_of(operation.completion.as_ref()),
                 });
             }

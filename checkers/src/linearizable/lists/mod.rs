@@ -20,20 +20,19 @@ mod repeated;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::call::{Call, replay};
-use super::judge::Judgement;
 use super::reductions::Reductions;
+use super::replay::replay;
 use super::search::{Outcome, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::history::hash::BuildMix;
-use crate::history::{Op, Reply, Value};
-use crate::model::{List, Register};
+use crate::history::{Op, Reply, Value, Values};
+use crate::model::{Call, Judgement, List, Model, Register};
+use rustc_hash::FxBuildHasher;
 
 /// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no verdict.
 ///
 /// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the core is empty.
-pub(crate) fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
+fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
     Some(match check(calls)? {
         Ok(order) => {
             assert!(replay(&List::default(), calls, &order), "the order of the register can be replayed");
@@ -72,7 +71,7 @@ fn check(calls: &[Call<List>]) -> Option<Result<Vec<usize>, Vec<usize>>> {
 }
 
 /// Returns the position of the last writer of each element, and the positions of all writers of each repeated element.
-fn writers(calls: &[Call<List>]) -> (HashMap<Value, usize, BuildMix>, BTreeMap<Value, Vec<usize>>) {
+fn writers(calls: &[Call<List>]) -> (HashMap<Value, usize, FxBuildHasher>, BTreeMap<Value, Vec<usize>>) {
     let mut writers = HashMap::default();
     let mut repeated: BTreeMap<Value, Vec<usize>> = BTreeMap::new();
     for (position, call) in calls.iter().enumerate() {
@@ -115,12 +114,12 @@ fn result(call: &Call<List>) -> Option<&[Value]> {
 /// or the writers.
 fn places(
     calls: &[Call<List>],
-    writers: &HashMap<Value, usize, BuildMix>,
-) -> Result<HashMap<Value, Place, BuildMix>, Vec<usize>> {
+    writers: &HashMap<Value, usize, FxBuildHasher>,
+) -> Result<HashMap<Value, Place, FxBuildHasher>, Vec<usize>> {
     // Only the longest result for each first element is examined element by element, because all other results must be
     // prefixes of a longest result.
     let mut longest: Vec<(&[Value], usize)> = Vec::new();
-    let mut by_first: HashMap<Value, usize, BuildMix> = HashMap::default();
+    let mut by_first: HashMap<Value, usize, FxBuildHasher> = HashMap::default();
     for (position, call) in calls.iter().enumerate() {
         let Some(values) = result(call) else { continue };
         let Some(&first) = values.first() else { continue };
@@ -132,7 +131,7 @@ fn places(
             Some((_, other)) => return Err(vec![*other, position]),
         }
     }
-    let mut places: HashMap<Value, Place, BuildMix> = HashMap::default();
+    let mut places: HashMap<Value, Place, FxBuildHasher> = HashMap::default();
     for (values, read) in longest {
         let mut before = None;
         for &value in values {
@@ -157,8 +156,8 @@ fn places(
 /// Converts the calls of the list to calls of the equivalent register.
 fn as_register(
     calls: &[Call<List>],
-    writers: &HashMap<Value, usize, BuildMix>,
-    places: &HashMap<Value, Place, BuildMix>,
+    writers: &HashMap<Value, usize, FxBuildHasher>,
+    places: &HashMap<Value, Place, FxBuildHasher>,
 ) -> Vec<Call<Register>> {
     let state = |last: Option<Value>| last.map_or(EMPTY, |element| writers[&element] as u64 + 1);
     let key = String::new;
@@ -196,7 +195,7 @@ fn core(calls: &[Call<List>], proof: &[usize], budget: Budget) -> Vec<Call<List>
     {
         let pairs =
             labelled.iter().zip(calls).filter_map(|(label, call)| Some((element(label)?, element(call)?)));
-        let originals: HashMap<Value, Value, BuildMix> = pairs.collect();
+        let originals: HashMap<Value, Value, FxBuildHasher> = pairs.collect();
         let mut core = reduce(&labelled, proof, budget);
         for call in &mut core {
             let original = |value: &mut Value| *value = *originals.get(value).unwrap_or(value);
@@ -283,7 +282,7 @@ struct Relevant {
     calls: Vec<Call<List>>,
     /// The position in `calls` of the last writer of each element. The other writers of a repeated element are kept or left
     /// out together with the last writer.
-    writers: HashMap<Value, usize, BuildMix>,
+    writers: HashMap<Value, usize, FxBuildHasher>,
     /// The elements that a write placed at the beginning of the list.
     written: HashSet<Value>,
 }
@@ -327,6 +326,25 @@ impl Relevant {
             call
         };
         self.calls.iter().zip(&is_kept).filter(|(_, is_kept)| **is_kept).map(|(kept, _)| call(kept)).collect()
+    }
+}
+
+impl Model for List {
+    fn is_pure(op: &Op, _ret: Option<&Reply>) -> bool {
+        matches!(op, Op::Read { .. })
+    }
+
+    fn judge_without_search(&self, calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
+        if self.elements.is_empty() { judge(calls, budget) } else { None }
+    }
+
+    fn explain(&self, _op: &Op, ret: &Reply, shown: &Values) -> String {
+        match ret {
+            Reply::ReadList { values } => {
+                format!("it saw {} while the list is {}", shown.list(values), shown.list(&self.elements))
+            }
+            _ => "the reply does not match the operation".to_owned(),
+        }
     }
 }
 

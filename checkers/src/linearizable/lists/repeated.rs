@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{element, result};
-use crate::history::hash::BuildMix;
 use crate::history::{Op, Reply, Value};
-use crate::linearizable::call::Call;
-use crate::model::List;
+use crate::model::{Call, List};
+use rustc_hash::FxBuildHasher;
 
 /// An occurrence of a repeated element in the results of reads.
 struct Occurrence {
@@ -27,7 +26,7 @@ struct Occurrence {
 /// and the check of the labelled calls finds the violation.
 pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>) -> Option<Vec<Call<List>>> {
     let mut labelled = calls.to_vec();
-    let mut used: HashSet<Value, BuildMix> = calls.iter().filter_map(element).collect();
+    let mut used: HashSet<Value, FxBuildHasher> = calls.iter().filter_map(element).collect();
     used.extend(calls.iter().filter_map(result).flatten());
     let mut unused = (0..=Value::MAX).rev().filter(|value| !used.contains(value));
     for &writer in repeated.values().flatten() {
@@ -64,7 +63,7 @@ pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>
             occurrences.entry(*value).or_default().push(Occurrence { first, index, writers });
         }
     }
-    let mut labels: HashMap<Value, Vec<(usize, Value, Value)>, BuildMix> = HashMap::default();
+    let mut labels: HashMap<Value, Vec<(usize, Value, Value)>, FxBuildHasher> = HashMap::default();
     for (&value, occurrences) in &mut occurrences {
         assign(calls, &repeated[&value], occurrences)?;
         for Occurrence { first, index, writers } in occurrences {

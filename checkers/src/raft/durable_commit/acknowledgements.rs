@@ -4,6 +4,7 @@
 //! follower records a term before it sends a message in this term, so the traces show the mistake without such a commit.
 
 use crate::evidence::Evidence;
+use crate::finding::AnomalyKind;
 use crate::history::trace::{DiagnosticEvent, Term, TraceEvent};
 use crate::raft::{Anomalies, events};
 
@@ -19,7 +20,7 @@ pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
         let Some((place, reached)) = highest.filter(|(_, reached)| *reached < term) else { continue };
         anomalies.add_step(
             evidence,
-            "acknowledgement of an earlier term counted",
+            AnomalyKind::AcknowledgementOfAnEarlierTermCounted,
             (counted, format!("counted an acknowledgement of {follower} in term {term}, but {follower} had not reached this term")),
             [(place, format!("was in term {reached}"))],
         );

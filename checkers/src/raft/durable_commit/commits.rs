@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
+use crate::finding::AnomalyKind;
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::raft::lineage::{EntryId, Lineage};
@@ -93,7 +94,7 @@ impl<'a> Commits<'a> {
     pub(super) fn judge_leaders(&self, evidence: &Evidence, anomalies: &mut Anomalies) {
         for &Commit { entry: (index, entry_term), place, term, .. } in self.of_leaders.values().flatten() {
             if entry_term < term {
-                anomalies.add("leader committed an entry of an earlier term", &[place], || {
+                anomalies.add(AnomalyKind::LeaderCommittedAnEntryOfAnEarlierTerm, &[place], || {
                     vec![
                         format!(
                             "{} advanced its commit index to entry {index} of term {entry_term} as leader of term {term}",
@@ -125,7 +126,7 @@ impl<'a> Commits<'a> {
             }
             let highest = by_then.max_by_key(|known| known.entry);
             let places: Vec<_> = highest.map(|known| known.place).into_iter().chain([place]).collect();
-            anomalies.add("follower committed an entry that no leader had committed", &places, || {
+            anomalies.add(AnomalyKind::FollowerCommittedAnEntryThatNoLeaderHadCommitted, &places, || {
                 let headline = format!(
                     "{} committed entry {index} of term {entry_term} as a follower in term {term}, but no leader had committed it",
                     when(evidence, place)

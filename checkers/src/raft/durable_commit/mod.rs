@@ -26,11 +26,11 @@ use self::commits::{Commit, Commits};
 use super::log_view::LogView;
 use super::{Anomalies, entry_map, label, silent_nodes, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::NodeId;
-use crate::history::hash::FastMap;
 use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
+use rustc_hash::FxHashMap;
 
 pub(crate) struct DurableCommit;
 
@@ -84,7 +84,7 @@ impl Checker for DurableCommit {
                 continue;
             }
             let places: Vec<Place<'_>> = [place].into_iter().chain(stored).collect();
-            anomalies.add_at(place.at_ns(), "committed before a majority had it on disk", &places, || {
+            anomalies.add_at(place.at_ns(), AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, &places, || {
                 let mut text = vec![format!(
                     "{} committed entry {index} of term {term} with {in_time} of {nodes} copies on disk; a majority is {quorum}",
                     when(evidence, place),
@@ -112,7 +112,7 @@ struct Disk<'a> {
     node: NodeId,
     /// The number of `durable` events in the trace of the node.
     durable_events: usize,
-    entries: FastMap<(LogIndex, Term), Place<'a>>,
+    entries: FxHashMap<(LogIndex, Term), Place<'a>>,
     /// Ranges of indexes whose terms the trace does not contain.
     unknown: Vec<(LogIndex, LogIndex, Place<'a>)>,
     /// Snapshots, by increasing index. A snapshot contains all entries up to its index.

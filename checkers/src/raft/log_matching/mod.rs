@@ -16,10 +16,10 @@ use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, entry_map, label, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding, Verdict};
-use crate::history::hash::FastMap;
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
 use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
+use rustc_hash::FxHashMap;
 
 /// The checker for Raft's log matching property.
 pub struct LogMatching;
@@ -73,7 +73,7 @@ impl Checker for LogMatching {
 
 struct Check<'a> {
     evidence: &'a Evidence,
-    entries: FastMap<(LogIndex, Term), Known<'a>>,
+    entries: FxHashMap<(LogIndex, Term), Known<'a>>,
     anomalies: Anomalies,
 }
 
@@ -122,7 +122,7 @@ impl<'a> Check<'a> {
             {
                 self.anomalies.add_step(
                     self.evidence,
-                    "replaced entries kept after a snapshot",
+                    AnomalyKind::ReplacedEntriesKeptAfterASnapshot,
                     (place, format!("restarted with entry {last_index} of term {last_term} after a snapshot of a later term")),
                     [(commit, format!("committed entry {index} of term {term}, which is in the snapshot"))],
                 );
@@ -142,13 +142,13 @@ impl<'a> Check<'a> {
             Attachment::After(_) | Attachment::Unknown => return,
             Attachment::Apart { last } => format!("does not follow the last entry of its log, {last}"),
         };
-        self.anomalies.add("entry appended at the wrong place", &[place], || {
+        self.anomalies.add(AnomalyKind::EntryAppendedAtTheWrongPlace, &[place], || {
             vec![format!("{} appended entry {first_index}, which {problem}", when(self.evidence, place))]
         });
     }
 
     fn decreased(&mut self, place: Place<'a>, index: LogIndex, term: Term, previous: Term) {
-        self.anomalies.add("terms decrease in a log", &[place], || {
+        self.anomalies.add(AnomalyKind::TermsDecreaseInALog, &[place], || {
             vec![format!(
                 "{} appended entry {index} of term {term} after an entry of term {previous}",
                 when(self.evidence, place)
@@ -168,7 +168,7 @@ impl<'a> Check<'a> {
         let known = self.entries.entry((index, term)).or_insert(fresh);
         if known.digest != digest {
             let first = known.digest_place;
-            self.anomalies.add("different entries with the same index and term", &[first, place], || {
+            self.anomalies.add(AnomalyKind::DifferentEntriesWithTheSameIndexAndTerm, &[first, place], || {
                 vec![
                     format!(
                         "entry {index} of term {term} differs between {} and {}",
@@ -182,7 +182,7 @@ impl<'a> Check<'a> {
         }
         match (known.predecessor, previous) {
             (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
-                self.anomalies.add("logs differ before a common entry", &[first, place], || {
+                self.anomalies.add(AnomalyKind::LogsDifferBeforeACommonEntry, &[first, place], || {
                     vec![
                         format!(
                             "entry {index} of term {term} is in the logs of {} and {}, which differ in the entry before it",

@@ -6,6 +6,7 @@
 use std::cell::OnceCell;
 
 use crate::evidence::Evidence;
+use crate::finding::AnomalyKind;
 use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, TraceEvent};
 use crate::raft::lineage::Lineage;
 use crate::raft::log_view::LogView;
@@ -46,7 +47,7 @@ impl<'a, 'l> Removals<'a, 'l> {
         let Self { evidence, term, .. } = *self;
         let Some(index) = first_lost(place, from) else { return };
         if let Some((commit, shown)) = self.commit.filter(|(commit, _)| index <= *commit) {
-            anomalies.add("committed entry removed", &[shown, place], || {
+            anomalies.add(AnomalyKind::CommittedEntryRemoved, &[shown, place], || {
                 vec![
                     format!("{} removed the committed entry {index} from its log", when(evidence, place)),
                     format!("{} had set its commit index to {commit}", when(evidence, shown)),
@@ -58,7 +59,7 @@ impl<'a, 'l> Removals<'a, 'l> {
         if let (Some(held), Some((elected, end))) = (log.term(index), lineage.leader(term))
             && lineage.term(end, index) == Some(held)
         {
-            anomalies.add_at(place.at_ns(), "entry removed without a conflict", &[elected, place], || {
+            anomalies.add_at(place.at_ns(), AnomalyKind::EntryRemovedWithoutAConflict, &[elected, place], || {
                 vec![
                     format!(
                         "{} removed entry {index} of term {held}, although its leader {} has the same entry",

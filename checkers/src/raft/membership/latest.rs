@@ -4,6 +4,7 @@
 //! log and the configuration may disagree. So they are compared at the next event that begins another action.
 
 use crate::evidence::Evidence;
+use crate::finding::AnomalyKind;
 use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
 use crate::raft::lineage::{Configuration, EntryId, Lineage};
 use crate::raft::{Anomalies, when};
@@ -21,7 +22,7 @@ pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, a
             && let Some(latest) = lineage.contradiction(end, &used)
         {
             let places = [latest.place, used.place, changed];
-            anomalies.add_at(changed.at_ns(), "latest configuration not in use", &places, || {
+            anomalies.add_at(changed.at_ns(), AnomalyKind::LatestConfigurationNotInUse, &places, || {
                 vec![
                     format!("{} {did} and then used {used} instead of {latest}", when(evidence, changed)),
                     format!(

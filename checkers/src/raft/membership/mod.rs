@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use super::lineage::{Configuration, Lineage};
 use super::{Anomalies, ends_process, when, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::text::{count, names};
@@ -130,12 +130,12 @@ impl<'a> Member<'a> {
             || format!("{} changed the voters to {}", when(evidence, fresh.place), names(fresh.voters));
         let set = |voters: &[NodeId]| voters.iter().copied().collect::<BTreeSet<_>>();
         if set(before.voters).symmetric_difference(&set(fresh.voters)).count() > 1 {
-            anomalies.add("more than one voter changed at once", &places, || {
+            anomalies.add(AnomalyKind::MoreThanOneVoterChangedAtOnce, &places, || {
                 vec![format!("{}; the previous voters were {}", change(), names(before.voters))]
             });
         }
         if before.index > self.commit_index {
-            anomalies.add("membership changed before the previous change was committed", &places, || {
+            anomalies.add(AnomalyKind::MembershipChangedBeforeThePreviousChangeWasCommitted, &places, || {
                 vec![
                     format!(
                         "{}, although its previous change, entry {}, was not committed yet",
@@ -147,7 +147,7 @@ impl<'a> Member<'a> {
             });
         }
         if self.commit_term != term {
-            anomalies.add("membership changed before an entry of the term was committed", &places, || {
+            anomalies.add(AnomalyKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, &places, || {
                 vec![
                     format!("{}, but had not committed an entry of its term {term} yet", change()),
                     format!("the last entry that it had committed was of term {}", self.commit_term),
@@ -158,7 +158,7 @@ impl<'a> Member<'a> {
 }
 
 fn kept_after_cut(evidence: &Evidence, anomalies: &mut Anomalies, cut: Place<'_>, kept: Configuration<'_>) {
-    anomalies.add("removed configuration still in use", &[kept.place, cut], || {
+    anomalies.add(AnomalyKind::RemovedConfigurationStillInUse, &[kept.place, cut], || {
         vec![
             format!(
                 "{} truncated entry {}, but still uses the configuration in it",

@@ -40,7 +40,7 @@ pub(super) const BUGS: &[Bug] = &[
         name: "retry-with-new-id",
         about: "a node repeats an unanswered write as a new request (Raft thesis §6.3)",
         source: "redisraft#13",
-        breaks: &["linearizable", "append"],
+        breaks: &["linearizable", "transactions"],
         exposed_by: "--scenario elections-on-slow-links --param retry_writes=on --operation-timeout 4s --workload unguarded-append",
         rules: Rules { retries_keep_request_id: false, ..BASE },
     },

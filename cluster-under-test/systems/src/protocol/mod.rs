@@ -110,7 +110,7 @@ fn apply(op: &MicroOp, lists: &mut HashMap<&str, Vec<Value>>) -> MicroOp {
             list.push(*value);
             op.clone()
         }
-        MicroOp::Read { key, .. } => MicroOp::Read { key: key.clone(), values: Some(list.clone()) },
+        read => MicroOp::Read { key: read.key().to_owned(), values: Some(list.clone()) },
     }
 }
 

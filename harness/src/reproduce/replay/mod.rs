@@ -77,7 +77,7 @@ pub fn replay(
     print_progress(&plan.summary());
     plan.commands().iter().for_each(|command| print_progress(command));
     let original_kinds: Vec<_> =
-        original.anomalies().iter().map(|(checker, title)| format!("{checker}: {title}")).collect();
+        original.anomalies().iter().map(|(checker, kind)| format!("{checker}: {kind}")).collect();
     let checkers = original.failed_checkers();
     let mut runs = BTreeMap::new();
     let progress = Progress::new("replay", times.into());

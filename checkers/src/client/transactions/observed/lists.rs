@@ -2,7 +2,10 @@
 //! result shows the order of the versions. Elements that no read returned come after all others, because a list only
 //! grows.
 
-use std::collections::{BTreeMap, HashSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use rustc_hash::FxHashSet;
 
 use super::{
     Effect, Observed, Read, ReadAnomaly, ReadAnomalyKind, ReadRules, Seen, Version, VersionId, Write, Writes,
@@ -10,10 +13,10 @@ use super::{
 use crate::client::transactions::transaction::{Key, Step, TransactionId, Transactions, Value};
 
 /// A read of a list that agrees with the transaction's own earlier appends.
-struct ListRead {
+struct ListRead<'a> {
     reader: TransactionId,
     step: usize,
-    seen: Vec<Value>,
+    seen: Cow<'a, [Value]>,
     /// The number of elements that other transactions appended. The transaction's own elements come after them.
     external: usize,
 }
@@ -26,14 +29,14 @@ pub(super) fn observe(
 ) {
     let mut lists = Lists { observed, transactions, writes, rules };
     let repeated = lists.repeated();
-    let mut reads: BTreeMap<Key, Vec<ListRead>> = BTreeMap::new();
+    let mut reads: BTreeMap<Key, Vec<ListRead<'_>>> = BTreeMap::new();
     for (reader, transaction) in transactions.list.iter().enumerate() {
         if transaction.has_committed() {
             lists.own_reads(reader, &repeated, &mut reads);
         }
     }
-    // The reads of a list without any judged read still have versions, for example if all reads were wrong.
-    let mut judged = HashSet::new();
+    // The appends to all other lists become versions in `add_unseen`.
+    let mut judged = FxHashSet::default();
     for (key, reads) in reads {
         if lists.add_list(key, &reads) {
             judged.insert(key);
@@ -49,10 +52,10 @@ struct Lists<'a> {
     rules: ReadRules,
 }
 
-impl Lists<'_> {
+impl<'a> Lists<'a> {
     /// Returns the lists to which an element was appended more than once.
-    fn repeated(&mut self) -> HashSet<Key> {
-        let mut keys = HashSet::new();
+    fn repeated(&mut self) -> FxHashSet<Key> {
+        let mut keys = FxHashSet::default();
         let is_list = |write: &Write| {
             let steps = &self.transactions.list[write.transaction].steps;
             steps.contains(&Step::Append { key: write.key, value: write.value })
@@ -76,8 +79,8 @@ impl Lists<'_> {
     fn own_reads(
         &mut self,
         reader: TransactionId,
-        repeated: &HashSet<Key>,
-        reads: &mut BTreeMap<Key, Vec<ListRead>>,
+        repeated: &FxHashSet<Key>,
+        reads: &mut BTreeMap<Key, Vec<ListRead<'a>>>,
     ) {
         // For each list, the result of the last read without the transaction's own appends, and the own appends.
         let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
@@ -86,10 +89,10 @@ impl Lists<'_> {
                 Step::Append { key, value } => known.entry(*key).or_default().1.push(*value),
                 Step::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
                     let (before, own) = known.entry(*key).or_default();
-                    let seen: Vec<Value> = if self.rules.dirty {
+                    let seen: Cow<'a, [Value]> = if self.rules.dirty {
                         elements.iter().copied().filter(|&element| self.is_committed(*key, element)).collect()
                     } else {
-                        elements.clone()
+                        elements.into()
                     };
                     let mut internal = |value, expected| {
                         self.observed.anomalies.push(ReadAnomaly {
@@ -131,7 +134,7 @@ impl Lists<'_> {
     }
 
     /// Determines the order of a list. Returns false if the reads contradict each other.
-    fn add_list(&mut self, key: Key, reads: &[ListRead]) -> bool {
+    fn add_list(&mut self, key: Key, reads: &[ListRead<'_>]) -> bool {
         // Of several results with the maximum length, take the first one, so that the text is deterministic.
         let longest = reads.iter().rev().max_by_key(|read| read.seen.len());
         let longest = longest.expect("a list is here because it was read");
@@ -140,7 +143,7 @@ impl Lists<'_> {
         let is_clean = self.observed.anomalies.len() == before;
         let writers: Option<Vec<Write>> =
             longest.seen.iter().map(|&element| self.writer(key, element)).collect();
-        let mut agree = longest.seen.iter().collect::<HashSet<_>>().len() == longest.seen.len();
+        let mut agree = longest.seen.iter().collect::<FxHashSet<_>>().len() == longest.seen.len();
         for read in reads {
             let is_prefix = longest.seen.starts_with(&read.seen);
             match &writers {
@@ -151,14 +154,14 @@ impl Lists<'_> {
             }
             if !is_prefix {
                 agree = false;
-                let differing = read.seen.iter().zip(&longest.seen).find(|(a, b)| a != b);
+                let differing = read.seen.iter().zip(longest.seen.iter()).find(|(a, b)| a != b);
                 self.report(
                     ReadAnomalyKind::IncompatibleOrder,
                     key,
                     read,
                     differing.map(|(a, _)| *a),
                     Some(longest.reader),
-                    longest.seen.clone(),
+                    longest.seen.to_vec(),
                 );
             }
         }
@@ -170,7 +173,7 @@ impl Lists<'_> {
         true
     }
 
-    fn add_versions(&mut self, key: Key, reads: &[ListRead], elements: &[Value], writers: &[Write]) {
+    fn add_versions(&mut self, key: Key, reads: &[ListRead<'_>], elements: &[Value], writers: &[Write]) {
         let first: VersionId = self.observed.versions.len();
         for (&value, writer) in elements.iter().zip(writers) {
             self.observed.versions.push(Version { key, writer: writer.transaction, value });
@@ -188,9 +191,9 @@ impl Lists<'_> {
     }
 
     /// Checks all elements in the result of a read.
-    fn judge_elements(&mut self, key: Key, read: &ListRead) {
+    fn judge_elements(&mut self, key: Key, read: &ListRead<'_>) {
         use ReadAnomalyKind as Kind;
-        let mut once = HashSet::new();
+        let mut once = FxHashSet::default();
         for (position, &value) in read.seen.iter().enumerate() {
             let writer = self.writer(key, value);
             let mut report = |kind, other| self.report(kind, key, read, Some(value), other, Vec::new());
@@ -214,7 +217,7 @@ impl Lists<'_> {
     }
 
     /// Checks a read whose elements were all checked as part of a longer result.
-    fn judge_end(&mut self, key: Key, read: &ListRead, writers: &[Write]) {
+    fn judge_end(&mut self, key: Key, read: &ListRead<'_>, writers: &[Write]) {
         let others = &read.seen[..read.external];
         for step in &self.transactions.list[read.reader].steps {
             if let Step::Append { key: appended_to, value } = step
@@ -230,7 +233,7 @@ impl Lists<'_> {
     }
 
     /// Reports a read that returned an intermediate state of the transaction that appended the last element.
-    fn judge_last(&mut self, key: Key, read: &ListRead, last: Write) {
+    fn judge_last(&mut self, key: Key, read: &ListRead<'_>, last: Write) {
         if !self.rules.dirty && !last.is_last && !last.aborted && last.transaction != read.reader {
             let (kind, other) = (ReadAnomalyKind::IntermediateRead, Some(last.transaction));
             self.report(kind, key, read, Some(last.value), other, Vec::new());
@@ -240,7 +243,7 @@ impl Lists<'_> {
     /// Checks that the appends of each transaction are in the order in which it made them. If only the last appends of a
     /// transaction are missing, they are not reordered: either the read returned an intermediate state, or the
     /// transaction itself read the list before its last append.
-    fn appends_are_in_order(&mut self, key: Key, longest: &ListRead, writers: &[Write]) -> bool {
+    fn appends_are_in_order(&mut self, key: Key, longest: &ListRead<'_>, writers: &[Write]) -> bool {
         let mut shown: BTreeMap<TransactionId, Vec<Value>> = BTreeMap::new();
         for writer in writers {
             shown.entry(writer.transaction).or_default().push(writer.value);
@@ -257,11 +260,11 @@ impl Lists<'_> {
     }
 
     /// Adds the appends that took effect but whose elements no read returned.
-    fn add_unseen(&mut self, judged: &HashSet<Key>, repeated: &HashSet<Key>) {
+    fn add_unseen(&mut self, judged: &FxHashSet<Key>, repeated: &FxHashSet<Key>) {
         let Observed { versions, keys, effects, anomalies, .. } = &mut *self.observed;
-        let seen: HashSet<(Key, Value)> =
+        let seen: FxHashSet<(Key, Value)> =
             versions.iter().map(|version| (version.key, version.value)).collect();
-        let mut contradictory: HashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
+        let mut contradictory: FxHashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
         contradictory.retain(|key| !judged.contains(key));
         for (writer, transaction) in self.transactions.list.iter().enumerate() {
             if effects[writer] != Effect::Yes {
@@ -283,12 +286,12 @@ impl Lists<'_> {
         &mut self,
         kind: ReadAnomalyKind,
         key: Key,
-        read: &ListRead,
+        read: &ListRead<'_>,
         value: Option<Value>,
         other: Option<TransactionId>,
         expected: Vec<Value>,
     ) {
-        let seen = Seen::List(read.seen.clone());
+        let seen = Seen::List(read.seen.to_vec());
         let reader = read.reader;
         self.observed.anomalies.push(ReadAnomaly { kind, reader, other, key, seen, value, expected });
     }

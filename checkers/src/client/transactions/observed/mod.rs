@@ -4,8 +4,8 @@
 mod lists;
 mod registers;
 
-use super::level::Isolation;
 use super::transaction::{Key, Outcome, TransactionId, Transactions, Value};
+use crate::evidence::level::Isolation;
 
 /// The position of a version in [`Observed::versions`].
 pub(super) type VersionId = usize;
@@ -180,7 +180,7 @@ impl Writes {
                 }
             }
             // Transactions are short, except in histories that consist of one long transaction.
-            let mut last = std::collections::HashSet::new();
+            let mut last = rustc_hash::FxHashSet::default();
             for write in writes[first..].iter_mut().rev() {
                 write.is_last = last.insert(write.key);
             }

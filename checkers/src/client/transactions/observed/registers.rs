@@ -1,7 +1,9 @@
 //! Evaluates the reads of registers. A read returns only the last value, so it shows which transaction wrote this value,
 //! but not the order of the versions.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
+
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{
     Effect, Observed, Read, ReadAnomaly, ReadAnomalyKind, ReadRules, Seen, Version, VersionId, Writes,
@@ -28,14 +30,14 @@ pub(super) fn observe(
             own_reads(observed, transactions, reader, rules, &mut reads);
         }
     }
-    let read_values: HashSet<(Key, Value)> = reads.iter().map(|read| (read.key, read.value)).collect();
+    let read_values: FxHashSet<(Key, Value)> = reads.iter().map(|read| (read.key, read.value)).collect();
     // If a transaction with an unknown outcome took effect, all of its writes did.
-    let can_be_read: HashSet<TransactionId> = (writes.0.iter())
+    let can_be_read: FxHashSet<TransactionId> = (writes.0.iter())
         .filter(|write| !rules.dirty && write.is_last && read_values.contains(&(write.key, write.value)))
         .map(|write| write.transaction)
         .collect();
     add_versions(observed, transactions, writes, &can_be_read);
-    let mut versions: HashMap<(Key, Value), Vec<VersionId>> = HashMap::new();
+    let mut versions: FxHashMap<(Key, Value), Vec<VersionId>> = FxHashMap::default();
     for key in (0..transactions.keys.len()).filter(|key| observed.keys[*key].ordered.is_empty()) {
         for &version in &observed.keys[key].unordered {
             versions.entry((key, observed.versions[version].value)).or_default().push(version);
@@ -45,7 +47,7 @@ pub(super) fn observe(
         let same_value = versions.get(&(read.key, read.value)).map_or(&[][..], Vec::as_slice);
         let others = same_value.iter().filter(|version| observed.versions[**version].writer != read.reader);
         let mut sources: Vec<Option<VersionId>> = others.copied().map(Some).collect();
-        if transactions.initial.unwrap_or(Value::NIL) == read.value {
+        if transactions.initial == read.value {
             sources.push(None);
         }
         if let [Some(only)] = sources[..] {
@@ -110,7 +112,7 @@ fn add_versions(
     observed: &mut Observed,
     transactions: &Transactions,
     writes: &Writes,
-    can_be_read: &HashSet<TransactionId>,
+    can_be_read: &FxHashSet<TransactionId>,
 ) {
     let mut last_writes: Vec<_> = writes.0.iter().filter(|write| write.is_last && !write.aborted).collect();
     last_writes.sort_unstable_by_key(|write| (write.transaction, write.key));

@@ -149,7 +149,7 @@ impl EtcdGateway {
             Op::Txn { ops } => self.transact(ops).await,
             Op::Watch { from } => self.watch(*from).await,
             // The harness rejects workloads with other operations before a run, because `supports` excludes them.
-            Op::Campaign { .. } | Op::Resign { .. } | Op::Other { .. } => {
+            Op::Campaign { .. } | Op::Resign { .. } | Op::Drain { .. } | Op::Other(_) => {
                 fail("the etcd gateway client does not support this operation")
             }
         }

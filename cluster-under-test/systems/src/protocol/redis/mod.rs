@@ -176,7 +176,8 @@ impl RedisClient {
             | Op::Resign { .. }
             | Op::Watch { .. }
             | Op::Txn { .. }
-            | Op::Other { .. } => fail("the Redis client does not support this operation"),
+            | Op::Drain { .. }
+            | Op::Other(_) => fail("the Redis client does not support this operation"),
         }
     }
 

@@ -150,7 +150,7 @@ impl ZooKeeperClient {
             Op::Resign { key } => self.resign(key).await,
             Op::Txn { ops } => self.transact(ops).await,
             // The harness rejects workloads with these operations before a run.
-            Op::Watch { .. } | Op::Other { .. } => {
+            Op::Watch { .. } | Op::Drain { .. } | Op::Other(_) => {
                 fail("the ZooKeeper client does not support this operation")
             }
         }

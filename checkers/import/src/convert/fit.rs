@@ -1,0 +1,102 @@
+//! Finds the operations that a model would not take into account.
+//!
+//! A model that skips an operation can accept a wrong result or reject a correct one. So these checks come before every
+//! model, and the models see only operations that they know.
+
+use checkers::history::Edn;
+
+use super::model::{MODELS, ModelName};
+use crate::read::RecordedOperation;
+
+/// Returns whether the model knows this kind of operation.
+fn is_known(model: ModelName, operation: &RecordedOperation<'_>) -> bool {
+    model.knows(operation.function) || (model.has_transactions() && operation.steps().is_some())
+}
+
+/// Returns a line of the operation and the reason, if the operation prevents the model from judging the recording.
+pub(super) fn misfit(model: ModelName, operation: &RecordedOperation<'_>) -> Option<(usize, String)> {
+    let RecordedOperation { function, request, invoked, .. } = operation;
+    if operation.has_other_key {
+        let problem = format!("this completion has another key than its invocation in line {}", invoked.line);
+        return Some((operation.completed?.line, problem));
+    }
+    // An operation that failed had no effect, whatever it is.
+    if !operation.failed() && !is_known(model, operation) {
+        let is_of_other = MODELS.iter().any(|&(other, ..)| other.knows(function));
+        let which = if is_of_other {
+            format!("the model {model} does not know")
+        } else {
+            "no model knows".to_owned()
+        };
+        return Some((invoked.line, format!("{which} the operation `{function}`")));
+    }
+    let reply = operation.reply().filter(|reply| !answers(model, operation, reply))?;
+    let problem =
+        format!("the result {} does not match the request `{function} {}`", reply.shown(), request.shown());
+    Some((operation.completed?.line, problem))
+}
+
+/// Returns whether the model can interpret the reply as a result of the request. The models check the results of reads.
+fn answers(model: ModelName, operation: &RecordedOperation<'_>, reply: &Edn) -> bool {
+    let (function, request) = (operation.function, &operation.request);
+    let confirms = || {
+        let word = reply.word().unwrap_or_default();
+        reply == request || *reply == Edn::Nil || word == "true" || word.eq_ignore_ascii_case("ok")
+    };
+    match (model, function) {
+        (ModelName::Log, "send" | "txn") => *request == Edn::Nil || has_same_sends(request, reply),
+        (ModelName::Monotonic, "write") if request.integer().and(reply.integer()).is_some() => confirms(),
+        (ModelName::Log | ModelName::Monotonic | ModelName::UniqueIds, _) => true,
+        // Some tools record the steps only in the completion.
+        _ if model.has_transactions() && (function == "txn" || operation.steps().is_some()) => {
+            *request == Edn::Nil || has_same_steps(request, reply)
+        }
+        (_, "dequeue") => true,
+        _ if operation.is_read() => true,
+        (_, "drain") => *reply == Edn::Nil || reply.elements().is_some(),
+        // Without an amount in the request, the reply to `add` could be the amount or the result.
+        (ModelName::Counter, _) => {
+            confirms() || (reply.integer().is_some() && (function != "add" || *request != Edn::Nil))
+        }
+        // These replies can contain a token or the name of a client, but a refusal must be recorded as a failure.
+        (ModelName::Lock | ModelName::Election | ModelName::Bank, _) | (_, "delete") => {
+            reply.word() != Some("false")
+        }
+        _ => confirms(),
+    }
+}
+
+/// Returns whether the reply contains the messages of the request, with or without their offsets.
+fn has_same_sends(request: &Edn, reply: &Edn) -> bool {
+    fn sends(value: &Edn) -> Vec<(String, &Edn)> {
+        let steps = std::iter::once(value).chain(value.elements().unwrap_or_default());
+        let sends = steps.filter_map(|step| match step.elements()? {
+            [function, log, message] if function.word() == Some("send") => Some((log.name(), message)),
+            _ => None,
+        });
+        sends.collect()
+    }
+    let (asked, answered) = (sends(request), sends(reply));
+    asked.len() == answered.len()
+        && asked.into_iter().zip(answered).all(|((log, message), (same_log, stored))| {
+            log == same_log && (stored == message || stored.pair().is_some_and(|(_, value)| value == message))
+        })
+}
+
+/// Returns whether two transactions differ only in the results of their reads.
+fn has_same_steps(request: &Edn, reply: &Edn) -> bool {
+    let is_same = |(asked, answered): (&Edn, &Edn)| match (asked.elements(), answered.elements()) {
+        (Some([name, key, ..]), Some([same_name, same_key, _]))
+            if matches!(name.word(), Some("r" | "read")) =>
+        {
+            (name, key) == (same_name, same_key)
+        }
+        // Some clients choose the value of a write while the transaction runs.
+        (Some([name, key, Edn::Nil]), Some([same_name, same_key, _])) => (name, key) == (same_name, same_key),
+        _ => asked == answered,
+    };
+    let steps = request.elements().zip(reply.elements());
+    steps.is_some_and(|(asked, answered)| {
+        asked.len() == answered.len() && asked.iter().zip(answered).all(is_same)
+    })
+}

@@ -1,0 +1,293 @@
+//! Converts a recording to a [`History`], by the model that its operations show or that the user has named.
+
+mod fit;
+pub(crate) mod model;
+mod strings;
+pub(crate) mod survey;
+
+use std::collections::BTreeMap;
+use std::mem::{Discriminant, discriminant};
+
+use checkers::History;
+use checkers::history::{
+    Completion, Edn, Event, Header, HistoryBuilder, MicroOp, ONLY_KEY, Object, Op, OtherOp, ProcessId, Reply,
+    Value, Values,
+};
+use rustc_hash::FxHashMap;
+
+use crate::read::{RecordedOperation, RecordedOutcome, Recording};
+use model::ModelName;
+use survey::{Action, Survey, accesses};
+
+/// The error in exported histories that marks a compare-and-set that did not find the expected value.
+pub(crate) const NOT_SWAPPED: &str = "not-swapped";
+/// The value in exported histories that marks a leader whose session had expired before the leader resigned.
+pub(crate) const DEPOSED: &str = "deposed";
+
+/// A history, and what it lacks of its recording.
+pub(crate) struct Converted {
+    pub(crate) history: History,
+    /// The first line that prevents the model from judging the history, and the reason.
+    pub(crate) misfit: Option<(usize, String)>,
+    /// The parts of the recording that the history does not contain.
+    pub(crate) unchecked: Vec<&'static str>,
+}
+
+impl Recording {
+    /// Converts the recording by the model that its operations show. An operation that the model does not support becomes
+    /// an [`Op::Other`]. To get a verdict, use [`judge`](crate::judge), which also looks for doubtful events.
+    pub fn to_history(&self) -> History {
+        let survey = Survey::of(self);
+        let model = ModelName::of(&survey, self.workload.as_deref());
+        convert(self, &survey, model, !survey.steps.is_empty()).history
+    }
+}
+
+/// Converts a recording. `as_transactions` is whether reads, writes and appends become transactions.
+pub(crate) fn convert(
+    recording: &Recording,
+    survey: &Survey<'_>,
+    model: ModelName,
+    as_transactions: bool,
+) -> Converted {
+    let mut converter =
+        Converter { model, survey, values: Values::default(), keys: FxHashMap::default(), ambiguous: None };
+    // If clients write only nil, the tool did not record the values.
+    if model == ModelName::Register && survey.requests == (true, true) {
+        converter.values.number(&Edn::Nil);
+    }
+    let mut builder = HistoryBuilder::new(&recording.name, recording.operation_count());
+    let mut add = |event, line, is_final| {
+        builder.import(event, line, is_final).expect("the events are paired and sorted");
+    };
+    let (mut misfit, mut has_versions) = (recording.contradiction.clone(), false);
+    // The completions of the open operations by time, with their lines.
+    let mut open = BTreeMap::new();
+    for operation in recording.operations() {
+        let RecordedOperation { invoked, completed, function, is_final, .. } = operation;
+        let key = operation.key.as_ref().map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
+        let known = match model.object() {
+            Some(_) if as_transactions => converter.transaction(&operation, &key),
+            object => object.and_then(|object| converter.known(object, &operation, &key)),
+        };
+        misfit = misfit.or_else(|| fit::misfit(model, &operation)).or_else(|| {
+            let shown = || operation.reply().unwrap_or(&operation.request).shown();
+            let is_unknown = known.is_none() && model.object().is_some() && !operation.failed();
+            let problem = is_unknown
+                .then(|| format!("the model {model} cannot interpret the value {} of `{function}`", shown()));
+            Some((invoked.line, converter.ambiguous.take().or(problem)?))
+        });
+        has_versions |= operation.has_version;
+        let process = ProcessId(operation.process);
+        let (op, completion) = known.unwrap_or_else(|| other(operation, key));
+        // At equal times, an invocation comes first, because operations with equal times are concurrent.
+        while let Some(earliest) = open.first_entry().filter(|earliest| *earliest.key() < invoked.time) {
+            let (event, line) = earliest.remove();
+            add(event, line, false);
+        }
+        add(Event::Invoke { time: invoked.time, process, node: None, op }, invoked.line, is_final);
+        open.extend(
+            completed.map(|at| (at.time, (Event::Complete { time: at.time, process, completion }, at.line))),
+        );
+    }
+    open.into_values().for_each(|(event, line)| add(event, line, false));
+    let workload = model.object().map_or(model.name(), Object::name).to_owned();
+    let mut history = builder
+        .finish(Header { origin_ns: 0, system: "unknown".to_owned(), workload, seed: 0 }, converter.values);
+    history.begin_with(&Edn::Nil);
+    let versions = has_versions.then_some("the versions of the values");
+    Converted { history, misfit, unchecked: recording.unchecked.iter().copied().chain(versions).collect() }
+}
+
+/// Converts an operation without interpreting its values.
+fn other(operation: RecordedOperation<'_>, key: String) -> (Op, Completion) {
+    let RecordedOperation { function, request: value, outcome, partial, .. } = operation;
+    let completion = match outcome {
+        RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value) }),
+        outcome => without_reply(&outcome),
+    };
+    (Op::Other(Box::new(OtherOp { function: function.to_owned(), key, value, partial })), completion)
+}
+
+fn without_reply(outcome: &RecordedOutcome) -> Completion {
+    let reason = |error: &Option<Edn>| error.as_ref().map_or_else(|| "no reason given".to_owned(), Edn::name);
+    match outcome {
+        RecordedOutcome::Unknown(error) => Completion::Info { reason: reason(error) },
+        RecordedOutcome::Fail(error) => Completion::Fail { reason: reason(error) },
+        RecordedOutcome::Ok(_) => Completion::Fail { reason: "the result was not recorded".to_owned() },
+    }
+}
+
+/// Interprets the values of operations. Its functions return `None` if a value does not fit the model.
+struct Converter<'a> {
+    model: ModelName,
+    survey: &'a Survey<'a>,
+    values: Values,
+    /// The type of each key.
+    keys: FxHashMap<String, Discriminant<Edn>>,
+    /// Describes two keys that have the same name.
+    ambiguous: Option<String>,
+}
+
+impl Converter<'_> {
+    /// Converts a key to a string, because the keys of a history are strings.
+    fn key(&mut self, key: &Edn) -> String {
+        let name = key.name();
+        match self.keys.get(&name) {
+            None => drop(self.keys.insert(name.clone(), discriminant(key))),
+            Some(other) if *other == discriminant(key) => {}
+            Some(_) => {
+                self.ambiguous = Some(format!("the key {key} and an earlier key differ only in their type"));
+            }
+        }
+        name
+    }
+
+    fn known(
+        &mut self,
+        object: Object,
+        operation: &RecordedOperation<'_>,
+        key: &str,
+    ) -> Option<(Op, Completion)> {
+        let (key, request, values) = (key.to_owned(), &operation.request, &mut self.values);
+        let amount =
+            |sign: i128| Some(Edn::Integer(sign * if *request == Edn::Nil { 1 } else { request.integer()? }));
+        let op = match (object, operation.function) {
+            (_, function) if !self.model.knows(function) => return None,
+            (_, "read" | "get") => Op::Read { key },
+            (Object::Register, "cas" | "compare-and-set") => {
+                let (from, to) = request.pair()?;
+                Op::Cas { key, from: values.held(from)?, to: values.held(to)? }
+            }
+            (Object::Register | Object::List, "write" | "put") => {
+                Op::Write { key, value: values.held(request)? }
+            }
+            (Object::Register, "delete") => match values.held(&Edn::Nil) {
+                Some(value) => Op::Write { key, value },
+                None => Op::Delete { key },
+            },
+            (Object::List, "append") => Op::Append { key, value: values.held(request)? },
+            (Object::Set, _) => Op::Add { key, value: values.number(request) },
+            (Object::Counter, "add" | "inc" | "increment") => {
+                Op::Add { key, value: values.number(&amount(1)?) }
+            }
+            (Object::Counter, _) => Op::Add { key, value: values.number(&amount(-1)?) },
+            (Object::Queue, "enqueue") => Op::Enqueue { key, value: values.number(request) },
+            (Object::Queue, "dequeue") => Op::Dequeue { key },
+            (Object::Queue, "drain") => Op::Drain { key },
+            (Object::Lock, "acquire" | "lock") => Op::Acquire { key },
+            (Object::Lock, "release" | "unlock") => Op::Release { key },
+            (Object::Election, "campaign") => Op::Campaign { key },
+            (Object::Election, "resign") => Op::Resign { key },
+            _ => return None,
+        };
+        let has_results = self.survey.has_read_results || !matches!(object, Object::Set | Object::Counter);
+        let reply = match (&op, &operation.outcome) {
+            (Op::Read { .. }, _) if !has_results => None,
+            (_, RecordedOutcome::Ok(reply)) => Some(self.reply(object, &op, operation, reply)?),
+            // Without a reason, a failed compare-and-set shows only that it did not happen. The register may have held the
+            // expected value.
+            (Op::Cas { .. }, RecordedOutcome::Fail(Some(error))) => match error.pair() {
+                Some((mark, seen)) if mark.word() == Some(NOT_SWAPPED) => {
+                    Some(Reply::NotSwapped { seen: self.values.held(seen) })
+                }
+                _ => (error.word() == Some(NOT_SWAPPED)).then_some(Reply::Mismatch),
+            },
+            _ => None,
+        };
+        Some((op, reply.map_or_else(|| without_reply(&operation.outcome), Completion::Ok)))
+    }
+
+    fn reply(
+        &mut self,
+        object: Object,
+        op: &Op,
+        operation: &RecordedOperation<'_>,
+        reply: &Edn,
+    ) -> Option<Reply> {
+        let is_nil = *reply == Edn::Nil;
+        Some(match (object, op) {
+            (Object::List, Op::Read { .. }) if matches!(reply, Edn::Text(_)) => {
+                // A store without lists appends to strings.
+                let text = reply.word()?;
+                let pieces = self.survey.pieces.get(&operation.key);
+                let pieces = pieces
+                    .map_or(Some(Vec::from_iter(Some(text).filter(|text| !text.is_empty()))), |all| {
+                        all.split(text)
+                    })?;
+                Reply::ReadList {
+                    values: pieces
+                        .into_iter()
+                        .map(|piece| self.values.number(&Edn::Text(piece.to_owned())))
+                        .collect(),
+                }
+            }
+            (Object::List | Object::Set, Op::Read { .. }) | (_, Op::Drain { .. }) => {
+                Reply::ReadList { values: self.elements(reply)? }
+            }
+            (Object::Counter, Op::Read { .. }) if !is_nil && reply.integer().is_none() => return None,
+            (Object::Counter, Op::Add { .. })
+                if self.survey.has_update_results && reply.integer().is_some() =>
+            {
+                Reply::Read { value: self.values.held(reply) }
+            }
+            (_, Op::Read { .. }) => Reply::Read { value: self.values.held(reply) },
+            (_, Op::Dequeue { .. }) => Reply::Dequeue { value: (!is_nil).then(|| self.values.number(reply)) },
+            (_, Op::Campaign { .. }) => Reply::Elected { token: self.values.held(reply)? },
+            (_, Op::Resign { .. }) if reply.word() == Some(DEPOSED) => Reply::Deposed,
+            (_, Op::Resign { .. }) => Reply::Resigned,
+            (_, Op::Write { .. }) => Reply::Write,
+            (_, Op::Cas { .. }) => Reply::Swapped,
+            (_, Op::Delete { .. }) => Reply::Delete,
+            (_, Op::Append { .. }) => Reply::Append,
+            (_, Op::Add { .. }) => Reply::Add,
+            (_, Op::Enqueue { .. }) => Reply::Enqueue,
+            (_, Op::Acquire { .. }) => Reply::Acquire,
+            (_, Op::Release { .. }) => Reply::Release,
+            (_, Op::Txn { .. } | Op::Watch { .. } | Op::Other(_)) => return None,
+        })
+    }
+
+    /// Converts a transaction, or a single append, read or write. `outer` is the key of the operation.
+    fn transaction(&mut self, operation: &RecordedOperation<'_>, outer: &str) -> Option<(Op, Completion)> {
+        let accesses = accesses(operation)?;
+        let has_results = operation.reply().is_some();
+        let (mut request, mut reply) =
+            (Vec::with_capacity(accesses.len()), Vec::with_capacity(accesses.len()));
+        for access in accesses {
+            let key = match access.key.map(|inner| self.key(inner)) {
+                Some(inner) if operation.key.is_some() => format!("{outer}/{inner}"),
+                inner => inner.unwrap_or_else(|| outer.to_owned()),
+            };
+            let asked = match access.action {
+                Action::Append => {
+                    MicroOp::Append { key: key.clone(), value: self.values.number(access.value) }
+                }
+                Action::Write => MicroOp::Write { key: key.clone(), value: self.values.number(access.value) },
+                Action::Read => MicroOp::Read { key: key.clone(), values: None },
+            };
+            reply.push(match access.action {
+                Action::Read if has_results && self.survey.is_list(operation.key.as_ref(), access.key) => {
+                    MicroOp::Read { key, values: Some(self.elements(access.value)?) }
+                }
+                Action::Read if has_results => {
+                    MicroOp::ReadValue { key, value: self.values.number(access.value) }
+                }
+                _ => asked.clone(),
+            });
+            request.push(asked);
+        }
+        let completion = if has_results {
+            Completion::Ok(Reply::Txn { ops: reply })
+        } else {
+            without_reply(&operation.outcome)
+        };
+        Some((Op::Txn { ops: request }, completion))
+    }
+
+    /// Returns the elements of a list or set. Some systems return nil for an empty one.
+    fn elements(&mut self, reply: &Edn) -> Option<Vec<Value>> {
+        let elements = if *reply == Edn::Nil { &[] } else { reply.elements()? };
+        Some(elements.iter().map(|element| self.values.number(element)).collect())
+    }
+}

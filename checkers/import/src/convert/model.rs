@@ -1,0 +1,231 @@
+//! The models that a recorded history can be judged by, and the choice of a model for a history.
+
+use std::fmt;
+use std::str::FromStr;
+
+use checkers::history::Object;
+
+use super::survey::{Shape, Survey};
+
+/// What the system under test promises about its operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ModelName {
+    /// Registers with read, write, compare-and-set and delete.
+    Register,
+    /// Transactions that read and write several registers.
+    Registers,
+    /// A counter that clients read and add to.
+    Counter,
+    /// A set that is read as a whole and is linearizable.
+    Set,
+    /// A set that may return added elements late, but must not lose them.
+    SetFull,
+    /// A queue that returns its elements in the order in which they were added.
+    FifoQueue,
+    /// A queue that returns its elements in any order, each element once.
+    UnorderedQueue,
+    /// A queue that was emptied at the end: every added element must be returned.
+    TotalQueue,
+    /// A lock that one process holds at a time.
+    Lock,
+    /// An election with fencing tokens.
+    Election,
+    /// Lists with append, alone or in transactions.
+    ListAppend,
+    /// Bank accounts with transfers: the total of all balances never changes.
+    Bank,
+    /// Groups of registers that are written once: all reads must agree about the order of the writes.
+    LongFork,
+    /// Values that only increase.
+    Monotonic,
+    /// Identifiers that must be unique.
+    UniqueIds,
+    /// Logs in the manner of Kafka: sent messages have offsets and are polled in their order.
+    Log,
+}
+
+/// All models with their names, other names that are accepted, and descriptions.
+pub const MODELS: &[(ModelName, &str, &[&str], &str)] = &[
+    (
+        ModelName::Register,
+        "register",
+        &["cas-register", "kv"],
+        "registers with read, write, compare-and-set, delete",
+    ),
+    (
+        ModelName::Registers,
+        "rw-register",
+        &["multi-register", "wr", "registers"],
+        "transactions over registers",
+    ),
+    (ModelName::Counter, "counter", &["pn-counter", "g-counter"], "a counter with reads and additions"),
+    (ModelName::Set, "set", &[], "a set that is read as a whole; reads are linearizable"),
+    (
+        ModelName::SetFull,
+        "set-full",
+        &["g-set", "broadcast"],
+        "a set that may show elements late, but never loses them",
+    ),
+    (ModelName::FifoQueue, "fifo-queue", &["queue"], "a queue that keeps the order of its elements"),
+    (
+        ModelName::UnorderedQueue,
+        "unordered-queue",
+        &[],
+        "a queue without order; it returns each element once",
+    ),
+    (ModelName::TotalQueue, "total-queue", &[], "a queue that was emptied: each added element was returned"),
+    (ModelName::Lock, "lock", &["mutex"], "a lock that one process holds at a time"),
+    (ModelName::Election, "election", &[], "elections with fencing tokens"),
+    (
+        ModelName::ListAppend,
+        "list-append",
+        &["append", "list"],
+        "lists with append, alone or in transactions",
+    ),
+    (ModelName::Bank, "bank", &[], "accounts with transfers; the total never changes"),
+    (ModelName::LongFork, "long-fork", &[], "reads agree about the order of independent writes"),
+    (ModelName::Monotonic, "monotonic", &[], "values that only increase"),
+    (ModelName::UniqueIds, "unique-ids", &["ids"], "generated identifiers are unique"),
+    (ModelName::Log, "log", &["kafka"], "logs with offsets, in the manner of Kafka"),
+];
+
+impl ModelName {
+    /// Returns the name, as on the command line.
+    pub fn name(self) -> &'static str {
+        MODELS.iter().find(|(model, ..)| *model == self).expect("every model is in the list").1
+    }
+
+    /// Returns the model that the operations of a recording show. The functions and the shape of the values determine the
+    /// model. If several models fit, the function returns the one that promises the least about their order, because a
+    /// correct system must not cause an alarm.
+    pub(crate) fn of(survey: &Survey<'_>, workload: Option<&str>) -> ModelName {
+        // In the workloads of the harness, queues keep their order.
+        if workload == Some("queue") {
+            return ModelName::FifoQueue;
+        }
+        if !survey.steps.is_empty() {
+            return of_transactions(survey);
+        }
+        let has = |names: &[&str]| survey.has(names);
+        let (reads_collections, only_reads) =
+            (survey.replies.contains(&Shape::Collection), survey.has_only_reads());
+        if has(&["transfer"]) {
+            ModelName::Bank
+        } else if has(&["generate"]) {
+            ModelName::UniqueIds
+        } else if has(&["send", "poll", "assign", "subscribe", "crash"]) {
+            ModelName::Log
+        } else if has(&["drain"]) {
+            ModelName::TotalQueue
+        } else if has(&["enqueue", "dequeue"]) {
+            ModelName::UnorderedQueue
+        } else if has(&["acquire", "release", "lock", "unlock"]) {
+            ModelName::Lock
+        } else if has(&["campaign", "resign"]) {
+            ModelName::Election
+        } else if has(&["append"]) {
+            ModelName::ListAppend
+        } else if has(&["add", "broadcast"]) {
+            // Maelstrom marks the final reads if only these must be complete.
+            let is_eventual = has(&["broadcast"]) || survey.has_final;
+            match (reads_collections, is_eventual) {
+                (true, true) => ModelName::SetFull,
+                (true, false) => ModelName::Set,
+                (false, _) => ModelName::Counter,
+            }
+        } else if has(&["inc", "increment", "dec", "decrement", "subtract"]) {
+            if reads_collections { ModelName::Monotonic } else { ModelName::Counter }
+        } else if !has(&["cas", "delete", "get", "put"]) && reads_collections && !survey.writes_collection {
+            ModelName::Set
+        } else if only_reads && survey.replies.contains(&Shape::Map) {
+            ModelName::Bank
+        } else if only_reads && survey.replies.iter().eq(&[Shape::Zero]) {
+            ModelName::Counter
+        } else {
+            ModelName::Register
+        }
+    }
+
+    /// Returns whether the model judges operations with this name.
+    pub(crate) fn knows(self, function: &str) -> bool {
+        let functions: &[&str] = match self {
+            ModelName::Register => &["read", "get", "write", "put", "cas", "compare-and-set", "delete"],
+            ModelName::Registers | ModelName::ListAppend => {
+                &["txn", "r", "read", "get", "w", "write", "put", "append"]
+            }
+            ModelName::LongFork => &["txn", "read", "write"],
+            ModelName::Counter => &["read", "get", "add", "inc", "increment", "dec", "decrement", "subtract"],
+            ModelName::Set | ModelName::SetFull => &["read", "get", "add", "broadcast", "write"],
+            ModelName::FifoQueue | ModelName::UnorderedQueue | ModelName::TotalQueue => {
+                &["enqueue", "dequeue", "drain"]
+            }
+            ModelName::Lock => &["acquire", "lock", "release", "unlock"],
+            ModelName::Election => &["campaign", "resign"],
+            ModelName::Bank => &["read", "transfer"],
+            ModelName::Monotonic => &["read", "get", "read-at", "inc", "increment", "add", "write"],
+            ModelName::UniqueIds => &["generate"],
+            // The last two operations restart a client and print the state of the servers.
+            ModelName::Log => {
+                &["txn", "send", "poll", "assign", "subscribe", "crash", "debug-topic-partitions"]
+            }
+        };
+        functions.contains(&function)
+    }
+
+    /// Returns the kind of object of the model. `None` if the operations of the model stay as they were recorded.
+    pub(crate) fn object(self) -> Option<Object> {
+        Some(match self {
+            ModelName::Register | ModelName::Registers => Object::Register,
+            ModelName::Counter => Object::Counter,
+            ModelName::Set | ModelName::SetFull => Object::Set,
+            ModelName::FifoQueue | ModelName::UnorderedQueue | ModelName::TotalQueue => Object::Queue,
+            ModelName::Lock => Object::Lock,
+            ModelName::Election => Object::Election,
+            ModelName::ListAppend => Object::List,
+            ModelName::Bank
+            | ModelName::LongFork
+            | ModelName::Monotonic
+            | ModelName::UniqueIds
+            | ModelName::Log => return None,
+        })
+    }
+
+    /// Returns whether the operations of the model can be transactions, whatever their names.
+    pub(crate) fn has_transactions(self) -> bool {
+        matches!(self, ModelName::Registers | ModelName::ListAppend | ModelName::LongFork)
+    }
+}
+
+fn of_transactions(survey: &Survey<'_>) -> ModelName {
+    let has = |names: &[&str]| names.iter().any(|name| survey.steps.contains(*name));
+    if has(&["append"]) {
+        ModelName::ListAppend
+    } else if has(&["send", "poll"]) {
+        ModelName::Log
+    } else if has(&["w", "write"]) {
+        ModelName::Registers
+    } else if survey.has_step_with_collection {
+        ModelName::ListAppend
+    } else {
+        // Reads without any write: only the agreement between the reads can be judged.
+        ModelName::LongFork
+    }
+}
+
+impl fmt::Display for ModelName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for ModelName {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = MODELS.iter().find(|(_, name, others, _)| *name == text || others.contains(&text));
+        found.map(|(model, ..)| *model).ok_or_else(|| {
+            let names: Vec<&str> = MODELS.iter().map(|(_, name, ..)| *name).collect();
+            format!("`{text}` is not a model; expected {}", names.join(", "))
+        })
+    }
+}

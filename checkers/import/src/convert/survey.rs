@@ -1,0 +1,156 @@
+//! What the operations of a whole recording show, and what must be known before the first one is converted.
+
+use std::collections::BTreeSet;
+
+use checkers::history::Edn;
+use rustc_hash::FxHashMap;
+
+use super::strings::Pieces;
+use crate::read::{RecordedOperation, Recording};
+
+/// The result of one pass over a recording.
+#[derive(Default)]
+pub(crate) struct Survey<'a> {
+    /// The names of the operations.
+    pub(crate) functions: BTreeSet<&'a str>,
+    /// The names of the steps of transactions.
+    pub(crate) steps: BTreeSet<String>,
+    pub(crate) has_final: bool,
+    pub(crate) writes_collection: bool,
+    /// Whether a step of a transaction has a collection as its value.
+    pub(crate) has_step_with_collection: bool,
+    /// The shapes of the replies.
+    pub(crate) replies: BTreeSet<Shape>,
+    /// Whether a read returned more than nil. A tool that records no results writes nil for every read.
+    pub(crate) has_read_results: bool,
+    /// Whether an update returned another integer than its request. Most tools repeat the amount of an addition.
+    pub(crate) has_update_results: bool,
+    /// Whether clients write nil or expect it in a compare-and-set, and whether they do so with other values.
+    pub(crate) requests: (bool, bool),
+    /// The strings that were put and appended to each key.
+    pub(super) pieces: FxHashMap<Option<Edn>, Pieces>,
+    /// For each key, whether it was appended to, whether it was written, and whether a read returned a sequence.
+    uses: FxHashMap<(Option<Edn>, Option<Edn>), [bool; 3]>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Shape {
+    Nil,
+    Zero,
+    Collection,
+    Map,
+    Other,
+}
+
+impl<'a> Survey<'a> {
+    pub(crate) fn of(recording: &'a Recording) -> Survey<'a> {
+        let mut survey = Survey::default();
+        recording.operations().for_each(|operation| survey.add(&operation));
+        survey
+    }
+
+    fn add(&mut self, operation: &RecordedOperation<'a>) {
+        let RecordedOperation { function, key, request, .. } = operation;
+        self.functions.insert(function);
+        self.has_final |= operation.is_final;
+        self.writes_collection |= *function == "write" && request.elements().is_some();
+        for step in operation.steps().into_iter().flatten().filter_map(Edn::elements) {
+            if let Some(name) = step[0].word().filter(|name| !self.steps.contains(*name)) {
+                self.steps.insert(name.to_owned());
+            }
+            self.has_step_with_collection |= step.get(2).and_then(Edn::elements).is_some();
+        }
+        for step in accesses(operation).into_iter().flatten() {
+            let uses = self.uses.entry((key.clone(), step.key.cloned())).or_default();
+            uses[step.action as usize] |= step.action != Action::Read || step.value.elements().is_some();
+        }
+        if let Some(reply) = operation.reply() {
+            self.replies.insert(match reply {
+                Edn::Nil => Shape::Nil,
+                Edn::Integer(0) => Shape::Zero,
+                Edn::Sequence(_) => Shape::Collection,
+                Edn::Map(_) => Shape::Map,
+                _ => Shape::Other,
+            });
+            self.has_read_results |= operation.is_read() && *reply != Edn::Nil;
+            self.has_update_results |= !operation.is_read() && reply != request && reply.integer().is_some();
+        }
+        let requested = match *function {
+            "write" | "put" => Some((request, request)),
+            "cas" | "compare-and-set" => request.pair(),
+            _ => None,
+        };
+        for value in requested.into_iter().flat_map(<[&Edn; 2]>::from) {
+            *if *value == Edn::Nil { &mut self.requests.0 } else { &mut self.requests.1 } = true;
+        }
+        if let Edn::Text(piece) = request {
+            self.pieces.entry(key.clone()).or_default().add(piece);
+        }
+    }
+
+    /// Returns whether an operation has one of the names.
+    pub(crate) fn has(&self, names: &[&str]) -> bool {
+        names.iter().any(|name| self.functions.contains(name))
+    }
+
+    pub(crate) fn has_only_reads(&self) -> bool {
+        self.functions.iter().all(|function| matches!(*function, "read" | "get"))
+    }
+
+    /// Returns whether a key of a transaction is a list: transactions append to it, or none writes to it and a read
+    /// returned a sequence.
+    pub(super) fn is_list(&self, outer: Option<&Edn>, inner: Option<&Edn>) -> bool {
+        let uses = self.uses.get(&(outer.cloned(), inner.cloned()));
+        uses.is_some_and(|&[appended, written, sequence]| appended || (sequence && !written))
+    }
+}
+
+/// A step of a transaction, such as `[:append x 1]`, `[:w x 1]` or `[:r x nil]`.
+pub(super) struct Access<'a> {
+    pub(super) action: Action,
+    /// The key of the step; `None` for a single operation.
+    pub(super) key: Option<&'a Edn>,
+    pub(super) value: &'a Edn,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Append,
+    Write,
+    Read,
+}
+
+fn action(name: &str) -> Option<Action> {
+    match name {
+        "append" => Some(Action::Append),
+        "w" | "write" | "put" => Some(Action::Write),
+        "r" | "read" | "get" => Some(Action::Read),
+        _ => None,
+    }
+}
+
+/// Returns the steps of a transaction. A single append, read or write has one step. Returns `None` for other operations.
+pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<Access<'a>>> {
+    let step = |form: &'a Edn| {
+        let [name, key, rest @ ..] = form.elements()? else { return None };
+        match (action(name.word()?)?, rest) {
+            (action, [value]) => Some(Access { action, key: Some(key), value }),
+            (Action::Read, []) => Some(Access { action: Action::Read, key: Some(key), value: &Edn::Nil }),
+            _ => None,
+        }
+    };
+    let value = operation.reply().unwrap_or(&operation.request);
+    let steps: Option<Vec<_>> = value.elements().and_then(|steps| steps.iter().map(step).collect());
+    match (steps, action(operation.function)) {
+        (Some(steps), single) if !steps.is_empty() || single.is_none() => Some(steps),
+        // Some clients do not return the value of an append or a write.
+        (_, single) => {
+            let action = single?;
+            Some(vec![Access {
+                action,
+                key: None,
+                value: if action == Action::Read { value } else { &operation.request },
+            }])
+        }
+    }
+}

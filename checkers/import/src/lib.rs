@@ -1,0 +1,30 @@
+//! Reads the histories that other tools record, and converts them to the [`History`](checkers::History) that all checkers
+//! judge.
+//!
+//! ```
+//! use checkers::Verdict;
+//! use history_import::{Question, Recording, judge};
+//!
+//! let text = "{:process 0, :type :invoke, :f :write, :value 5}
+//!             {:process 0, :type :ok, :f :write, :value 5}
+//!             {:process 1, :type :invoke, :f :read}
+//!             {:process 1, :type :ok, :f :read, :value nil}";
+//! let assessment = judge(Recording::parse(text, "history.edn")?, &Question::default())?;
+//! assert_eq!(assessment.verdict(), Verdict::Invalid);
+//! println!("judged as {}: {}", assessment.judged_as, assessment.findings[0].summary);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! `read` turns a file of any [`Format`] into a [`Recording`], `convert` chooses a model and makes a history, and
+//! `question` runs the checker of the model. `workloads` has the checkers for operations that only other tools record.
+
+mod convert;
+mod export;
+mod question;
+mod read;
+mod workloads;
+
+pub use convert::model::{MODELS, ModelName};
+pub use export::to_edn;
+pub use question::{Assessment, InitialValue, Question, judge};
+pub use read::{Format, Recording};

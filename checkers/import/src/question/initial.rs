@@ -1,0 +1,189 @@
+//! The initial state of the objects of a recording.
+//!
+//! Objects start empty, unless the question names another state. A history cannot show whether a test began with a value
+//! or whether its first read was wrong. So if only another initial value explains a history, the verdict is unknown, and
+//! the user must confirm the value.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use checkers::history::{Edn, EventIndex, MicroOp, Op, Operation, Reply, Value};
+use checkers::{Finding, History, Verdict};
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use crate::convert::model::ModelName;
+use crate::read::one_form;
+
+/// The state of every object at the beginning: one value in EDN, such as `0`, `"a"` or `[1 2]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InitialValue(pub(crate) Edn);
+
+impl FromStr for InitialValue {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let form = if text == "null" { Some(Edn::Nil) } else { one_form(text) };
+        form.map(InitialValue)
+            .ok_or_else(|| "write one value in EDN, such as 0, '\"a\"' or '[1 2]'".to_owned())
+    }
+}
+
+impl fmt::Display for InitialValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Combines the violation that was found with empty objects and the finding for another initial value.
+pub(super) fn reconsidered(
+    model: ModelName,
+    mut violation: Finding,
+    other: &Edn,
+    with_other: &Finding,
+) -> Finding {
+    let empty = if model == ModelName::Counter { "0" } else { "nil" };
+    let other = match other {
+        Edn::Integer(number) => number.to_string(),
+        other => format!("'{}'", other.to_string().replace('\'', r"'\''")),
+    };
+    let result = match with_other.verdict {
+        Verdict::Valid => "valid".to_owned(),
+        Verdict::Unknown => format!("undecided ({})", with_other.summary),
+        Verdict::Invalid => {
+            if let Some(first) = violation.anomalies.first_mut() {
+                first.text.push(format!(
+                    "with --initial {other}, the history is also invalid: {}",
+                    with_other.summary
+                ));
+            }
+            return violation;
+        }
+    };
+    let summary = format!(
+        "the history is invalid if objects start empty (--initial {empty}), but {result} with --initial {other}; use the option \
+         that describes the test"
+    );
+    let mut finding = Finding::named(&violation.checker, Verdict::Unknown, summary);
+    finding.checked = violation.checked;
+    finding
+}
+
+/// Returns the initial value that most probably explains a recording. `is_strict` is whether operations must respect real
+/// time: then only operations that began before the first update of their object returned can show its initial value.
+pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) -> Option<Edn> {
+    use ModelName::{Counter, Register, Registers, Set, SetFull};
+    if !matches!(model, Register | Registers | Counter | Set | SetFull) {
+        return None;
+    }
+    // The first invocation of an update with each value, and the first completion of an update of each object.
+    let (mut began, mut updated) = (FxHashMap::default(), FxHashMap::<_, EventIndex>::default());
+    for Access { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
+        began.entry((key, value)).or_insert(operation.invoke_event);
+        if let Some(completed) = operation.reply().and(operation.complete_event) {
+            updated.entry(key).and_modify(|first| *first = completed.min(*first)).or_insert(completed);
+        }
+    }
+    let is_early = |access: &Access<'_>| {
+        updated.get(access.key).is_none_or(|first| access.operation.invoke_event < *first)
+    };
+    let lacks_source = |read: &Access<'_>| {
+        began.get(&(read.key, read.value)).is_none_or(|began| Some(*began) > read.operation.complete_event)
+    };
+    let reads = || accesses(history).filter(|access| access.is_read);
+    let first_read = || reads().filter(is_early).min_by_key(|read| read.operation.complete_event);
+    let form = |value: Option<Value>| history.values().form(value);
+    match model {
+        Counter => {
+            let before = |addition: Access<'_>| match addition.operation.reply()? {
+                Reply::Read { value } if !addition.is_read => {
+                    Some(form(*value).integer()? - form(addition.value).integer()?)
+                }
+                _ => None,
+            };
+            let values = accesses(history).filter(is_early).filter_map(before);
+            let lowest = values.chain(first_read().and_then(|read| form(read.value).integer())).min();
+            lowest.filter(|value| *value != 0).map(Edn::Integer)
+        }
+        Set | SetFull => {
+            let first = first_read()?.operation.index;
+            let unexplained = reads()
+                .filter(|read| read.operation.index == first && read.value.is_some() && lacks_source(read));
+            let mut elements: Vec<Edn> = unexplained.map(|read| form(read.value)).collect();
+            elements.sort_unstable();
+            (!elements.is_empty()).then_some(Edn::Sequence(elements))
+        }
+        _ => {
+            // For each value, the number of reads that no write explains, and the number of all reads.
+            let mut values: BTreeMap<Edn, (usize, usize)> = BTreeMap::new();
+            for read in reads().filter(|read| is_early(read) || (!is_strict && lacks_source(read))) {
+                let counts = values.entry(form(read.value)).or_default();
+                *counts = (counts.0 + usize::from(lacks_source(&read)), counts.1 + 1);
+            }
+            values
+                .into_iter()
+                .max_by_key(|(_, counts)| *counts)
+                .map(|(value, _)| value)
+                .filter(|value| *value != Edn::Nil)
+        }
+    }
+}
+
+/// The minimum number of different values that reads must have returned before the file counts as incomplete. With fewer
+/// values, the reads probably show a violation.
+const UNWRITTEN_MIN: usize = 5;
+
+/// Returns the reason for an unknown verdict if reads of registers returned many values, but never one that a transaction
+/// wrote. Some tools record a placeholder instead of the value of a write.
+pub(super) fn lacks_written_values(history: &History) -> Option<String> {
+    let values = |is_read| {
+        let accesses = accesses(history).filter(move |access| access.is_read == is_read);
+        accesses.filter_map(|access| access.value).filter(|value| history.values().form(*value) != Edn::Nil)
+    };
+    let written: FxHashSet<Value> = values(false).collect();
+    let mut read = FxHashSet::default();
+    let is_disjoint =
+        !written.is_empty() && values(true).all(|value| !read.insert(value) || !written.contains(&value));
+    let reason = "the reads never return a value that a transaction wrote, so the file does not contain the values that were written";
+    (is_disjoint && read.len() >= UNWRITTEN_MIN).then(|| reason.to_owned())
+}
+
+/// A value that an operation observed, or that it wrote or added. Lists are left out.
+struct Access<'a> {
+    operation: &'a Operation,
+    key: &'a str,
+    value: Option<Value>,
+    is_read: bool,
+}
+
+/// Returns the accesses of all operations that did not fail. A read of a set accesses nil and each element.
+fn accesses(history: &History) -> impl Iterator<Item = Access<'_>> {
+    history.operations().iter().filter(|operation| !operation.failed()).flat_map(|operation| {
+        let key = operation.op.key().unwrap_or_default();
+        let found = match (&operation.op, operation.reply()) {
+            (_, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) => {
+                let steps = ops.iter().filter_map(|step| match *step {
+                    MicroOp::Write { value, .. } => Some((step.key(), Some(value), false)),
+                    MicroOp::ReadValue { value, .. } => Some((step.key(), Some(value), true)),
+                    MicroOp::Append { .. } | MicroOp::Read { .. } => None,
+                });
+                steps.collect()
+            }
+            (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {
+                vec![(key, Some(from), true), (key, Some(to), false)]
+            }
+            (&(Op::Write { value, .. } | Op::Add { value, .. }), _) | (&Op::Cas { to: value, .. }, None) => {
+                vec![(key, Some(value), false)]
+            }
+            (Op::Delete { .. }, _) => vec![(key, None, false)],
+            (_, Some(&(Reply::Read { value } | Reply::NotSwapped { seen: value }))) => {
+                vec![(key, value, true)]
+            }
+            (_, Some(Reply::ReadList { values })) => {
+                values.iter().copied().map(Some).chain([None]).map(|value| (key, value, true)).collect()
+            }
+            _ => Vec::new(),
+        };
+        found.into_iter().map(move |(key, value, is_read)| Access { operation, key, value, is_read })
+    })
+}

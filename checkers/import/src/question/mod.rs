@@ -1,0 +1,204 @@
+//! Judges a recording by the model and the options that the user has chosen.
+
+mod initial;
+mod reported;
+mod unchecked;
+
+use checkers::client::{Delivery, eventual_counter, eventual_set, unordered_queue};
+use checkers::history::Edn;
+use checkers::transactions::Level;
+use checkers::{Budget, Checker, Evidence, Finding, Isolated, Linearizable, Verdict, Warning};
+
+use crate::convert::model::ModelName;
+use crate::convert::survey::{Shape, Survey};
+use crate::convert::{Converted, convert};
+use crate::read::Recording;
+use crate::workloads::{bank, log, long_fork, monotonic, unique_ids};
+
+pub use initial::InitialValue;
+
+/// What a recording is judged by. By default, the operations determine the model, and objects start empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Question {
+    /// The model; `None` if the operations determine the model.
+    pub model: Option<ModelName>,
+    /// The consistency level of transactions, and of single operations on registers and lists. `None` for strict
+    /// serializability, which is linearizability for single operations.
+    pub level: Option<Level>,
+    /// The state of every register, counter or set, or the total of all accounts, at the beginning. `None` if they start
+    /// empty.
+    pub initial: Option<InitialValue>,
+    /// Whether the balance of a bank account may be negative. By default, a negative balance is a violation, because the
+    /// clients of most tests do not overdraw accounts.
+    pub allows_negative_balances: bool,
+    /// The amount of work after which the verdict is unknown.
+    pub budget: Budget,
+}
+
+impl Question {
+    fn initial(&self) -> Option<&Edn> {
+        self.initial.as_ref().map(|initial| &initial.0)
+    }
+
+    fn level(&self) -> Level {
+        self.level.unwrap_or(Level::STRICT_SERIALIZABLE)
+    }
+}
+
+/// The answer to a [`Question`].
+#[derive(Clone, Debug)]
+pub struct Assessment {
+    /// The model that the recording was judged by.
+    pub model: ModelName,
+    /// What the recording was judged by, in one line: `register, initially nil`.
+    pub judged_as: String,
+    /// The options that select what the question has left to the operations, such as `--model`.
+    pub open_options: &'static [&'static str],
+    /// The findings, the most important first.
+    pub findings: Vec<Finding>,
+    /// The history and its consistency, for reports and pictures.
+    pub evidence: Evidence,
+    /// The problems of the file that did not prevent the judgement.
+    pub warnings: Vec<Warning>,
+    /// The results of Jepsen's own checkers, if the recording contains them.
+    pub reported: Option<String>,
+}
+
+impl Assessment {
+    /// Returns the worst verdict of the findings.
+    pub fn verdict(&self) -> Verdict {
+        checkers::verdict(&self.findings)
+    }
+}
+
+/// Judges a recording. The verdict is unknown if the model cannot interpret all operations, or if the recording is valid only
+/// with another initial value.
+///
+/// # Errors
+///
+/// Fails if a part of the question would have no effect on the model.
+pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment, String> {
+    let survey = Survey::of(&recording);
+    let model = question.model.unwrap_or_else(|| suggested(&recording, &survey, question));
+    check_question(model, question)?;
+    let is_strict = question.level() == Level::STRICT_SERIALIZABLE;
+    let as_transactions = model == ModelName::Registers
+        || model == ModelName::ListAppend && (!is_strict || survey.has(&["txn"]) || !survey.steps.is_empty());
+    let Converted { history, misfit, mut unchecked } = convert(&recording, &survey, model, as_transactions);
+    if model == ModelName::Lock && survey.replies.iter().any(|shape| *shape != Shape::Nil) {
+        unchecked.push("the tokens or other values of the operations");
+    }
+    let fits = question.model.is_some()
+        || !survey.steps.is_empty()
+        || survey.functions.iter().any(|name| model.knows(name));
+    let has_final = survey.has_final;
+    let (warnings, reported) =
+        (std::mem::take(&mut recording.warnings), recording.results.as_ref().and_then(reported::summary));
+    // The objects of the harness start empty.
+    let can_guess = question.initial.is_none() && recording.workload.is_none();
+    drop(recording);
+
+    let mut evidence = Evidence::from(history);
+    evidence.expectations.consistency = question.level().into();
+    evidence.history.begin_with(question.initial().unwrap_or(&Edn::Nil));
+    let has_level = as_transactions || !is_strict;
+    let check = |evidence: &Evidence| {
+        let history = &evidence.history;
+        let check = || match model {
+            _ if has_level => Isolated.check(evidence, question.budget),
+            ModelName::Bank => bank::check(
+                history,
+                question.initial().and_then(Edn::integer),
+                question.allows_negative_balances,
+            ),
+            ModelName::Counter if has_final => eventual_counter(history),
+            ModelName::Log => log::check(history),
+            ModelName::LongFork => long_fork::check(history),
+            ModelName::Monotonic => monotonic::check(history),
+            ModelName::SetFull => eventual_set(history),
+            ModelName::TotalQueue => Delivery.check(evidence, question.budget),
+            ModelName::UniqueIds => unique_ids::check(history),
+            ModelName::UnorderedQueue => unordered_queue(history),
+            _ => Linearizable.check(evidence, question.budget),
+        };
+        checkers::survive(model.name(), &check).unwrap_or_else(|finding| *finding)
+    };
+    let misfit = misfit.map(|(line, reason)| format!("line {line}: {reason}"));
+    let mut finding =
+        match misfit.or_else(|| has_level.then(|| initial::lacks_written_values(&evidence.history))?) {
+            Some(reason) => Finding::named(model.name(), Verdict::Unknown, reason),
+            None => unchecked::qualified(model, &evidence.history, &unchecked, check(&evidence)),
+        };
+    if finding.verdict == Verdict::Invalid
+        && can_guess
+        && let Some(other) = initial::candidate(model, &evidence.history, is_strict)
+    {
+        evidence.history.begin_with(&other);
+        finding = initial::reconsidered(model, finding, &other, &check(&evidence));
+        evidence.history.begin_with(&Edn::Nil);
+    }
+    let findings = checkers::completed(&evidence, vec![finding]);
+
+    let mut judged_as = model.to_string();
+    if has_level {
+        judged_as += &format!(", {}", question.level().name().replace('-', " "));
+    }
+    if question.initial.is_some() || matches!(model, ModelName::Register | ModelName::Registers) {
+        judged_as += &format!(", initially {}", question.initial().unwrap_or(&Edn::Nil).shown());
+    }
+    let open_options: &[&str] = match (question.model, question.level) {
+        (None, None) if fits && has_level => &["--model", "--consistency"],
+        (None, _) if fits => &["--model"],
+        _ => &[],
+    };
+    let judged_as = if fits { judged_as } else { "none fits the operations".to_owned() };
+    Ok(Assessment { model, judged_as, open_options, findings, evidence, warnings, reported })
+}
+
+/// Returns the model that fits the operations of a recording, the question, and the results of Jepsen's checkers if they are
+/// known.
+fn suggested(recording: &Recording, survey: &Survey<'_>, question: &Question) -> ModelName {
+    let allows_stale = || recording.results.as_ref().is_some_and(reported::allows_stale_elements);
+    let has_options = question.level.is_some() || question.initial.is_some();
+    match ModelName::of(survey, recording.workload.as_deref()) {
+        ModelName::Set if allows_stale() => ModelName::SetFull,
+        // Reads alone also fit registers, which have consistency levels and any initial value.
+        ModelName::LongFork if has_options => ModelName::Registers,
+        ModelName::Counter if has_options && survey.has_only_reads() => ModelName::Register,
+        model => model,
+    }
+}
+
+/// Checks that each part of the question has an effect on the model.
+fn check_question(model: ModelName, question: &Question) -> Result<(), String> {
+    let no_effect = |option: &str| format!("{option} has no effect on the model {model}");
+    if question.level.is_some()
+        && !matches!(model, ModelName::Register | ModelName::Registers | ModelName::ListAppend)
+    {
+        let stricter = match model {
+            ModelName::UnorderedQueue | ModelName::TotalQueue => {
+                "; to check the order, use --model fifo-queue"
+            }
+            ModelName::SetFull => "; to check for stale reads, use --model set",
+            _ => "; it applies to registers and lists",
+        };
+        return Err(no_effect("--consistency") + stricter);
+    }
+    if question.allows_negative_balances && model != ModelName::Bank {
+        return Err(no_effect("--negative-balances"));
+    }
+    let Some(initial) = question.initial() else { return Ok(()) };
+    let (fits, expected) = match model {
+        ModelName::Register | ModelName::Registers => return Ok(()),
+        ModelName::Counter | ModelName::Bank => (initial.integer().is_some(), "an integer"),
+        ModelName::Set | ModelName::SetFull => {
+            (*initial == Edn::Nil || initial.elements().is_some(), "a set such as '[1 2]'")
+        }
+        _ => return Err(no_effect("--initial")),
+    };
+    if fits {
+        Ok(())
+    } else {
+        Err(format!("--initial must be {expected} for the model {model}, not {}", initial.shown()))
+    }
+}

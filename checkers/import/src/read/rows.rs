@@ -1,0 +1,366 @@
+//! Reads the rows of histories in the format of Jepsen and compatible tools. A row describes one event: a map in EDN or
+//! JSON, or a line of Jepsen's `history.txt` or log.
+//!
+//! Tools write only the fields that they need, so a row can lack its process, its time or the name of its operation. The module
+//! [`super::pairing`] combines the rows to operations.
+
+use checkers::history::Edn;
+use checkers::{Malformed, Warning};
+use rustc_hash::FxHashMap;
+
+use super::edn::{Notation, Reader, Unreadable};
+use super::recording::{Store, Stored};
+
+/// One event of a client, before the event is interpreted.
+pub(super) struct Row {
+    pub(super) line: usize,
+    /// The position of the event in the history, if the tool recorded it.
+    pub(super) index: Option<i64>,
+    /// The position of the client process in [`Rows::clients`]; `None` if it was not recorded.
+    pub(super) client: Option<u32>,
+    pub(super) kind: RowKind,
+    /// The position of the name of the operation in [`Store::functions`]; `None` if it was not recorded.
+    pub(super) function: Option<u32>,
+    pub(super) values: Stored,
+    pub(super) time: Option<Stamp>,
+    /// Whether the event is marked as a part of the final reads.
+    pub(super) is_final: bool,
+}
+
+/// The rows of a file so far.
+pub(super) struct Rows {
+    pub(super) file: String,
+    pub(super) rows: Vec<Row>,
+    pub(super) store: Store,
+    /// The numbers or names of the client processes.
+    pub(super) clients: Vec<Edn>,
+    positions: FxHashMap<Edn, u32>,
+    /// The number of events, including those of the nemesis.
+    events: usize,
+    /// Whether the nemesis has an event of the type `ok`, as a client would.
+    pub(super) has_nemesis_results: bool,
+    pub(super) warnings: Vec<Warning>,
+    /// The bracket that closes the vector of events, if there is one. `None` before the first event.
+    closing: Option<Option<char>>,
+    /// Whether the vector of events has ended.
+    is_closed: bool,
+}
+
+/// The time that a tool recorded for an event.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stamp {
+    /// A number of nanoseconds, and its fraction in units of 2⁻³². A tool that writes fractions uses another unit, but
+    /// only the order of the times affects a verdict.
+    Number(i64, u32),
+    /// A date, or another form whose order is not certain.
+    Other(Box<str>),
+}
+
+impl Stamp {
+    fn of(form: &Edn) -> Option<Stamp> {
+        let number = form.word().and_then(|word| word.trim_end_matches('M').parse::<f64>().ok());
+        Some(match (form, number) {
+            (Edn::Nil, _) => return None,
+            (Edn::Integer(time), _) => Stamp::Number(i64::try_from(*time).unwrap_or(i64::MAX), 0),
+            (_, Some(time)) => {
+                Stamp::Number(time.floor() as i64, ((time - time.floor()) * 2_f64.powi(32)) as u32)
+            }
+            (_, None) => Stamp::Other(form.to_string().into()),
+        })
+    }
+
+    /// Converts the time to a time of the history. In Jepsen's histories, a few events of the setup have negative times. A
+    /// time that is too large cannot be a number of nanoseconds.
+    pub(super) fn nanoseconds(&self) -> Option<u64> {
+        let &Stamp::Number(time, _) = self else { return None };
+        u64::try_from(time.max(0)).ok().filter(|time| *time < u64::MAX / 4)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowKind {
+    Invoke,
+    Ok,
+    Fail,
+    Info,
+}
+
+impl RowKind {
+    fn of(word: &str) -> Option<RowKind> {
+        match word {
+            "invoke" => Some(RowKind::Invoke),
+            "ok" => Some(RowKind::Ok),
+            "fail" => Some(RowKind::Fail),
+            "info" => Some(RowKind::Info),
+            _ => None,
+        }
+    }
+}
+
+/// The reason why a part of a file cannot be read.
+enum Failure {
+    Syntax(Unreadable),
+    /// The line, the field if the problem concerns one, and the problem.
+    Event(usize, Option<&'static str>, String),
+}
+
+impl From<Unreadable> for Failure {
+    fn from(unreadable: Unreadable) -> Failure {
+        Failure::Syntax(unreadable)
+    }
+}
+
+impl Rows {
+    pub(super) fn new(file: &str, notation: Notation) -> Rows {
+        Rows {
+            file: file.to_owned(),
+            rows: Vec::new(),
+            store: Store::new(notation),
+            clients: Vec::new(),
+            positions: FxHashMap::default(),
+            events: 0,
+            has_nemesis_results: false,
+            warnings: Vec::new(),
+            closing: None,
+            is_closed: false,
+        }
+    }
+
+    /// Reads the maps in a part of a file, which begins on the given line and ends with a line or with the file. The maps
+    /// follow each other directly, or they are the elements of one vector or list. Returns the number of bytes that were
+    /// used. The rest is an incomplete event. At the end of the file, it is left out with a warning if it is on the last
+    /// line, because a program that is killed writes an incomplete line.
+    pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
+        let mut reader = Reader::at_line(text, self.store.notation, line);
+        let last_line = || line + text.lines().count().saturating_sub(1);
+        loop {
+            let (used, before) = (text.len() - reader.rest().len(), (self.rows.len(), self.events));
+            let mut start = reader.line();
+            let failure = match self.next_event(&mut reader, &mut start) {
+                Ok(true) => continue,
+                Ok(false) if is_last && self.closing.flatten().is_some() && !self.is_closed => {
+                    start = last_line();
+                    let problem = "the vector of events is not closed".to_owned();
+                    Failure::Syntax(Unreadable { line: start, problem, unfinished_since: Some(start) })
+                }
+                Ok(false) => return Ok(text.len()),
+                Err(failure) => failure,
+            };
+            let (line, field, problem) = match failure {
+                Failure::Syntax(Unreadable { unfinished_since: Some(_), .. }) if !is_last => {
+                    self.rows.truncate(before.0);
+                    self.events = before.1;
+                    return Ok(used);
+                }
+                Failure::Syntax(Unreadable { unfinished_since: Some(_), .. })
+                    if self.events > 0 && start == last_line() =>
+                {
+                    self.warnings.push(Warning::cut_short(&self.file, start));
+                    return Ok(text.len());
+                }
+                Failure::Syntax(Unreadable { line, problem, unfinished_since }) => (
+                    unfinished_since.map_or(line, |_| start),
+                    None,
+                    format!("not {}: {problem}", self.store.notation.name()),
+                ),
+                Failure::Event(line, field, problem) => (line, field, problem),
+            };
+            return Err(Malformed {
+                file: self.file.clone(),
+                line,
+                field: field.map(str::to_owned),
+                problem,
+            });
+        }
+    }
+
+    /// Reads a bracket or an event, and sets `start` to its line. Returns false at the end of the text.
+    fn next_event(&mut self, reader: &mut Reader<'_>, start: &mut usize) -> Result<bool, Failure> {
+        if reader.at_end()? {
+            return Ok(false);
+        }
+        *start = reader.line();
+        match self.closing {
+            _ if self.is_closed => {
+                Err(reader.unreadable("unexpected text after the vector of events".to_owned()))?;
+            }
+            None => self.closing = Some(reader.open()?),
+            Some(Some(closing)) if reader.accept(closing)? => self.is_closed = true,
+            Some(_) => self.read_map(reader, true)?,
+        }
+        Ok(true)
+    }
+
+    /// Reads one event field by field. Some files contain a whole test, with the events in its field `:history`.
+    fn read_map(&mut self, reader: &mut Reader<'_>, can_be_test: bool) -> Result<(), Failure> {
+        reader.skip_tag()?;
+        let line = reader.line();
+        if !reader.accept('{')? {
+            let form = reader.inner_form()?.0.shown();
+            let problem = format!(
+                "`{form}` is not an event; an event is a map such as {{:process 0, :type :invoke, …}}"
+            );
+            return Err(Failure::Event(line, None, problem));
+        }
+        // A wrong field counts only if the map is complete, because the file can end in the middle of a field.
+        let mut wrong = None;
+        let (mut kind, mut process, mut function, mut index, mut time) = (None, Edn::Nil, None, None, None);
+        let (mut value, mut error, mut key, mut is_final, mut is_test) = (None, None, None, false, false);
+        while !reader.accept('}')? {
+            let name = reader.key()?;
+            if reader.accept('}')? {
+                Err(reader.unreadable(format!("the map has a key `:{name}` without a value")))?;
+            }
+            if name == "history"
+                && (can_be_test, self.events, kind) == (true, 0, None)
+                && let Some(closing) = reader.open()?
+            {
+                while !reader.accept(closing)? {
+                    self.read_map(reader, false)?;
+                }
+                is_test = true;
+                continue;
+            }
+            match (&*name, reader.inner_form()?) {
+                ("type", (form, _)) => {
+                    kind = form.word().and_then(RowKind::of);
+                    let problem =
+                        || format!("`{}` is not a type; expected :invoke, :ok, :fail or :info", form.shown());
+                    wrong = wrong.or(kind.is_none().then(|| (":type", problem())));
+                }
+                ("value", _) if value.is_some() => wrong = Some((":value", "occurs twice".to_owned())),
+                ("value", (_, text)) => value = Some(text),
+                ("process", (form, _)) => process = form,
+                ("f", (form, _)) => function = form.word().map(|word| self.store.function(word)),
+                ("index", (Edn::Integer(number), _)) => index = i64::try_from(number).ok(),
+                ("time", (form, _)) => time = Stamp::of(&form),
+                (_, (Edn::Nil, _)) => {}
+                ("error" | "exception", (_, text)) => error = error.or(Some(text)),
+                ("key", (_, text)) => key = Some(text),
+                ("final?" | "final", (mark, _)) => is_final = mark.word() == Some("true"),
+                _ => {}
+            }
+        }
+        let wrong = wrong.or((kind.is_none() && !is_test).then(|| (":type", "missing".to_owned())));
+        if let Some((field, problem)) = wrong {
+            return Err(Failure::Event(line, Some(field), problem));
+        }
+        let Some(kind) = kind else { return Ok(()) };
+        let values = self.store.add([value, error, key]);
+        self.add(process, Row { line, index, client: None, kind, function, values, time, is_final });
+        Ok(())
+    }
+
+    fn add(&mut self, process: Edn, row: Row) {
+        self.events += 1;
+        // The name of the nemesis is a keyword in EDN, and a string in JSON.
+        if process.word() == Some("nemesis") {
+            self.has_nemesis_results |= row.kind == RowKind::Ok;
+            return;
+        }
+        let client = (process != Edn::Nil).then(|| {
+            *self.positions.entry(process).or_insert_with_key(|process| {
+                self.clients.push(process.clone());
+                self.clients.len() as u32 - 1
+            })
+        });
+        self.rows.push(Row { client, ..row });
+    }
+
+    /// Reads the events in a part of Jepsen's `history.txt` or log, like [`Rows::read_maps`]. The order of the lines
+    /// determines the order of the events, because they have no timestamps.
+    pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<usize, Malformed> {
+        for (line, content) in (first_line..).zip(text.split_inclusive('\n')) {
+            let (field, problem) = match event_of_log(content).map(|event| self.add_from_log(line, &event)) {
+                Some(Err(error)) => (":value", format!("not EDN: {}", error.problem)),
+                None if begins_like_event(content) => (
+                    ":type",
+                    "expected :invoke, :ok, :fail or :info, and then the operation as a keyword".to_owned(),
+                ),
+                Some(Ok(())) | None => continue,
+            };
+            if content.ends_with('\n') {
+                return Err(Malformed {
+                    file: self.file.clone(),
+                    line,
+                    field: Some(field.to_owned()),
+                    problem,
+                });
+            }
+            self.warnings.push(Warning::cut_short(&self.file, line));
+        }
+        Ok(text.len())
+    }
+
+    fn add_from_log(&mut self, line: usize, event: &LogEvent<'_>) -> Result<(), Unreadable> {
+        let mut reader = Reader::new(event.rest, Notation::Edn);
+        let value = if reader.at_end()? { None } else { Some(reader.inner_form()?) };
+        // In a log line, the error follows the value as free text, or it replaces the value.
+        let after_value = Some(reader.rest().trim()).filter(|text| !text.is_empty());
+        let after_value = after_value.map(|text| Edn::Text(text.to_owned()).to_string());
+        let keyword =
+            value.as_ref().filter(|(form, _)| matches!(form, Edn::Keyword(_))).map(|(_, text)| *text);
+        let values = self.store.add([value.map(|(_, text)| text), after_value.as_deref().or(keyword), None]);
+        let name = || Edn::Keyword(event.process.trim_start_matches(':').to_owned());
+        let (kind, function) = (event.kind, Some(self.store.function(event.function)));
+        let row =
+            Row { line, index: None, client: None, kind, function, values, time: None, is_final: false };
+        self.add(event.process.parse().map_or_else(|_| name(), Edn::Integer), row);
+        Ok(())
+    }
+}
+
+/// Returns whether this line of `history.txt` or of Jepsen's log contains an event.
+pub(super) fn is_log_line(line: &str) -> bool {
+    event_of_log(line).is_some()
+}
+
+/// An event in a line of text: the process, the type, the name of the operation, and the text after it.
+struct LogEvent<'a> {
+    process: &'a str,
+    kind: RowKind,
+    function: &'a str,
+    rest: &'a str,
+}
+
+/// Finds the event in a line of text: a process, a type and the name of an operation, in this order. The text before the
+/// process differs between the versions of Jepsen. Returns `None` if the line contains no event.
+fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
+    let mut words = Words { rest: line };
+    let mut before = None;
+    while let Some(word) = words.next() {
+        if let (Some(kind), Some(process)) = (word.strip_prefix(':').and_then(RowKind::of), before) {
+            let function = words.next()?.strip_prefix(':')?;
+            return Some(LogEvent { process, kind, function, rest: words.rest });
+        }
+        // Only a number or a keyword is a process. Other text before a type belongs to a message, or to a map.
+        let is_process =
+            (word.starts_with(':') && !matches!(word, ":type" | ":value")) || word.parse::<i64>().is_ok();
+        before = is_process.then_some(word);
+    }
+    None
+}
+
+/// The words of a line, which are separated by whitespace.
+struct Words<'a> {
+    rest: &'a str,
+}
+
+impl<'a> Iterator for Words<'a> {
+    type Item = &'a str;
+
+    fn next(&mut self) -> Option<&'a str> {
+        let text = self.rest.trim_start();
+        let end = text.find(char::is_whitespace).unwrap_or(text.len());
+        let (word, rest) = text.split_at(end);
+        self.rest = rest;
+        (!word.is_empty()).then_some(word)
+    }
+}
+
+/// Returns whether a line has a number and a keyword in its first columns, as the line of an event has.
+fn begins_like_event(line: &str) -> bool {
+    line.split_once("\t:").is_some_and(|(before, _)| {
+        before.split_whitespace().next_back().is_some_and(|process| process.parse::<u32>().is_ok())
+    })
+}

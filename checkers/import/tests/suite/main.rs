@@ -1,0 +1,25 @@
+//! Tests of the readers, the models and the export, through the public interface.
+
+// The generator of histories is shared with the tests of the checkers, which know the crate by this name.
+extern crate checkers as history_checker;
+
+#[path = "../../../tests/suite/histories/dice.rs"]
+#[allow(unreachable_pub, dead_code, reason = "shared with the tests of the checkers")]
+mod dice;
+mod imports;
+mod log;
+mod models;
+mod random;
+mod recorded;
+mod recordings;
+#[path = "../../../tests/suite/random.rs"]
+mod registers;
+mod transactions;
+mod unwritten;
+
+use checkers::{History, Malformed, Warning};
+use history_import::Recording;
+
+fn parse(text: &str, name: &str) -> Result<(History, Vec<Warning>), Malformed> {
+    Recording::parse(text, name).map(|recording| (recording.to_history(), recording.warnings))
+}

@@ -1,0 +1,431 @@
+//! Small histories for each rule of each model.
+
+use checkers::{Finding, Verdict};
+use history_import::{ModelName, Question, Recording, judge};
+
+/// Reads a history in which each line is a process, the type of an event, and an operation with its value:
+/// `0 ok read [1 2]`. Several events can share a line if they are separated by `|`.
+fn recording(text: &str) -> Recording {
+    let events = text.split(['\n', '|']).map(str::trim).filter(|event| !event.is_empty());
+    let line = |event: &str| {
+        let mut words = event.splitn(4, ' ');
+        let mut word = || words.next().unwrap_or_default();
+        format!("{} :{} :{} {}\n", word(), word(), word(), word())
+    };
+    Recording::parse(&events.map(line).collect::<String>(), "h").expect("a history")
+}
+
+/// Judges a history by a model.
+fn judged(model: ModelName, text: &str) -> Finding {
+    judged_with(model, text, &Question::default())
+}
+
+fn judged_with(model: ModelName, text: &str, question: &Question) -> Finding {
+    check(recording(text), model, question)
+}
+
+/// Checks that a history violates the model, and that the summary contains the given text.
+#[track_caller]
+fn violates(model: ModelName, text: &str, summary: &str) {
+    let finding = judged(model, text);
+    assert!(finding.verdict == Verdict::Invalid && finding.summary.contains(summary), "{finding:#?}");
+}
+
+#[track_caller]
+fn has_verdict(model: ModelName, text: &str, verdict: Verdict) {
+    let finding = judged(model, text);
+    assert_eq!(finding.verdict, verdict, "{finding:#?}");
+}
+
+fn check(recording: Recording, model: ModelName, question: &Question) -> Finding {
+    judge(recording, &Question { model: Some(model), ..question.clone() })
+        .expect("the question fits")
+        .findings
+        .remove(0)
+}
+
+mod set {
+    use super::*;
+
+    const ADD_1: &str = "0 invoke add 1 | 0 ok add 1 |";
+
+    #[test]
+    fn reads_return_the_elements_in_the_order_of_their_additions() {
+        for valid in [
+            "1 invoke read | 1 ok read [1] | 1 invoke read | 1 ok read [1]",
+            "1 invoke read | 1 ok read [1] | 0 invoke add 2 | 1 invoke read | 1 ok read [2 1] | 0 info add 2",
+            "0 invoke add 2 | 1 invoke read | 1 ok read [1] | 0 fail add 2",
+            "0 invoke write 2 | 1 invoke read | 0 ok write 2 | 1 ok read #{1}",
+        ] {
+            has_verdict(ModelName::Set, &format!("{ADD_1}{valid}"), Verdict::Valid);
+        }
+        has_verdict(ModelName::Set, "0 invoke read | 0 invoke add 1 | 0 ok read nil", Verdict::Unknown);
+    }
+
+    #[test]
+    fn each_rule_finds_its_violation() {
+        for (text, summary) in [
+            (
+                "1 invoke read | 1 ok read []",
+                "lost element: p1's read and all later reads lack 1, although the set had contained 1",
+            ),
+            ("1 invoke read | 1 ok read [] | 1 invoke read | 1 ok read [1]", "stale read: p1's read lacks 1"),
+            ("1 invoke read | 1 ok read [1 1]", "duplicate element: p1's read returned 1 more than once"),
+            (
+                "1 invoke read | 1 ok read [1] | 1 invoke read | 1 ok read [1 7]",
+                "element from nowhere: p1's read returned 7",
+            ),
+            (
+                "0 invoke add 2 | 0 fail add 2 | 1 invoke read | 1 ok read [1 2]",
+                "failed addition: p1's read returned 2",
+            ),
+            (
+                "1 invoke read | 1 ok read [1 2] | 0 invoke add 2 | 0 ok add 2 | 1 invoke read | 1 ok read [1]",
+                "read from the future",
+            ),
+            (
+                "1 invoke read | 2 invoke read | 0 invoke add 2 | 3 invoke add 3 | 1 ok read [1 2] | 2 ok read [1 3]",
+                "contradicting reads: p1's read returned 2 without 3, and p2's read returned 3 without 2",
+            ),
+            (
+                "1 invoke read | 0 invoke add 2 | 0 ok add 2 | 0 invoke add 3 | 0 ok add 3 | 1 ok read [1 3]",
+                "additions out of order: p1's read returned 3 without 2",
+            ),
+        ] {
+            violates(ModelName::Set, &format!("{ADD_1}{text}"), summary);
+        }
+    }
+
+    #[test]
+    fn every_read_returns_the_initial_elements() {
+        let text =
+            "0 invoke add 1 | 1 invoke read | 1 ok read [7] | 0 ok add 1 | 1 invoke read | 1 ok read [7 1]";
+        let verdict = |initial: Option<&str>| {
+            let question = Question {
+                initial: initial.map(|text| text.parse().expect("a value")),
+                ..Question::default()
+            };
+            judged_with(ModelName::Set, text, &question).verdict
+        };
+        assert_eq!(verdict(None), Verdict::Unknown);
+        assert_eq!(verdict(Some("[7]")), Verdict::Valid);
+        assert_eq!(verdict(Some("[]")), Verdict::Invalid);
+        assert_eq!(verdict(Some("[7 8]")), Verdict::Invalid);
+    }
+}
+
+mod set_full {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::SetFull;
+    const ADD: &str = "0 invoke add 0 | 0 ok add 0 |";
+    const EMPTY: &str = "1 invoke read | 1 ok read []";
+    const FULL: &str = "1 invoke read | 1 ok read [0]";
+
+    #[test]
+    fn the_last_read_decides_whether_an_element_is_lost() {
+        has_verdict(MODEL, &format!("{ADD}{EMPTY}|{FULL}"), Verdict::Valid);
+        violates(MODEL, &format!("{ADD}{FULL}|{EMPTY}"), "lost element: p1's read, the last read, lacks 0");
+        violates(MODEL, &format!("{ADD}{EMPTY}"), "lost element");
+        let stale = judged(MODEL, &format!("{ADD}{EMPTY}|{FULL}"));
+        assert_eq!((stale.checked["stale elements"], stale.checked["stable elements"]), (1, 1));
+    }
+
+    #[test]
+    fn without_reads_or_additions_there_is_nothing_to_check() {
+        for text in [ADD, EMPTY, "0 invoke add 0 | 1 invoke read | 1 ok read []"] {
+            has_verdict(MODEL, text, Verdict::Unknown);
+        }
+    }
+
+    #[test]
+    fn elements_must_be_added_and_occur_once() {
+        violates(MODEL, &format!("{ADD}{EMPTY} | 1 invoke read | 1 ok read [0 1]"), "element from nowhere");
+        violates(MODEL, &format!("{ADD}1 invoke read | 1 ok read [0 0]"), "duplicate element");
+    }
+
+    #[test]
+    fn each_final_read_returns_all_elements() {
+        let read = |process: usize, mark: &str, value: &str| {
+            format!(
+                "{{:process {process}, :type :invoke, :f :read{mark}}}\n\
+                 {{:process {process}, :type :ok, :f :read, :value {value}{mark}}}\n"
+            )
+        };
+        let judged = |reads: &[String]| {
+            let add = "{:process 0, :type :invoke, :f :add, :value 0}\n{:process 0, :type :ok, :f :add, :value 0}\n";
+            let recording = Recording::parse(&format!("{add}{}", reads.concat()), "h").expect("a history");
+            check(recording, MODEL, &Question::default()).verdict
+        };
+        let mark = ", :final? true";
+        assert_eq!(judged(&[read(1, mark, "[]"), read(2, mark, "[0]")]), Verdict::Invalid);
+        assert_eq!(judged(&[read(1, "", "[]"), read(2, mark, "[0]")]), Verdict::Valid);
+    }
+}
+
+mod fifo_queue {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::FifoQueue;
+    const ENQUEUE: &str = "0 invoke enqueue 1 | 0 ok enqueue 1 | 0 invoke enqueue 2 | 0 ok enqueue 2 |";
+
+    #[test]
+    fn elements_come_out_in_the_order_of_their_enqueues() {
+        for valid in [
+            "1 invoke dequeue | 1 ok dequeue 1 | 1 invoke dequeue | 1 ok dequeue 2 | 1 invoke dequeue | 1 ok dequeue nil",
+            "1 invoke dequeue | 2 invoke dequeue | 1 ok dequeue 2 | 2 ok dequeue 1",
+            "1 invoke dequeue | 2 invoke dequeue | 1 ok dequeue 2 | 2 info dequeue",
+            "0 invoke enqueue 1 | 1 invoke dequeue | 1 ok dequeue 1 | 1 invoke dequeue | 1 ok dequeue 2",
+        ] {
+            has_verdict(MODEL, &format!("{ENQUEUE}{valid}"), Verdict::Valid);
+        }
+    }
+
+    #[test]
+    fn each_rule_finds_its_violation() {
+        for (text, summary) in [
+            ("1 ok dequeue 2 | 1 invoke dequeue | 1 ok dequeue 1", "wrong order: 1 was enqueued before 2"),
+            ("1 ok dequeue 2 | 1 invoke dequeue | 1 info dequeue", "lost element: 1 was enqueued before 2"),
+            ("1 ok dequeue 1 | 1 invoke dequeue | 1 ok dequeue 1", "duplicate element"),
+            ("1 ok dequeue nil", "queue not empty: p1's dequeue found the queue empty"),
+        ] {
+            violates(MODEL, &format!("{ENQUEUE}1 invoke dequeue | {text}"), summary);
+        }
+        let twice = "0 invoke enqueue 1 | 0 ok enqueue 1 | 1 invoke dequeue | 1 ok dequeue 2";
+        violates(MODEL, &format!("{ENQUEUE}{twice}"), "not linearizable");
+    }
+}
+
+mod total_queue {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::TotalQueue;
+    const ENQUEUE: &str = "0 invoke enqueue 1 | 0 ok enqueue 1 | 0 invoke enqueue 2 | 0 ok enqueue 2 |";
+
+    #[test]
+    fn every_acknowledged_element_comes_out() {
+        has_verdict(MODEL, &format!("{ENQUEUE}1 invoke drain | 1 ok drain [2 1]"), Verdict::Valid);
+        violates(
+            MODEL,
+            &format!("{ENQUEUE}1 invoke drain | 1 ok drain [2]"),
+            "lost element: acknowledged, but never dequeued: 1",
+        );
+        violates(
+            MODEL,
+            &format!("{ENQUEUE}1 invoke dequeue | 1 fail dequeue"),
+            "never dequeued: 1 and 1 more",
+        );
+        violates(MODEL, &format!("{ENQUEUE}1 invoke drain | 1 ok drain [1 2 3]"), "element from nowhere");
+    }
+
+    #[test]
+    fn a_dequeue_with_an_unknown_outcome_can_have_taken_an_element() {
+        let text = format!("{ENQUEUE}1 invoke dequeue | 1 info dequeue | 2 invoke drain | 2 ok drain");
+        has_verdict(MODEL, &format!("{text} [1]"), Verdict::Unknown);
+        has_verdict(MODEL, &format!("{text} []"), Verdict::Invalid);
+        has_verdict(MODEL, ENQUEUE, Verdict::Unknown);
+    }
+
+    #[test]
+    fn elements_may_come_out_twice_or_stay_after_the_last_drain() {
+        let text = "1 invoke drain | 0 invoke enqueue 3 | 0 ok enqueue 3 | 1 ok drain [1 2 2]";
+        let finding = judged(MODEL, &format!("{ENQUEUE}{text}"));
+        assert_eq!((finding.verdict, finding.checked["duplicates"]), (Verdict::Valid, 1));
+    }
+}
+
+mod unordered_queue {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::UnorderedQueue;
+    const ENQUEUE: &str = "0 invoke enqueue 1 | 0 ok enqueue 1 |";
+    const DEQUEUE: &str = "1 invoke dequeue | 1 ok dequeue 1 |";
+
+    #[test]
+    fn an_element_comes_out_once_and_in_any_order() {
+        for valid in [
+            "0 invoke enqueue 2 | 1 invoke dequeue | 1 ok dequeue 2 | 1 invoke dequeue | 1 ok dequeue 1",
+            "1 invoke dequeue | 1 ok dequeue nil | 1 invoke dequeue | 1 fail dequeue | 1 invoke dequeue | 1 ok dequeue 1",
+            "0 invoke enqueue 1 | 1 invoke dequeue | 1 ok dequeue 1 | 1 invoke dequeue | 1 ok dequeue 1",
+        ] {
+            has_verdict(MODEL, &format!("{ENQUEUE}{valid}"), Verdict::Valid);
+        }
+        has_verdict(MODEL, "1 invoke dequeue | 0 invoke enqueue 1 | 1 ok dequeue 1", Verdict::Valid);
+        has_verdict(MODEL, ENQUEUE, Verdict::Unknown);
+    }
+
+    #[test]
+    fn each_element_has_a_source() {
+        violates(
+            MODEL,
+            DEQUEUE,
+            "element from nowhere: p1's dequeue returned 1, which no operation had enqueued",
+        );
+        violates(MODEL, &format!("{DEQUEUE}{ENQUEUE}"), "dequeue from the future");
+        violates(
+            MODEL,
+            &format!("{ENQUEUE}{DEQUEUE}{DEQUEUE}"),
+            "1 was dequeued 2 times, but enqueued at most 1 time",
+        );
+        violates(MODEL, &format!("0 invoke enqueue 1 | 0 fail enqueue 1 | {DEQUEUE}"), "failed enqueue");
+    }
+}
+
+mod bank {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::Bank;
+    const READ: &str = "0 invoke read | 0 ok read {0 10, 1 0} |";
+
+    #[test]
+    fn all_reads_have_the_same_total() {
+        let question = Question { initial: "10".parse().ok(), ..Question::default() };
+        for balances in ["{0 3, 1 7}", "{0 10}", "[4 6]"] {
+            let text = format!("{READ}0 invoke read | 0 ok read {balances}");
+            assert_eq!(judged_with(MODEL, &text, &question).verdict, Verdict::Valid);
+            assert!(judged(MODEL, &text).summary.ends_with("use --initial 10"));
+        }
+        has_verdict(MODEL, "0 invoke transfer {:from 0, :to 1, :amount 3}", Verdict::Unknown);
+        has_verdict(MODEL, "0 invoke read | 0 ok read {0 1.5}", Verdict::Unknown);
+        violates(
+            MODEL,
+            &format!("{READ}0 invoke read | 0 ok read {{0 7, 1 0}}"),
+            "wrong total: the balances of p0's read add up to 7 instead of 10",
+        );
+        violates(MODEL, &format!("{READ}0 invoke read | 0 ok read {{0 10, 1 nil}}"), "missing balance");
+    }
+
+    #[test]
+    fn a_concurrent_transfer_explains_the_difference() {
+        let transfer = "1 invoke transfer {:from 0, :to 1, :amount 3} | 0 invoke read | 0 ok read {0 7, 1 0}";
+        let finding = judged(MODEL, &format!("{READ}{READ}{transfer}"));
+        let text = finding.anomalies[0].text.join("\n");
+        assert!(text.contains("saw only the withdrawal of p1's transfer"), "{text}");
+    }
+
+    #[test]
+    fn the_question_determines_the_total_and_allows_negative_balances() {
+        let negative = "0 invoke read | 0 ok read {0 11, 1 -1}";
+        violates(MODEL, negative, "negative balance: p0's read returned the balance -1 of account 1");
+        let verdict = |initial: &str| {
+            let question = Question {
+                initial: initial.parse().ok(),
+                allows_negative_balances: true,
+                ..Question::default()
+            };
+            judged_with(MODEL, negative, &question).verdict
+        };
+        assert_eq!((verdict("10"), verdict("11")), (Verdict::Valid, Verdict::Invalid));
+    }
+}
+
+mod long_fork {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::LongFork;
+
+    #[test]
+    fn reads_agree_about_the_order_of_the_writes() {
+        let write = "0 invoke write [[:w 1 7]] | 0 ok write [[:w 1 7]] |";
+        let first = "1 invoke read [[:r 1 nil] [:r 2 nil]] | 1 ok read [[:r 1 7] [:r 2 nil]] |";
+        let second = "2 invoke read [[:r 2 nil] [:r 1 nil]] | 2 ok read [[:r 2 8] [:r 1 nil]]";
+        has_verdict(MODEL, &format!("{write}{first}"), Verdict::Valid);
+        has_verdict(MODEL, write, Verdict::Unknown);
+        has_verdict(MODEL, &format!("{write}{write}{first}"), Verdict::Unknown);
+        let fork = "long fork: p1's read saw key 1 without key 2, and p2's read saw key 2 without key 1";
+        violates(MODEL, &format!("{write}0 invoke write [[:w 2 8]] | {first}{second}"), fork);
+        violates(MODEL, &format!("{first}{second}"), fork);
+        violates(
+            MODEL,
+            &format!("{write}1 invoke read [[:r 1 nil]] | 1 ok read [[:r 1 8]]"),
+            "value from nowhere",
+        );
+    }
+
+    #[test]
+    fn three_reads_of_different_keys_can_contradict_each_other() {
+        let read = |process: usize, seen: usize, missed: usize| {
+            let value = format!("[[:r {seen} 1] [:r {missed} nil]]");
+            format!("{process} invoke read {value} | {process} ok read {value} |")
+        };
+        has_verdict(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 1, 3)), Verdict::Unknown);
+        violates(MODEL, &(read(1, 1, 2) + &read(2, 2, 3) + &read(3, 3, 1)), "3 reads contradict each other");
+    }
+}
+
+mod unique_ids {
+    use super::*;
+
+    #[test]
+    fn identifiers_are_unique() {
+        let text = "0 invoke generate | 0 ok generate \"a\" | 1 invoke generate | 1 ok generate [1 2] |";
+        has_verdict(ModelName::UniqueIds, text, Verdict::Valid);
+        has_verdict(ModelName::UniqueIds, "0 invoke generate | 0 info generate", Verdict::Unknown);
+        let again = "2 invoke generate | 2 ok generate [1 2]";
+        violates(
+            ModelName::UniqueIds,
+            &format!("{text}{again}"),
+            "duplicate identifier: [1 2] was generated 2 times",
+        );
+    }
+}
+
+mod monotonic {
+    use super::*;
+
+    const MODEL: ModelName = ModelName::Monotonic;
+
+    #[test]
+    fn integers_increase_in_real_time() {
+        let text = "0 invoke inc | 0 ok inc 1 | 1 invoke read | 0 invoke inc | 0 ok inc 2 |";
+        has_verdict(MODEL, &format!("{text}1 ok read 1"), Verdict::Valid);
+        has_verdict(MODEL, "0 invoke inc | 0 info inc", Verdict::Unknown);
+        let decreased = "decreasing value: p1's read returned 1, but p0's inc had returned 2 before";
+        violates(MODEL, &format!("{text}1 ok read 1 | 1 invoke read | 1 ok read 1"), decreased);
+    }
+
+    #[test]
+    fn maps_have_a_common_order() {
+        let read =
+            |process: usize, value: &str| format!("{process} invoke read | {process} ok read {value} |");
+        has_verdict(MODEL, &(read(0, "{x 1, y 2}") + &read(1, "{x 0, y 2}")), Verdict::Valid);
+        violates(MODEL, &(read(0, "{x 1, y 2}") + &read(1, "{x 0, y 3}")), "contradicting reads");
+        violates(MODEL, &(read(0, "{x 1, y 2}") + &read(0, "{x 0, y 2}")), "contradicting reads");
+    }
+
+    #[test]
+    fn values_increase_with_their_timestamps() {
+        let read = |process: usize, function: &str, value: &str| {
+            format!("{process} invoke {function} | {process} ok {function} {value} |")
+        };
+        let first = read(0, "inc", r#"["2018-12-05T22:15:09" 4]"#);
+        let past = read(0, "read-at", r#"["2018-12-05T22:15:08.9" 3]"#);
+        has_verdict(MODEL, &format!("{first}{past}"), Verdict::Valid);
+        violates(
+            MODEL,
+            &(first.clone() + &read(1, "read-at", r#"["2018-12-05T22:15:09.1" 3]"#)),
+            "decreasing value",
+        );
+        violates(MODEL, &(first + &read(0, "read", r#"["2018-12-05T22:15:09.1" 3]"#)), "decreasing value");
+    }
+
+    #[test]
+    fn rows_increase_with_their_timestamps() {
+        let add = "0 invoke add 5 | 0 ok add {:val 1, :sts 7} | 1 invoke read |";
+        has_verdict(
+            MODEL,
+            &format!("{add}1 ok read [{{:val 1, :sts 7}} {{:val 2, :sts 7.5}}]"),
+            Verdict::Valid,
+        );
+        for (rows, summary) in [
+            ("{:val 2, :sts 8} {:val 1, :sts 9}", "value 1 has a later timestamp than value 2"),
+            ("{:val 1, :sts 8} {:val 1, :sts 9}", "duplicate row"),
+            ("{:val 2, :sts 9}", "lost row"),
+            ("", "lost row"),
+        ] {
+            violates(MODEL, &format!("{add}1 ok read [{rows}]"), summary);
+        }
+        let rows = "{:val 2, :sts 8, :proc 0} {:val 1, :sts 9, :proc 1}";
+        has_verdict(MODEL, &format!("{add}1 ok read [{rows}]"), Verdict::Valid);
+    }
+}

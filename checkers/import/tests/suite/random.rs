@@ -1,0 +1,314 @@
+//! Random small histories. The tests compare the fast checks of the models with the general search on these histories.
+
+use crate::dice::Dice;
+use checkers::history::{Edn, Event};
+use checkers::linearizable::{Call, has_order};
+use checkers::model::{Plain, SequentialSpec};
+use checkers::{Budget, Checker, History, Linearizable, Verdict};
+use history_import::{MODELS, ModelName, Question, Recording, judge};
+
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    Ok(Edn),
+    Fail,
+    Unknown,
+}
+
+#[derive(Debug)]
+struct Generated {
+    function: &'static str,
+    request: Edn,
+    outcome: Outcome,
+    invoked: u64,
+    completed: u64,
+    /// Further fields of both events.
+    more: String,
+}
+
+fn recording(operations: &[Generated]) -> Recording {
+    let mut events = Vec::new();
+    for (process, Generated { function, request, outcome, invoked, completed, more }) in
+        operations.iter().enumerate()
+    {
+        let completion = match outcome {
+            Outcome::Ok(reply) => (completed, "ok", reply),
+            Outcome::Fail => (completed, "fail", request),
+            Outcome::Unknown => (completed, "info", request),
+        };
+        for (time, kind, value) in [(invoked, "invoke", request), completion] {
+            events.push((
+                time,
+                format!(
+                    "{{:time {time} :process {process} :type :{kind} :f :{function} :value {value} {more}}}"
+                ),
+            ));
+        }
+    }
+    events.sort();
+    Recording::parse(&events.into_iter().map(|(_, event)| event + "\n").collect::<String>(), "h")
+        .expect("a history")
+}
+
+/// The number of histories that each test compares. With the environment variable `THOROUGH`, the tests take minutes.
+fn cases() -> u64 {
+    if std::env::var_os("THOROUGH").is_some() { 50_000 } else { 1_000 }
+}
+
+/// An object whose operations and replies are EDN, like those of a recording.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Object {
+    Set(Vec<Edn>),
+    Counter(i128),
+    Fifo(Vec<Edn>),
+    Bag(Vec<Edn>),
+}
+
+impl SequentialSpec for Object {
+    type Op = (String, Edn);
+    type Ret = Edn;
+
+    fn invoke(&mut self, (function, value): &(String, Edn)) -> Edn {
+        match (self, function.as_str()) {
+            (Object::Set(elements), "read") => return Edn::Sequence(elements.clone()),
+            (Object::Set(elements), _) => {
+                elements.push(value.clone());
+                elements.sort_unstable();
+                elements.dedup();
+            }
+            (Object::Counter(total), "read") => return Edn::Integer(*total),
+            (Object::Counter(total), _) => {
+                if let Edn::Integer(amount) = value {
+                    *total += amount;
+                }
+            }
+            (Object::Fifo(elements) | Object::Bag(elements), "dequeue") => {
+                return if elements.is_empty() { Edn::Nil } else { elements.remove(0) };
+            }
+            (Object::Fifo(elements) | Object::Bag(elements), _) => elements.push(value.clone()),
+        }
+        value.clone()
+    }
+
+    fn is_valid_step(&mut self, operation: &(String, Edn), reply: &Edn) -> bool {
+        match self {
+            // A queue without order may return any of its elements, or none.
+            Object::Bag(elements) if operation.0 == "dequeue" && *reply != Edn::Nil => {
+                let found = elements.iter().position(|element| element == reply);
+                found.map(|position| elements.remove(position)).is_some()
+            }
+            Object::Bag(_) if operation.0 == "dequeue" => true,
+            object => object.invoke(operation) == *reply,
+        }
+    }
+}
+
+/// Generates a history. The operations take effect at random moments of their intervals. In most histories, one
+/// reply is replaced by another one, so about half of the histories are invalid.
+fn history(
+    dice: &mut Dice,
+    start: &Object,
+    request: impl Fn(&mut Dice, u64) -> (&'static str, Edn),
+) -> Vec<Generated> {
+    let count = 3 + dice.below(6);
+    let mut moments = Vec::new();
+    for operation in 0..count {
+        let (invoked, spread) = (dice.below(40), 1 + dice.below(20));
+        let effect = invoked + dice.below(spread);
+        moments
+            .extend([invoked, effect, effect + dice.below(spread)].into_iter().zip([operation; 3]).zip(0..3));
+    }
+    moments.sort_unstable_by_key(|&((time, operation), step)| (time, operation, step));
+    let moment = |operation: u64, step: u64| {
+        let position = moments.iter().position(|&((_, of), at)| (of, at) == (operation, step));
+        position.expect("each operation has three moments") as u64
+    };
+    let mut object = start.clone();
+    let mut operations = Vec::new();
+    for &((_, operation), _) in moments.iter().filter(|&&(_, step)| step == 1) {
+        let (function, request) = request(dice, operation);
+        let fate = dice.below(10);
+        let mut reply = Edn::Nil;
+        if fate > 1 {
+            reply = object.invoke(&(function.to_owned(), request.clone()));
+        }
+        let outcome = match fate {
+            0 => Outcome::Fail,
+            1 | 2 => Outcome::Unknown,
+            _ => Outcome::Ok(reply),
+        };
+        let (invoked, completed) = (moment(operation, 0), moment(operation, 2));
+        operations.push(Generated { function, request, outcome, invoked, completed, more: String::new() });
+    }
+    if dice.below(3) > 0 {
+        falsify(dice, &mut operations);
+    }
+    operations
+}
+
+/// Replaces the result of a read or of a dequeue.
+fn falsify(dice: &mut Dice, operations: &mut [Generated]) {
+    let mut replies: Vec<&mut Edn> = Vec::new();
+    for operation in operations {
+        if let (Outcome::Ok(reply), "read" | "dequeue") = (&mut operation.outcome, operation.function) {
+            replies.push(reply);
+        }
+    }
+    if replies.is_empty() {
+        return;
+    }
+    let mut pick = || dice.below(replies.len() as u64) as usize;
+    let (changed, other) = (pick(), pick());
+    let other = replies[other].clone();
+    let reply = &mut *replies[changed];
+    *reply = match reply {
+        Edn::Integer(number) if dice.below(2) == 0 => {
+            Edn::Integer(number.wrapping_add(1 - 2 * i128::from(dice.below(2))))
+        }
+        Edn::Sequence(elements) if dice.below(2) == 0 && !elements.is_empty() => {
+            elements.remove(dice.below(elements.len() as u64) as usize);
+            Edn::Sequence(elements.clone())
+        }
+        _ => other,
+    };
+}
+
+/// Compares the verdict of a model with the general search.
+fn compare(
+    model: ModelName,
+    start: &Object,
+    initial: Option<&str>,
+    request: impl Fn(&mut Dice, u64) -> (&'static str, Edn),
+) {
+    let (mut valid, mut invalid) = (0, 0);
+    for seed in 0..cases() {
+        let operations = history(&mut Dice::new(seed), start, &request);
+        // Dividing the times makes some of them equal, and such operations are concurrent.
+        let mut agrees = |verdict: Verdict, divisor: u64| {
+            let calls =
+                operations.iter().filter(|operation| operation.outcome != Outcome::Fail).map(|operation| {
+                    let ret =
+                        if let Outcome::Ok(reply) = &operation.outcome { Some(reply.clone()) } else { None };
+                    let (op, returned) = (
+                        (operation.function.to_owned(), operation.request.clone()),
+                        operation.completed / divisor,
+                    );
+                    Call {
+                        id: 0,
+                        op,
+                        returned: ret.is_some().then_some(returned),
+                        ret,
+                        invoked: operation.invoked / divisor,
+                    }
+                });
+            let expected = has_order(&Plain(start.clone()), &calls.collect::<Vec<_>>(), Budget::default());
+            (valid, invalid) = (
+                valid + u64::from(verdict == Verdict::Valid),
+                invalid + u64::from(verdict == Verdict::Invalid),
+            );
+            let is_right = verdict == Verdict::Unknown || Some(verdict == Verdict::Valid) == expected;
+            assert!(is_right, "seed {seed}, divisor {divisor}: {verdict} for {operations:#?}");
+        };
+        let question = Question {
+            model: Some(model),
+            initial: initial.and_then(|text| text.parse().ok()),
+            ..Question::default()
+        };
+        let assessment = judge(recording(&operations), &question).expect("the question fits");
+        agrees(assessment.verdict(), 1);
+        let history = assessment.evidence.history;
+        if model != ModelName::UnorderedQueue && *history.values() == Default::default() {
+            let mut events = history.to_events();
+            for event in &mut events {
+                if let Event::Invoke { time, .. } | Event::Complete { time, .. } = event {
+                    *time /= 4;
+                }
+            }
+            let run = History::new(history.header().clone(), events).expect("the history is well-formed");
+            agrees(Linearizable.check(&run.into(), Budget::default()).verdict, 4);
+        }
+    }
+    assert!(valid.min(invalid) > cases() / 20, "{valid} valid and {invalid} invalid histories");
+}
+
+fn integer(number: u64) -> Edn {
+    Edn::Integer(number.into())
+}
+
+#[test]
+fn sets_agree_with_the_search() {
+    compare(ModelName::Set, &Object::Set(Vec::new()), Some("[]"), |dice, _| match dice.below(2) {
+        0 => ("read", Edn::Nil),
+        _ => ("add", integer(dice.below(4))),
+    });
+}
+
+#[test]
+fn counters_agree_with_the_search() {
+    for amounts in [&[1][..], &[-2], &[1, 2, 5], &[1, -1, 3]] {
+        compare(ModelName::Counter, &Object::Counter(0), Some("0"), |dice, _| match dice.below(2) {
+            0 => ("read", Edn::Nil),
+            _ => ("add", Edn::Integer(amounts[dice.below(amounts.len() as u64) as usize])),
+        });
+    }
+}
+
+#[test]
+fn queues_agree_with_the_search() {
+    let unique = |dice: &mut Dice, number: u64| match dice.below(2) {
+        0 => ("dequeue", Edn::Nil),
+        _ => ("enqueue", integer(number)),
+    };
+    let repeated = |dice: &mut Dice, _: u64| match dice.below(2) {
+        0 => ("dequeue", Edn::Nil),
+        _ => ("enqueue", integer(dice.below(2))),
+    };
+    compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, unique);
+    compare(ModelName::FifoQueue, &Object::Fifo(Vec::new()), None, repeated);
+    compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, unique);
+    compare(ModelName::UnorderedQueue, &Object::Bag(Vec::new()), None, repeated);
+}
+
+/// Generates a value of any shape.
+fn value(dice: &mut Dice, depth: u64) -> Edn {
+    const WORDS: [&str; 8] = ["r", "w", "append", "val", "sts", "amount", "2018-12-05T22:15:09.1", "1.5"];
+    let word = |dice: &mut Dice| WORDS[dice.below(8) as usize].to_owned();
+    match dice.below(if depth == 0 { 7 } else { 11 }) {
+        0 => Edn::Nil,
+        1..=3 => integer(dice.below(4)),
+        4 => Edn::Integer([i128::MIN, i128::MAX, -1, 1 << 90][dice.below(4) as usize]),
+        5 => Edn::Text(word(dice)),
+        6 => Edn::Keyword(word(dice)),
+        7..=9 => Edn::Sequence((0..dice.below(4)).map(|_| value(dice, depth - 1)).collect()),
+        _ => Edn::Map((0..dice.below(4)).map(|_| (value(dice, 0), value(dice, depth - 1))).collect()),
+    }
+}
+
+#[test]
+fn no_value_causes_a_panic() {
+    const FUNCTIONS: [&str; 12] = [
+        "read", "add", "inc", "dec", "write", "enqueue", "dequeue", "drain", "generate", "transfer", "txn",
+        "read-at",
+    ];
+    for seed in 0..2 * cases() {
+        let dice = &mut Dice::new(seed);
+        let mut operations =
+            history(dice, &Object::Bag(Vec::new()), |dice, _| (FUNCTIONS[dice.below(12) as usize], Edn::Nil));
+        // Most models refuse a history with an unknown operation, so all operations get one of two names.
+        let names = [0; 2].map(|_| FUNCTIONS[dice.below(12) as usize]);
+        for operation in &mut operations {
+            (operation.function, operation.request) = (names[dice.below(2) as usize], value(dice, 3));
+            let key = if dice.below(4) == 0 { value(dice, 1) } else { Edn::Nil };
+            operation.more = format!(":final? {} :key {key}", dice.below(20) == 0);
+            if let Outcome::Ok(reply) = &mut operation.outcome {
+                *reply = if dice.below(2) == 0 { operation.request.clone() } else { value(dice, 3) };
+            }
+        }
+        let initial = (dice.below(2) == 0).then(|| value(dice, 2).to_string().parse().expect("a value"));
+        for &(model, ..) in MODELS {
+            let question = Question { model: Some(model), initial: initial.clone(), ..Question::default() };
+            if let Ok(assessment) = judge(recording(&operations), &question) {
+                assert!(!assessment.findings[0].summary.contains("panicked"), "{model}: {operations:#?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Collects the anomalies of a checker that judges the objects of a history one after the other.
+
+use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Verdict};
+use crate::history::{History, ONLY_KEY, Operation};
+use crate::text::count;
+
+/// The maximum number of operations that an anomaly lists.
+const LISTED_MAX: usize = 8;
+
+/// The results of a checker so far.
+pub struct FindingBuilder<'a> {
+    /// The history that is judged.
+    pub history: &'a History,
+    /// The first anomalies, and the first one of each kind.
+    anomalies: Vec<Anomaly>,
+    /// The number of anomalies, including those that are not in the list.
+    total: usize,
+    /// The first reason why the history could not be judged completely.
+    undecided: Option<String>,
+    /// The objects for which a search used up its budget.
+    unfinished: Vec<Anomaly>,
+    checked: Vec<(&'static str, usize)>,
+}
+
+impl<'a> FindingBuilder<'a> {
+    /// Starts without anomalies.
+    pub fn new(history: &'a History) -> FindingBuilder<'a> {
+        FindingBuilder {
+            history,
+            anomalies: Vec::new(),
+            total: 0,
+            undecided: None,
+            unfinished: Vec::new(),
+            checked: Vec::new(),
+        }
+    }
+
+    /// Adds an anomaly that the operations in `proof` prove. `text` is called only if the anomaly is listed. It returns a
+    /// headline that is understandable on its own, and after it any further lines.
+    pub fn anomaly(&mut self, kind: AnomalyKind, proof: &[&Operation], text: &dyn Fn() -> Vec<String>) {
+        self.total += 1;
+        if self.anomalies.len() >= ANOMALIES_MAX && self.anomalies.iter().any(|listed| listed.kind == kind) {
+            return;
+        }
+        let mut text = text();
+        if let Some(key) =
+            proof.iter().find_map(|operation| operation.op.key()).filter(|key| *key != ONLY_KEY)
+        {
+            text[0] += &format!(" (key {key})");
+        }
+        let mut indexes: Vec<usize> = proof.iter().map(|operation| operation.index).collect();
+        indexes.sort_unstable();
+        indexes.dedup();
+        let listed: Vec<_> =
+            indexes.iter().take(LISTED_MAX).map(|&index| &self.history.operations()[index]).collect();
+        let more = indexes.len() - listed.len();
+        let more = (more > 0).then(|| format!("  … and {}", count(more, "more operation")));
+        text.splice(1..1, listed.iter().map(|operation| self.history.row(operation)).chain(more));
+        // One defect can cause thousands of anomalies of one kind, so the list begins with one of each kind.
+        let is_repeated =
+            |at: &usize| self.anomalies[..*at].iter().any(|other| other.kind == self.anomalies[*at].kind);
+        let is_new = self.anomalies.iter().all(|listed| listed.kind != kind);
+        let position =
+            (0..self.anomalies.len()).find(is_repeated).filter(|_| is_new).unwrap_or(self.anomalies.len());
+        self.anomalies.insert(position, Anomaly::new(kind, text, self.history.places(&listed)));
+    }
+
+    /// Adds the result of a search: no anomaly, a violation, or an anomaly of the kind [`AnomalyKind::Undecided`].
+    pub(crate) fn add(&mut self, result: Option<Anomaly>) {
+        let Some(anomaly) = result else { return };
+        if anomaly.kind == AnomalyKind::Undecided {
+            return self.unfinished.push(anomaly);
+        }
+        self.total += 1;
+        self.anomalies.push(anomaly);
+    }
+
+    /// Records that a part of the history cannot be judged. The reason becomes the summary if there is no anomaly.
+    pub fn undecided(&mut self, reason: &str) {
+        self.undecided.get_or_insert_with(|| reason.to_owned());
+    }
+
+    /// Like [`FindingBuilder::undecided`], and names the line of the operation that is the cause.
+    pub fn undecided_at(&mut self, operation: &Operation, reason: &str) {
+        self.undecided(&format!("line {}: {reason}", self.history.line(operation.invoke_event)));
+    }
+
+    /// Returns the number of anomalies.
+    pub fn total(&self) -> usize {
+        self.total
+    }
+
+    /// Adds to the number of checked items of one kind.
+    pub fn checked(&mut self, what: &'static str, number: usize) {
+        self.checked.push((what, number));
+    }
+
+    /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly.
+    pub fn finish(mut self, checker: &str, valid: &str) -> Finding {
+        let mut finding = match self.undecided {
+            Some(reason) if self.total == 0 => Finding::named(checker, Verdict::Unknown, reason),
+            None if self.total == 0 && !self.unfinished.is_empty() => {
+                let summary = format!(
+                    "{} undecided: {}",
+                    count(self.unfinished.len(), "key"),
+                    self.unfinished[0].text[0]
+                );
+                self.unfinished.truncate(ANOMALIES_MAX);
+                Finding { anomalies: self.unfinished, ..Finding::named(checker, Verdict::Unknown, summary) }
+            }
+            _ => Finding::named_from_anomalies(checker, self.anomalies, self.total, valid),
+        };
+        for (what, number) in self.checked {
+            *finding.checked.entry(what.to_owned()).or_default() += number as u64;
+        }
+        finding
+    }
+}

@@ -1,0 +1,87 @@
+//! Judges a counter that clients read and add to.
+//!
+//! Three checks follow each other, and each one needs more work than the one before:
+//!
+//! 1. A read returns at least the additions that returned before it began, and at most the additions that began before it
+//!    returned. The same holds for the difference between two reads ([`bounds`]).
+//! 2. If all additions have the same amount, these bounds are also sufficient, so the counter is linearizable.
+//! 3. Otherwise, the search of [`crate::linearizable`] decides.
+//!
+//! An addition can return the value of the counter after it, or before it. The search then checks these results too.
+
+mod bounds;
+mod search;
+
+use crate::finding::{AnomalyKind, Budget, FindingBuilder};
+use crate::history::{History, Op, Operation, Reply, Value};
+
+/// Checks the operations of one counter.
+pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
+    Counter::of(report.history, operations).check(budget, report);
+}
+
+/// An addition that took effect or may have taken effect.
+pub(crate) struct Addition<'a> {
+    /// The amount; negative for a subtraction, never 0.
+    pub(crate) amount: i128,
+    /// The value of the counter that the addition returned.
+    pub(crate) result: Option<i128>,
+    pub(crate) operation: &'a Operation,
+}
+
+pub(crate) struct Read<'a> {
+    pub(crate) value: i128,
+    pub(crate) operation: &'a Operation,
+}
+
+/// The operations of one counter, in the order of their invocations.
+pub(crate) struct Counter<'a> {
+    pub(crate) initial: i128,
+    pub(crate) additions: Vec<Addition<'a>>,
+    pub(crate) reads: Vec<Read<'a>>,
+}
+
+impl<'a> Counter<'a> {
+    /// Interprets the operations of one counter of a history. A counter that does not exist has the value 0.
+    pub(crate) fn of(history: &History, operations: &[&'a Operation]) -> Counter<'a> {
+        let integer = |value: Option<Value>| history.values().form(value).integer().unwrap_or(0);
+        let mut counter =
+            Counter { initial: integer(history.initial()), additions: Vec::new(), reads: Vec::new() };
+        for &operation in operations.iter().filter(|operation| !operation.failed()) {
+            let result = if let Some(Reply::Read { value }) = operation.reply() {
+                Some(integer(*value))
+            } else {
+                None
+            };
+            match operation.op {
+                Op::Add { value, .. } if value != 0 => {
+                    counter.additions.push(Addition { amount: integer(Some(value)), result, operation });
+                }
+                _ => counter.reads.extend(result.map(|value| Read { value, operation })),
+            }
+        }
+        counter
+    }
+
+    fn check(&self, budget: Budget, report: &mut FindingBuilder<'_>) {
+        let before = report.total();
+        bounds::check(self, report);
+        if report.total() > before {
+            return;
+        }
+        let Some(amount) = self.additions.first().map(|addition| addition.amount) else { return };
+        if self.additions.iter().any(|addition| addition.amount != amount || addition.result.is_some()) {
+            return search::check(self, budget, report);
+        }
+        for read in self.reads.iter().filter(|read| (read.value - self.initial) % amount != 0) {
+            report.anomaly(AnomalyKind::ImpossibleValue, &[read.operation], &|| {
+                vec![format!(
+                    "{} returned {}, but the counter started at {} and changes only by {amount}",
+                    read.operation.label(),
+                    read.value,
+                    self.initial
+                )]
+            });
+        }
+    }
+}
