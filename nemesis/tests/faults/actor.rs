@@ -290,7 +290,10 @@ fn a_fault_on_a_node_that_is_down_is_retried_until_it_is_up() {
         ]
     );
     let late = ran.records[2].receipt.evidence.last().expect("it records the reason for the delay");
-    assert_eq!((late.label().as_str(), late.seen.as_str()), ("nemesis", "retried for 1000 ms: n1 down"));
+    assert_eq!(
+        (late.label().as_str(), late.seen.as_str()),
+        ("nemesis", "retried for 1000 ms: n1 already down")
+    );
 }
 
 #[test]
@@ -298,7 +301,7 @@ fn a_fault_whose_node_stays_down_is_skipped_with_the_reason() {
     let mut cluster = TestCluster::new(2);
     let ran = run(&mut cluster, &["1000 9000 kill n1", "2000 1000 pause n1", "4000 1000 pause n2"], NEVER);
     assert_eq!(ran.lines[1..3], ["3000 inject pause n1 skipped", "5000 inject pause n2 installed"]);
-    assert!(ran.records[1].receipt.evidence.iter().any(|evidence| evidence.seen == "down"));
+    assert!(ran.records[1].receipt.evidence.iter().any(|evidence| evidence.seen == "already down"));
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn all_nodes_start_again_only_if_the_restoration_succeeds() {
         let (_, mut active) = injected(&mut cluster, "lose-majority", &[1, 3]);
         assert_eq!(cluster.states(), "n1 down, n2 up, n3 down");
         cluster.flaw = flaw;
-        assert_outcome(&healed(&mut cluster, &mut active), outcome, "n2 restoration");
+        assert_outcome(&healed(&mut cluster, &mut active), outcome, "n2 response to the restoration");
         assert_eq!(cluster.states(), states);
     }
 }

@@ -154,7 +154,7 @@ fn pausing_what_is_paused_or_down_is_skipped() {
     let (_, _killed) = injected(&mut cluster, "kill", &[2]);
     let (receipt, active) = injected(&mut cluster, "pause", &[1, 2]);
     assert_outcome(&receipt, Outcome::Skipped, "already paused");
-    assert_outcome(&receipt, Outcome::Skipped, "n2 processes: down");
+    assert_outcome(&receipt, Outcome::Skipped, "n2 processes: already down");
     assert!(active.is_empty());
 }
 

@@ -149,7 +149,7 @@ struct PatternReader {
     /// The state of the node in each Raft group, according to the log. The key is
     /// `None` if the system has only one Raft group.
     groups: HashMap<Option<String>, GroupState>,
-    /// The thread that polls the status endpoint until this `Reader` is dropped.
+    /// The thread that polls the status endpoint until this reader is dropped.
     #[expect(dead_code, reason = "dropping it stops the polling")]
     poller: Option<StatusPoller>,
 }
@@ -327,14 +327,14 @@ mod tests {
         let lines = ["[a] T1", "[a] I lead", "[b] T1", "[b] I lead", "T7 I lead", "[b] I follow", "[a] T2"];
         let expected = [
             "Role { role: Leader, term: 1 }",
-            r#"Diagnostic(GroupRole { group: "b", role: LeaderTable, term: 1 })"#,
+            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 1 })"#,
             r#"Diagnostic(GroupRole { group: "b", role: Follower, term: 1 })"#,
             "Term { term: 2 }",
         ];
         assert_eq!(read(&mut n1, &lines), expected);
         // The main group `a`, which the first node has determined, is also the main group of the second node.
         let expected = [
-            r#"Diagnostic(GroupRole { group: "b", role: LeaderTable, term: 2 })"#,
+            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 2 })"#,
             "Term { term: 3 }",
             "Role { role: Leader, term: 3 }",
         ];

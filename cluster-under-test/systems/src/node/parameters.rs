@@ -181,7 +181,8 @@ mod tests {
     fn errors_name_the_parameter_and_its_values() {
         let error = |system, text: &str| {
             let set = text.parse::<Assignments>().expect("it has a value");
-            set.check(crate::find(system).expect("it exists"), 3).expect_err(text).to_string()
+            let error = set.check(crate::find(system).expect("it exists"), 3).expect_err(text);
+            format!("{error}\n{}", error.help.as_deref().unwrap_or_default())
         };
         assert!(error("quorum", "w=4").contains("--param w=4: choose majority, all, or 1 to"));
         assert!(error("quorum", "read-repair=on").contains("did you mean `read_repair`?"));

@@ -149,12 +149,13 @@ fn restore_one(
             let period =
                 if let Some(Change::Strobe { period, .. }) = change { period } else { Duration::ZERO };
             // A strobing clock shows the correct time for one period and the wrong time for the next period. So the
-            // clock is checked for two periods, to detect a strobe that is still active.
-            let until = Instant::now() + 2 * period;
+            // clock is checked for two periods, to detect a strobe that is still active. The readings are counted, because a
+            // busy machine may stall for both periods.
+            let mut readings = 0..2 * period.as_millis();
             let (is_correct, offset) = loop {
                 let offset = probed(node, narrow(&mut probe, clock, OFFSET_MIN_NS))?.offset_ns();
                 let is_correct = within(offset, 0);
-                if !is_correct || Instant::now() >= until {
+                if !is_correct || readings.next().is_none() {
                     break (is_correct, offset);
                 }
                 thread::sleep(Duration::from_millis(1));

@@ -236,7 +236,7 @@ fn receipts_contain_the_readings() {
 fn an_inert_hook_is_indeterminate() {
     in_parallel(ALL, |text| {
         let (receipt, _) = injected(&mut TestCluster::new(Flaw::HookInert), text, &[1]);
-        assert_outcome(&receipt, Outcome::Indeterminate, "does not map the control page");
+        assert_outcome(&receipt, Outcome::Indeterminate, "not every process maps the control page");
     });
 }
 

@@ -301,7 +301,7 @@ fn a_torn_write_stops_the_node_during_a_sync(_: &Sandbox) {
         let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
         let text = format!("torn-write:mode=ext4:nth=1:survive_percent={survive_percent}:unit=sector");
         let (receipt, mut active) = injected(&mut cluster, &text, &[1]);
-        assert_outcome(&receipt, Outcome::Installed, "n1 disk: stopped before fsync of log");
+        assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: stopped before fsync of log");
         assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: data/log: 1 unsynced page");
         let bytes = cluster.log_bytes(1);
         assert_eq!(bytes % 16, 0, "records are complete, because sectors contain complete ones: {outcome}");
@@ -314,7 +314,7 @@ fn a_crash_stops_the_node_before_the_selected_operation(_: &Sandbox) {
     let mut cluster = TestCluster::new(2, SYNCS, Flaw::None);
     let text = "disk-crash:operation=write:path=lo?:nth=3:unsynced=lost:mode=ext4";
     let (receipt, mut active) = injected(&mut cluster, text, &[1]);
-    assert_outcome(&receipt, Outcome::Installed, "n1 disk: stopped before write of log");
+    assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: stopped before write of log");
     assert_outcome(&receipt, Outcome::Installed, "n1 waitid: signal 9 (SIGKILL)");
     let bytes = cluster.log_bytes(1);
     healed(&mut cluster, &mut active);
@@ -446,7 +446,7 @@ fn a_flipped_bit_is_restored(_: &Sandbox) {
     let mut cluster = TestCluster::new(2, SYNCS, Flaw::None);
     let before = cluster.pid(NodeId(1)).expect("n1 is up");
     let (receipt, mut active) = injected(&mut cluster, "bit-flip:path=log", &[1]);
-    assert_outcome(&receipt, Outcome::Installed, "n1 file through the mount: data/log: byte ");
+    assert_outcome(&receipt, Outcome::Installed, "n1 files through the mount: data/log: byte ");
     assert_outcome(&receipt, Outcome::Installed, "n1 files through the mount: 1 changed");
     let flip = active.flips.first().expect("a bit is turned").clone();
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
@@ -478,7 +478,7 @@ fn a_bit_that_is_not_flipped_is_indeterminate(_: &Sandbox) {
     let (receipt, _) = injected(&mut cluster, "bit-flip:path=log", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "n1 files through the mount: 0 changed");
     let (receipt, _) = injected(&mut cluster, "bit-flip:path=nothing", &[1]);
-    assert_outcome(&receipt, Outcome::Skipped, "n1 disk: no file that matches `nothing` has any content");
+    assert_outcome(&receipt, Outcome::Skipped, "n1 nemesis: no file that matches `nothing` has any content");
 }
 
 fn disk_faults_need_disks(_: &Sandbox) {

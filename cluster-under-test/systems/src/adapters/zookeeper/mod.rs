@@ -8,7 +8,7 @@
 //! | heartbeat interval | half of `tickTime`: a leader pings its followers twice per tick |
 //! | election timeout | half of `syncLimit`, see below |
 //! | snapshots | `snapCount` |
-//! | reads | see [`client`] |
+//! | reads | see [`crate::protocol::zookeeper`] |
 //!
 //! In Raft, a follower waits between one and two election timeouts for its leader. A ZooKeeper server always waits for
 //! `syncLimit`, which the harness sets to two election timeouts. After `syncLimit` without a message from its leader, a
