@@ -12,9 +12,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
-use harness::os::stop::Stop;
+use harness::os::stop::StopRequest;
 use harness::plan::{Plan, RunConfig, plan};
-use harness::report::Progress;
+use harness::report::ProgressView;
 use harness::results::run_dir::{Purpose, RunDir};
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
@@ -108,8 +108,8 @@ fn puts(
             &harness::plan::consent::Admitted::plan(plan.clone(), false)?,
             &run,
             network,
-            &Progress::new("drive", 0),
-            &Stop::default(),
+            &ProgressView::new("drive", 0),
+            &StopRequest::default(),
         )
         .await?;
         let node = cluster.spec(NodeId(1));

@@ -40,6 +40,12 @@ impl Error {
         self
     }
 
+    /// Puts the place of the error, such as a file, before its message.
+    #[must_use]
+    pub fn within(self, place: impl fmt::Display) -> Self {
+        Self { message: format!("{place}: {}", self.message), ..self }
+    }
+
     /// Creates an error for a failed operation on a file or directory, with advice for common causes.
     pub fn io(action: &str, path: &std::path::Path, source: &std::io::Error) -> Self {
         let error = Self::harness(format!("failed to {action} {}: {source}", path.display()));

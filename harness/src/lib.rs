@@ -10,6 +10,17 @@
 //! 5. [`report`] formats the outcome.
 //!
 //! [`reproduce`] repeats and shrinks a failed run, and `series` performs many runs.
+//!
+//! This example simulates a cluster with a planted bug, in which all nodes are killed and restarted:
+//!
+//! ```
+//! use harness::simulation::{SimPlanner, simulate};
+//!
+//! let planner = SimPlanner::from_words("--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30")?;
+//! let findings = simulate(&planner.plan(1)?)?.judge();
+//! assert_eq!(checkers::verdict(&findings), checkers::Verdict::Invalid);
+//! # Ok::<(), harness::error::Error>(())
+//! ```
 
 pub mod cli;
 pub mod error;

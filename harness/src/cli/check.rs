@@ -13,7 +13,7 @@ use history_import::{InitialValue, ModelName, Question};
 use crate::cli::limits::{self, Limits};
 use crate::error::{Error, Result};
 use crate::os::output::write_named;
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::report::files::judge_run_within;
 use crate::report::{self, JudgedRun};
@@ -274,7 +274,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// user presses Ctrl-C.
 fn watch(path: &Path, args: &Args) -> Result<Judged> {
     let runtime = crate::os::runtime()?;
-    let stop = Stop::on_signals(&runtime)?;
+    let stop = StopRequest::on_signals(&runtime)?;
     if path.join("findings.json").is_file() {
         return judge(path, args);
     }

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::report::index;
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct CleanArgs {
     /// Number of runs to keep: the newest ones
     #[arg(long, value_name = "N")]
     keep: usize,
@@ -21,7 +21,7 @@ pub(super) struct Args {
     dry_run: bool,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &CleanArgs) -> Result<ExitCode> {
     let deleted = index::clean(&args.results, args.keep, args.dry_run)?;
     let mut text = String::new();
     for entry in &deleted {

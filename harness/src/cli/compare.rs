@@ -14,7 +14,7 @@ const PAIRS_MAX: u64 = 30;
 
 #[derive(clap::Args)]
 #[command(mut_args = super::short_help)]
-pub(super) struct Args {
+pub(super) struct CompareArgs {
     /// Options of A, such as pre-vote=off,nodes=3
     ///
     /// These are options of `test` without their dashes. Parameters are written as `param.w=1`
@@ -26,10 +26,10 @@ pub(super) struct Args {
     #[command(flatten)]
     spec: RunSpec,
     #[command(flatten)]
-    series: super::series::Args,
+    series: super::series::SeriesArgs,
 }
 
-impl Args {
+impl CompareArgs {
     pub(super) fn suite(&self) -> Suite {
         let entry = SuiteEntry {
             run: self.spec.clone(),
@@ -43,6 +43,6 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &CompareArgs) -> Result<ExitCode> {
     args.series.run(args.suite(), &args.series.options())
 }

@@ -10,7 +10,7 @@ use systems::fetch::{self, Package};
 use crate::error::{Error, Result};
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct DoctorArgs {
     /// Download these systems into the cache (`$HARNESS_CACHE`, or `harness` in the user's cache directory) instead
     #[arg(long, num_args = 1.., value_name = "NAME[@VERSION]", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(super) fetch: Vec<String>,
@@ -19,7 +19,7 @@ pub(super) struct Args {
     tun: PathBuf,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
     if !args.fetch.is_empty() {
         return args.fetch.iter().try_for_each(|system| fetch(system)).map(|()| ExitCode::SUCCESS);
     }

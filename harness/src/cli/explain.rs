@@ -11,13 +11,13 @@ use crate::results::evidence::read_evidence;
 use crate::results::run_dir::RunDir;
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct ExplainArgs {
     /// Run directory, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &ExplainArgs) -> Result<ExitCode> {
     let run = RunDir::open(&args.run)?;
     let judgement = judge_run(&run)?;
     let (evidence, _) = read_evidence(&run)?;

@@ -7,6 +7,7 @@
 //! other steps do not look at this signal. So if the check continues, the caller must end the process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -55,22 +56,21 @@ impl Limits {
         STOP.store(false, Ordering::Relaxed);
         let bytes = self.memory.unwrap_or(KEY_BYTES);
         let budget = Budget { configurations: u64::MAX, bytes, stop: Some(Stop(&STOP)) };
-        let finished = AtomicBool::new(false);
         thread::scope(|scope| {
-            let watching = scope.spawn(|| self.watch(&finished, exit));
-            // A panic of the check must end the other thread too.
-            let finish = Finish(&finished);
+            // The channel closes when the check ends, even by a panic.
+            let (running, finished) = mpsc::channel::<()>();
+            let watching = scope.spawn(move || self.watch(&finished, exit));
             let result = check(budget);
-            drop(finish);
+            drop(running);
             (result, watching.join().expect("watching the limits never panics"))
         })
     }
 
     /// Waits until the check has finished. Returns the limit that was reached.
-    fn watch(&self, finished: &AtomicBool, exit: impl FnOnce(&str)) -> Option<String> {
+    fn watch(&self, finished: &Receiver<()>, exit: impl FnOnce(&str)) -> Option<String> {
         let started = Instant::now();
         let mut reached: Option<(String, Instant)> = None;
-        while !finished.load(Ordering::Relaxed) {
+        loop {
             let used = memory().unwrap_or(0);
             if let Some((limit, since)) = &reached {
                 if since.elapsed() >= GRACE
@@ -88,18 +88,11 @@ impl Limits {
                     .map(|limit| (limit, Instant::now()));
                 STOP.store(reached.is_some(), Ordering::Relaxed);
             }
-            thread::sleep(INTERVAL);
+            if finished.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
         }
         reached.map(|(limit, _)| limit)
-    }
-}
-
-/// Marks the check as finished when it is dropped.
-struct Finish<'a>(&'a AtomicBool);
-
-impl Drop for Finish<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 

@@ -17,11 +17,11 @@ use systems::parameters::Parameter;
 use crate::error::Result;
 use crate::series::suite::{PACKETS, Suite};
 use crate::spec::faults::{machine, unsupported_reason};
-use crate::spec::scenario::{self, SCENARIOS};
+use crate::spec::scenario::{self};
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct ListArgs {
     /// List only this kind
     #[arg(value_name = "KIND")]
     kind: Option<ListKind>,
@@ -52,50 +52,43 @@ enum ListKind {
     Levels,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
     let (system, _) = systems::find_version(&args.system)?;
     let is_general = !matches!(args.kind, None | Some(ListKind::Faults | ListKind::Parameters));
     super::refuse_unused("on this list", &[("--system", is_general && args.system != "raft-kv")])?;
-    if args.kind == Some(ListKind::Faults) {
-        super::print(&faults(machine(&args.tun)?, system))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if args.kind == Some(ListKind::Scenarios) {
-        super::print(&scenarios())?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut text = String::new();
-    for kind in ListKind::value_variants()
-        .iter()
-        .copied()
-        .filter(|&kind| args.kind.map_or(kind != ListKind::Versions, |only| only == kind))
-    {
-        let items = items(kind, system);
-        let width = items.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-        if args.kind.is_none() {
-            text.push_str(kind.to_possible_value().expect("no kind is skipped").get_name());
-            text.push('\n');
+    let rows = match args.kind {
+        Some(ListKind::Faults) => {
+            super::print(FAULTS_HELP)?;
+            faults(machine(&args.tun)?, system)
         }
-        for (name, about) in items {
-            text.push_str(&format!("  {name:<width$}  {about}\n"));
+        Some(ListKind::Scenarios) => scenarios(),
+        Some(kind) => items(kind, system),
+        None => {
+            for &kind in ListKind::value_variants().iter().filter(|kind| **kind != ListKind::Versions) {
+                let name = kind.to_possible_value().expect("no kind is skipped");
+                super::print(&format!("{}\n{}\n", name.get_name(), table(&items(kind, system))))?;
+            }
+            Vec::new()
         }
-        if args.kind.is_none() {
-            text.push('\n');
-        }
-    }
-    super::print(&text)?;
-    Ok(ExitCode::SUCCESS)
+    };
+    super::print(&table(&rows)).map(|()| ExitCode::SUCCESS)
+}
+
+const FAULTS_HELP: &str = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\
+    Without a target or setting, each injection draws one of those listed here.\n\n";
+
+/// Formats names and their descriptions as two columns.
+fn table(rows: &[(String, String)]) -> String {
+    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    rows.iter().map(|(name, about)| format!("  {name:<width$}  {about}\n")).collect()
 }
 
 /// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
 /// not support.
-fn faults(machine: &Capabilities, system: &dyn System) -> String {
-    let width = FAULTS.iter().map(|fault| fault.name.len()).max().unwrap_or(0);
-    let mut text = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\
-        Without a target or setting, each injection draws one of those listed here.\n\n"
-        .to_owned();
+fn faults(machine: &Capabilities, system: &dyn System) -> Vec<(String, String)> {
+    let mut rows = Vec::new();
     for fault in FAULTS {
-        let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<width$}  {value}\n"));
+        let mut line = |name: &str, value: &str| rows.push((name.to_owned(), value.to_owned()));
         line(fault.name, fault.about);
         if let Some((reason, _)) = unsupported_reason(fault, Some(machine), system) {
             line("", &format!("NOT SUPPORTED HERE: {reason}"));
@@ -110,7 +103,7 @@ fn faults(machine: &Capabilities, system: &dyn System) -> String {
             line("", &format!("{}: {} ({})", parameter.name, parameter.about, parameter.range));
         }
     }
-    text
+    rows
 }
 
 /// The description of a system, with the versions that can be downloaded.
@@ -126,14 +119,10 @@ fn about(system: &dyn System) -> String {
 
 /// Lists each scenario with its number of nodes and its duration, and describes what must happen, what may happen and
 /// what must not happen.
-fn scenarios() -> String {
-    let all = || {
-        SCENARIOS.iter().map(|built_in| scenario::find(built_in.name).expect("a test parses all scenarios"))
-    };
-    let width = all().map(|scenario| scenario.name.len()).max().unwrap_or(0);
-    let mut text = String::new();
-    for scenario in all() {
-        let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<width$}  {value}\n"));
+fn scenarios() -> Vec<(String, String)> {
+    let mut rows = Vec::new();
+    for scenario in scenario::all() {
+        let mut line = |name: &str, value: &str| rows.push((name.to_owned(), value.to_owned()));
         line(&scenario.name, &scenario.about);
         line("", &format!("{} nodes, {} s", scenario.nodes, scenario.time_limit_s));
         for (heading, value) in
@@ -142,7 +131,7 @@ fn scenarios() -> String {
             line("", &format!("{heading}: {}", value.replace('\n', " ")));
         }
     }
-    text
+    rows
 }
 
 fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
@@ -192,13 +181,9 @@ fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
             })
             .collect(),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
-        ListKind::Scenarios => SCENARIOS
-            .iter()
-            .map(|built_in| {
-                let scenario = scenario::find(built_in.name).expect("a test parses all scenarios");
-                item(built_in.name, &scenario.about)
-            })
-            .collect(),
+        ListKind::Scenarios => {
+            scenario::all().map(|scenario| item(&scenario.name, &scenario.about)).collect()
+        }
         ListKind::Bugs => raft_kv::bugs::BUGS
             .iter()
             .map(|bug| item(bug.name, &format!("{} (breaks {})", bug.about, bug.breaks.join(", "))))

@@ -52,32 +52,32 @@ const EXIT_STATUS: &str = "Exit status: 0 valid, 1 invalid, 2 unknown, 254 usage
 #[derive(Subcommand)]
 enum Command {
     /// Run a cluster, inject faults, and check the recorded history
-    Test(Box<test::Args>),
+    Test(Box<test::TestArgs>),
     /// Run two configurations with the same seeds and report the differences
-    Compare(Box<compare::Args>),
+    Compare(Box<compare::CompareArgs>),
     /// Run the entries of a file or of a built-in suite, and report which failures are new
     #[command(visible_alias = "nightly")]
-    Suite(Box<suite::Args>),
+    Suite(Box<suite::SuiteArgs>),
     /// Repeat a recorded run, and report how often it fails
-    Replay(replay::Args),
+    Replay(replay::ReplayArgs),
     /// Find the smallest plan that still fails
-    Shrink(shrink::Args),
+    Shrink(shrink::ShrinkArgs),
     /// Explain an invalid run: its cause, the evidence, and what happened before
-    Explain(explain::Args),
+    Explain(explain::ExplainArgs),
     /// Check recorded runs or history files again; starts no nodes
     Check(check::Args),
     /// Write or serve the reports of runs, merge the shards of a series, or save a failure
-    Report(report::Args),
+    Report(report::ReportArgs),
     /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
-    Up(Box<up::Args>),
+    Up(Box<up::UpArgs>),
     /// Write an example of a suite for every night
     Init(suite::Init),
     /// List faults, checkers, systems, versions, workloads, scenarios, suites, bugs and more
-    List(list::Args),
+    List(list::ListArgs),
     /// Check which faults this machine supports, or download systems
-    Doctor(doctor::Args),
+    Doctor(doctor::DoctorArgs),
     /// Delete old runs
-    Clean(clean::Args),
+    Clean(clean::CleanArgs),
     /// Print the completions for a shell
     #[command(hide = true)]
     Completions(generate::Completions),
@@ -197,16 +197,11 @@ fn conclude(verdict: Verdict, result: Result<()>) -> Result<ExitCode> {
         Err(error) if verdict == Verdict::Invalid => print_error(&error),
         result => result?,
     }
-    Ok(exit_code(verdict))
-}
-
-/// The exit status of a verdict.
-fn exit_code(verdict: Verdict) -> ExitCode {
-    ExitCode::from(match verdict {
+    Ok(ExitCode::from(match verdict {
         Verdict::Valid => 0,
         Verdict::Invalid => 1,
         Verdict::Unknown => 2,
-    })
+    }))
 }
 
 /// The name by which the user started this program, quoted for a shell.

@@ -8,13 +8,13 @@ use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Environment, Plan};
 use crate::report::files::judge_run;
-use crate::reproduce::replay::{Repetition, replay};
+use crate::reproduce::replay::replay;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation;
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct ReplayArgs {
     /// Run directory, such as results/latest or results/saved/stale-read
     #[arg(value_name = "RUN")]
     run: PathBuf,
@@ -46,39 +46,29 @@ pub(super) struct Args {
     json: bool,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let recorded = RunDir::open(&args.run)?;
-    let runner = Runner {
-        results: args.locations.results.join("replay"),
-        tun: args.locations.tun.clone(),
-        keep_going: args.keep_going,
-    };
-    let repetition = Repetition {
-        times: args.runs.unwrap_or(1),
-        jobs: args.jobs.unwrap_or(crate::os::pool::cores() as u32),
-        as_planned: args.as_planned,
-    };
+    let runner = Runner::new(args.locations.results.join("replay"), &args.locations.tun, args.jobs);
+    let runner = Runner { keep_going: args.keep_going, ..runner };
     let mut plan = recorded.read_plan()?;
     if plan.simulation.is_some() && !args.real {
         return simulated(&recorded, &plan, args);
     }
-    super::refuse_unused(
-        "for a run on real processes",
-        &[("--real", args.real && plan.simulation.is_none())],
-    )?;
+    let unused = [("--real", args.real && plan.simulation.is_none())];
+    super::refuse_unused("for a run on real processes", &unused)?;
     plan = plan.in_environment(args.simulated.then(Environment::default));
     if args.simulated {
         simulation::check_system(&plan.system)?;
     }
     let plan = Admitted::plan(plan, args.allow_programs)?;
-    let mut replayed = replay(&recorded, &plan, &runner, repetition)?;
+    let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let printed =
         super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);
     super::conclude(replayed.verdict(), replayed.error.take().map_or(printed, Err))
 }
 
 /// Simulates a recorded run again and checks that it has the same events.
-fn simulated(recorded: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
+fn simulated(recorded: &RunDir, plan: &Plan, args: &ReplayArgs) -> Result<ExitCode> {
     let options = [
         ("--runs", args.runs.is_some()),
         ("--jobs", args.jobs.is_some()),

@@ -11,7 +11,7 @@ use crate::results::run_dir::RunDir;
 use crate::series::{self, JOURNAL, Judging};
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct ReportArgs {
     /// Runs, such as results/latest; or the shards of one series, such as results/nightly/2026-12-22-*of8; or a results
     /// directory, for an index of its runs
     #[arg(default_value = "results", value_name = "DIR")]
@@ -35,11 +35,12 @@ pub(super) struct Args {
     json: bool,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
     let results = &args.results.clone().unwrap_or_else(|| "results".into());
     let is_series = args.directories.iter().any(|path| path.join(JOURNAL).exists());
     if is_series && !args.serve && args.save.is_none() {
-        return super::series::print(&series::merge(&args.directories, results, &args.judging)?, args.json);
+        let merged = series::write_report(&args.directories, None, results, &args.judging)?;
+        return super::series::print(&merged, args.json);
     }
     let Judging { history, fail_on } = &args.judging;
     let unused = [

@@ -16,7 +16,7 @@ pub(super) const HEADING: &str = "Series of runs";
 
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "series")]
-pub(super) struct Args {
+pub(super) struct SeriesArgs {
     /// Number from which all random choices come
     ///
     /// The same seed gives the same plan. The runs of a series have successive seeds [default: a new one for a single run; 1 for
@@ -50,7 +50,7 @@ pub(super) struct Args {
     pub locations: Locations,
 }
 
-impl Args {
+impl SeriesArgs {
     /// The options of a series whose programs come from the command line.
     pub(super) fn options(&self) -> SeriesOptions {
         SeriesOptions {

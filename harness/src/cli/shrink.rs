@@ -17,7 +17,7 @@ use crate::simulation;
 use crate::spec::Span;
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct ShrinkArgs {
     /// Directory of the failed run, such as results/latest
     #[arg(value_name = "RUN")]
     run: PathBuf,
@@ -37,7 +37,7 @@ pub(super) struct Args {
     locations: Locations,
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let failed = RunDir::open(&args.run)?;
     let plan = failed.read_plan()?;
     if plan.simulation.is_some() {
@@ -48,14 +48,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
     let directory = args.locations.results.join("shrink").join(name);
-    let runner =
-        Runner { results: directory.join("runs"), tun: args.locations.tun.clone(), keep_going: false };
-    let effort = Effort {
-        tries: args.runs.unwrap_or(6),
-        jobs: args.jobs.unwrap_or(crate::os::pool::cores() as u32),
-        confirmations: 2 * args.runs.unwrap_or(6),
-        budget: Duration::from(args.budget),
-    };
+    let runner = Runner::new(directory.join("runs"), &args.locations.tun, args.jobs);
+    let tries = args.runs.unwrap_or(6);
+    let effort = Effort { tries, confirmations: 2 * tries, budget: args.budget.into() };
     let shrunk = shrink(&failed, &plan, &directory, &runner, effort)?;
     let mut text = shrunk.to_text() + &plan.left_out.to_text();
     let file = |name| super::path_argument(&directory.join(name));
@@ -70,7 +65,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
 }
 
 /// Finds a smaller simulated run, and saves it as a run directory.
-fn simulated(failed: &RunDir, plan: &Plan, args: &Args) -> Result<ExitCode> {
+fn simulated(failed: &RunDir, plan: &Plan, args: &ShrinkArgs) -> Result<ExitCode> {
     let options = [("--runs", args.runs.is_some()), ("--jobs", args.jobs.is_some())];
     super::refuse_unused("for a simulated run", &options)?;
     let Some(diagnosis) = judge_run(failed)?.diagnosis else {

@@ -15,7 +15,7 @@ use crate::series::suite::{FILES, Suite, cases};
 const FILE: &str = "nightly.toml";
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct SuiteArgs {
     /// File of a suite, or the name of a built-in one (`harness list suites`) [default: nightly.toml if it exists, or nightly]
     #[arg(value_name = "FILE|NAME", value_parser = NonEmptyStringValueParser::new())]
     suite: Option<String>,
@@ -40,7 +40,7 @@ pub(super) struct Args {
     #[command(flatten)]
     judging: Judging,
     #[command(flatten)]
-    series: super::series::Args,
+    series: super::series::SeriesArgs,
 }
 
 #[derive(clap::Args)]
@@ -50,7 +50,7 @@ pub(super) struct Init {
     file: PathBuf,
 }
 
-impl Args {
+impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
         let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), self.simulated)?;
@@ -62,7 +62,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     let suite = args.suite()?;
     if args.list {
         let lines = cases(&suite.entries)?.into_iter().map(|case| {

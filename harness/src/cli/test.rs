@@ -8,11 +8,11 @@ use checkers::text::count;
 use systems::{Reads, Settings};
 
 use crate::error::{Error, Result};
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::report::files::judge_run;
-use crate::report::{self, JudgedRun, Progress};
+use crate::report::{self, JudgedRun, ProgressView};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, RunOptions};
@@ -22,11 +22,11 @@ use crate::spec::RunSpec;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_args = super::short_help)]
-pub(super) struct Args {
+pub(super) struct TestArgs {
     #[command(flatten)]
     spec: RunSpec,
     #[command(flatten)]
-    series: super::series::Args,
+    series: super::series::SeriesArgs,
     /// How the plans of a series are drawn [default: random]
     #[arg(long, value_name = "KIND", help_heading = super::series::HEADING)]
     search: Option<SearchKind>,
@@ -47,7 +47,7 @@ pub(super) struct Args {
     verbose: bool,
 }
 
-impl Args {
+impl TestArgs {
     pub(super) fn suite(&self) -> Suite {
         Suite::single(
             "test",
@@ -71,7 +71,7 @@ impl Args {
             &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
         )?;
         crate::run::self_check::test_checkers()?;
-        let (results, progress) = (&self.series.locations.results, Progress::new("drive", 0));
+        let (results, progress) = (&self.series.locations.results, ProgressView::new("drive", 0));
         progress.phase("plan", &describe(plan));
         let run = simulation::save_in(&results.join("simulated"), plan)?;
         run.make_latest(results).unwrap_or_else(|error| progress.warn(&error.message));
@@ -79,7 +79,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let (series, locations) = (&args.series, &args.series.locations);
     if series.runs.is_some() || series.budget.is_some() {
         let of_one = [
@@ -140,7 +140,7 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     }
     let plan = admitted.admit(plan)?;
     let (sandbox, directory) = locations.enter(&plan, Purpose::Test, Vec::new())?;
-    let progress = Progress::new("drive", 0);
+    let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
     if let Some(other) = &plan.other_program {
@@ -160,8 +160,10 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
         progress.warn(warning);
     }
     let runtime = crate::os::runtime()?;
-    let (stop, options) =
-        (Stop::on_signals(&runtime)?, RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going });
+    let (stop, options) = (
+        StopRequest::on_signals(&runtime)?,
+        RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going },
+    );
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     args.conclude(&judgement?, &directory, &plan)

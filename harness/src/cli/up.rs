@@ -14,10 +14,10 @@ use tokio::net::TcpListener;
 use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{RunConfig, plan};
-use crate::report::Progress;
+use crate::report::ProgressView;
 use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
 use crate::spec::{ClusterSpec, RunSpec};
@@ -27,7 +27,7 @@ use crate::{run, workload};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(clap::Args)]
-pub(super) struct Args {
+pub(super) struct UpArgs {
     #[command(flatten)]
     cluster: ClusterSpec,
     #[command(flatten)]
@@ -40,7 +40,7 @@ pub(super) struct Args {
     seed: Option<u64>,
 }
 
-impl Args {
+impl UpArgs {
     fn endpoints(&self) -> Result<Vec<SocketAddr>> {
         let IpAddr::V4(address) = self.listen.ip() else {
             return Err(Error::usage(format!("--listen {}: use an IPv4 address", self.listen)));
@@ -55,7 +55,7 @@ impl Args {
     }
 }
 
-pub(super) fn run(args: &Args) -> Result<ExitCode> {
+pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let (system, _) = args.cluster.system()?;
     let spec = Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?;
     let mut config = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
@@ -74,9 +74,9 @@ pub(super) fn run(args: &Args) -> Result<ExitCode> {
     let (mut sandbox, directory) = args.locations.enter(&plan, Purpose::Up, endpoints.clone())?;
     let listeners = std::mem::take(&mut sandbox.host_listeners);
     let runtime = crate::os::runtime()?;
-    let stop = Stop::on_signals(&runtime)?;
+    let stop = StopRequest::on_signals(&runtime)?;
     runtime.block_on(async {
-        let progress = Progress::new("drive", 0);
+        let progress = ProgressView::new("drive", 0);
         let network = run::network(&plan, &sandbox, None)?;
         let cluster = boot(&plan, &directory, network, &progress, &stop).await?;
         let limits = ConnectionLimits::for_each_of(listeners.len());

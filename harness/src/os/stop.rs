@@ -19,9 +19,9 @@ const SAME_REQUEST: Duration = Duration::from_secs(1);
 
 /// A request to end the run. All clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct Stop(watch::Sender<bool>);
+pub struct StopRequest(watch::Sender<bool>);
 
-impl Stop {
+impl StopRequest {
     /// Requests the end of the run.
     pub fn request(&self) {
         self.0.send_replace(true);
@@ -79,7 +79,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_wakes_current_and_later_waiters() {
-        let stop = Stop::default();
+        let stop = StopRequest::default();
         let waiting = tokio::spawn({
             let stop = stop.clone();
             async move { stop.wait().await }

@@ -23,18 +23,6 @@ use crate::error::{Error, Result};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::workload::Workload;
 
-impl Streams {
-    fn draw(seed: u64) -> Self {
-        Self {
-            operations: stream(seed, 1),
-            faults: stream(seed, 2),
-            targets: stream(seed, 3),
-            packets: stream(seed, 4),
-            nodes: stream(seed, 5),
-        }
-    }
-}
-
 /// The number of the random stream for the settings that `--swarm` changes. The stream for settings is used only to
 /// draw the plan, so the plan does not contain the seed of this stream.
 const SETTINGS: u64 = 6;
@@ -63,7 +51,8 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     config.check()?;
     let (system, workload, operation_kinds) = config.supported_operations()?;
     config.check_consistency()?;
-    let streams = Streams::draw(seed);
+    let [operations, faults, targets, packets, nodes] = [1, 2, 3, 4, 5].map(|purpose| stream(seed, purpose));
+    let streams = Streams { operations, faults, targets, packets, nodes };
     let is_check_quorum_requested = config.settings.has_check_quorum();
     let mut drawn = config.clone();
     if config.variety == Variety::Swarm {

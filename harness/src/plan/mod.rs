@@ -86,7 +86,6 @@ pub struct Plan {
     /// Maximum time from the end of the last fault until every node serves requests again.
     pub recovery_limit_ms: u64,
     /// The TCP parameters of nodes and clients.
-    #[serde(default)]
     pub tcp: Tcp,
     /// The seeds of the random streams.
     pub streams: Streams,

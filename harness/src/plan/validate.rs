@@ -79,7 +79,7 @@ impl Plan {
             }
             self.schedule.check(usize::from(self.nodes)).map_err(Error::usage)
         };
-        check().map_err(|error| Error { message: format!("{}: {}", path.display(), error.message), ..error })
+        check().map_err(|error| error.within(path.display()))
     }
 
     /// Checks that the system supports the settings and the workload of the plan.

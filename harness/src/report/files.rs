@@ -3,19 +3,17 @@
 //! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
 //! same findings for an old run, byte for byte.
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::{fs, thread};
 
+use checkers::transactions::Level;
 use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning, situations};
-use systems::file;
 
 use super::page::RunPage;
 use crate::error::{Error, Result};
 use crate::results::evidence::read_evidence;
 use crate::results::judgement::{Judgement, judge};
 use crate::results::run_dir::RunDir;
-use checkers::transactions::Level;
 
 /// Judges a run directory and writes `findings.json`. Also writes `counterexample.svg` if there is a counterexample,
 /// and `report.html` if the run is not valid or already has a report. If a file cannot be written, this function still
@@ -88,11 +86,8 @@ pub(crate) fn report(
 /// contradict the current judgement.
 fn replace(path: &Path, text: Option<&str>) -> Result<()> {
     match text {
-        Some(text) => file::replace(path, text.as_bytes()),
-        None => match fs::remove_file(path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        },
+        Some(text) => crate::os::write(path, text),
+        None if path.symlink_metadata().is_err() => Ok(()),
+        None => fs::remove_file(path).map_err(|error| Error::io("remove", path, &error)),
     }
-    .map_err(|error| Error::io("write", path, &error))
 }

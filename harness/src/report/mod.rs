@@ -9,7 +9,7 @@ pub mod statistics;
 mod terminal;
 
 pub use json::{JudgedRun, object};
-pub use progress::{DriveState, Progress, print_progress};
+pub use progress::{DriveState, ProgressView, print_progress};
 pub use terminal::{NextSteps, outcome};
 
 /// Indented lines, of which the first begins with a label. The label is padded to `width` columns.

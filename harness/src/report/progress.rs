@@ -18,7 +18,7 @@ const LABEL_COLUMNS: usize = 9;
 const NODES_MAX: usize = 15;
 
 /// Shows the progress of a run, or of many runs.
-pub struct Progress {
+pub struct ProgressView {
     /// The progress bar. `None` if standard error is not a terminal.
     bar: Option<ProgressBar>,
     /// The number of periods of the drive phase for which a line was printed.
@@ -57,7 +57,7 @@ impl DriveState {
     }
 }
 
-impl Progress {
+impl ProgressView {
     /// Creates a progress bar with a label, which is full after `parts` parts. It is drawn from its first update on.
     pub fn new(label: &str, parts: u64) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {

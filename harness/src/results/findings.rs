@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use checkers::finding::AnomalyKind;
 use checkers::{Finding, Verdict};
 use serde::Deserialize;
 use systems::file;
 
 use super::signature::is_of_kind;
 use crate::error::{Error, Result};
-use checkers::finding::AnomalyKind;
 
 /// The findings that were saved with a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

@@ -2,11 +2,11 @@
 
 use checkers::history::Phase;
 use checkers::situations::Observed;
+use checkers::transactions::{self, Boundary};
 use checkers::{Budget, Checker, Diagnosis, Evidence, Finding, Summary, Verdict, Warning, picture};
 use nemesis::mutant;
 
 use crate::error::Error;
-use checkers::transactions::{self, Boundary};
 
 /// The result of the checkers for a run.
 pub struct Judgement {

@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
 use crate::os::logs;
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Progress;
+use crate::report::ProgressView;
 use crate::results::run_dir::RunDir;
 use crate::run::cluster::{Cluster, Death};
 use crate::workload::{self, Workload};
@@ -38,8 +38,8 @@ pub async fn boot(
     plan: &Admitted<Plan>,
     run: &RunDir,
     network: Network,
-    progress: &Progress,
-    stop: &Stop,
+    progress: &ProgressView,
+    stop: &StopRequest,
 ) -> Result<Cluster> {
     let cluster = Cluster::new(plan, run, network)?;
     let workload = workload::find(&plan.workload)?;
@@ -58,7 +58,7 @@ pub async fn boot(
     let mut client = cluster.system().client(cluster.spec(first), plan.client_options());
     client.prepare().await.map_err(|reason| {
         Error::harness(format!("all nodes serve, but the preparation of the clients failed: {reason}"))
-            .help(log_excerpts(&cluster, first))
+            .help(log_excerpts(cluster.specs(), first))
     })?;
     // The observer reads the leader from the traces, so it finds the leader with a short delay.
     let waiting_since = Instant::now();
@@ -82,7 +82,7 @@ async fn wait_until_serving(
     workload: &Workload,
     node: NodeId,
     began: Instant,
-    stop: &Stop,
+    stop: &StopRequest,
 ) -> Result<()> {
     let limit = cluster.system().facts().boot_limit;
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
@@ -94,7 +94,7 @@ async fn wait_until_serving(
         last_death = cluster.deaths_while_booting().pop().or(last_death);
         if let Some(death) = last_death.as_ref().filter(|_| !cluster.system().facts().restarts) {
             let message = format!("{} ended while booting: {}", death.node, death.status);
-            return Err(Error::harness(message).help(log_excerpts(cluster, death.node)));
+            return Err(Error::harness(message).help(log_excerpts(cluster.specs(), death.node)));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
@@ -106,9 +106,8 @@ async fn wait_until_serving(
             );
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
-            return Err(
-                Error::harness(message).help(ended.unwrap_or_default() + &log_excerpts(cluster, node))
-            );
+            return Err(Error::harness(message)
+                .help(ended.unwrap_or_default() + &log_excerpts(cluster.specs(), node)));
         }
         sleep(RETRY_PERIOD).await;
     }
@@ -139,12 +138,7 @@ const REASON_CHARS: usize = 1000;
 
 /// Returns excerpts of the logs of the `suspect` node and of every other node that logged an error. Each excerpt
 /// follows the path of its log file.
-fn log_excerpts(cluster: &Cluster, suspect: NodeId) -> String {
-    let specs = cluster.node_ids().into_iter().map(|node| cluster.spec(node));
-    log_excerpts_of(specs, suspect)
-}
-
-fn log_excerpts_of<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) -> String {
+fn log_excerpts<'a>(specs: impl Iterator<Item = &'a NodeSpec>, suspect: NodeId) -> String {
     let (mut text, mut shown) = (String::new(), 0);
     let (first, others) = specs.partition::<Vec<_>, _>(|spec| spec.id == suspect);
     for spec in first.into_iter().chain(others) {
@@ -231,7 +225,7 @@ mod tests {
             node(2, "", "joining n3\n"),
             node(3, "starting\n", "{error_logger, enospc}\nbye\n"),
         ];
-        let shown = log_excerpts_of(nodes.iter(), NodeId(2)).replace(&run.display().to_string(), "RUN");
+        let shown = log_excerpts(nodes.iter(), NodeId(2)).replace(&run.display().to_string(), "RUN");
         std::fs::remove_dir_all(&run).expect("it is ours");
         let expected = "n2 RUN/n2/stdout.log is empty\nn2 RUN/n2/stderr.log\n  joining n3\n\
                         n3 RUN/n3/stdout.log\n  starting\nn3 RUN/n3/stderr.log\n  {error_logger, enospc}\n  bye\n";

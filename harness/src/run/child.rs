@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -20,11 +20,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use serde::Deserialize;
 
 use crate::error::{Error, Result};
 use crate::os::pool;
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::findings::{SavedFindings, read_findings};
@@ -54,15 +53,16 @@ pub struct Runner {
     /// Whether a run continues until its time limit even if a violation has been found. With `keep_going`, all runs
     /// have the same length.
     pub keep_going: bool,
-}
-
-/// The field of the output of `harness test --json` that this module uses.
-#[derive(Deserialize)]
-struct Printed {
-    run: PathBuf,
+    /// The maximum number of repetitions of a plan at the same time.
+    pub jobs: u32,
 }
 
 impl Runner {
+    /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
+    pub fn new(results: PathBuf, tun: &Path, jobs: Option<u32>) -> Self {
+        Self { results, tun: tun.to_owned(), keep_going: false, jobs: jobs.unwrap_or(pool::cores() as u32) }
+    }
+
     /// Runs the plan and waits for its verdict.
     ///
     /// # Errors
@@ -73,7 +73,7 @@ impl Runner {
         self.run_child(&ChildProcesses::new(), plan)
     }
 
-    /// Runs the plan up to `runs` times, `jobs` at the same time. `judge` receives the number of each run that has ended,
+    /// Runs the plan up to `runs` times. `judge` receives the number of each run that has ended,
     /// counted from 0, and its result. If it returns `false`, the runs in progress are terminated and removed.
     ///
     /// # Errors
@@ -83,11 +83,10 @@ impl Runner {
         &self,
         plan: &Admitted<Plan>,
         runs: u32,
-        jobs: u32,
         judge: &mut (dyn FnMut(u32, RunResult) -> Result<bool> + Send),
     ) -> Result<()> {
         let (children, state) = (ChildProcesses::new(), Mutex::new((judge, Ok(()))));
-        pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), jobs as usize, |nth| {
+        pool::work_on((0..runs).take_while(|_| !children.is_cancelled()), self.jobs as usize, |nth| {
             let ran = self.run_child(&children, plan);
             let (judge, result) = &mut *state.lock();
             if children.is_cancelled() {
@@ -131,10 +130,10 @@ impl Runner {
             let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
             return Err(Error::harness(message).help(last));
         }
-        let printed: Printed = serde_json::from_slice(&output.stdout).map_err(|error| {
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))
         })?;
-        let run = RunDir::open(&printed.run)?;
+        let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
         if children.is_cancelled() || is_interrupted() {
             // A scheduler signals the nodes too, so this verdict says nothing about the system.
             return run.remove().and(Err(Error::harness("interrupted")));
@@ -205,7 +204,7 @@ pub(crate) fn is_interrupted() -> bool {
 /// Terminates the runs in progress after Ctrl-C or SIGTERM, so that the command can report the runs that have ended.
 pub(crate) fn cancel_on_signals() -> Result<()> {
     let runtime = crate::os::runtime()?;
-    let stop = Stop::on_signals(&runtime)?;
+    let stop = StopRequest::on_signals(&runtime)?;
     // This thread ends with the process.
     std::thread::spawn(move || {
         runtime.block_on(stop.wait());

@@ -28,9 +28,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan};
-use crate::report::Progress;
+use crate::report::ProgressView;
 use crate::run::cluster::Cluster;
 use crate::run::recorder::Recorder;
 use crate::workload::{ClientSlot, Generator, has_written};
@@ -52,15 +52,15 @@ pub(super) struct Driver {
     pub(super) cluster: Cluster,
     pub(super) recorder: Arc<Recorder>,
     pub(super) generator: Mutex<Box<dyn Generator>>,
-    pub(super) stop: Stop,
+    pub(super) stop: StopRequest,
 }
 
 impl Driver {
     /// Runs the clients and the nemesis through all phases of a run. Returns the number of packets that the nodes sent to
     /// each other until the last fault was healed. When this function returns, all faults are healed, even after an error.
-    pub(super) async fn drive(self: Arc<Self>, progress: &Progress) -> Result<u64> {
+    pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<u64> {
         let Self { plan, recorder, stop, .. } = &*self;
-        let end_of_clients = Stop::default();
+        let end_of_clients = StopRequest::default();
         let clients = self.start_clients(&end_of_clients);
 
         recorder.phase(Phase::Drive);
@@ -115,7 +115,7 @@ impl Driver {
     }
 
     /// Runs the nemesis in its own thread until the time limit or a request to stop. The nemesis then heals all faults.
-    async fn nemesis(self: &Arc<Self>, progress: &Progress) -> Result<()> {
+    async fn nemesis(self: &Arc<Self>, progress: &ProgressView) -> Result<()> {
         let end = Arc::new(actor::Stop::default());
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
         let limit = self.plan.nemesis_limit();
@@ -158,7 +158,7 @@ impl Driver {
     }
 
     /// Starts the client processes of the drive and recovery phases. They run until `end` is requested.
-    fn start_clients(self: &Arc<Self>, end: &Stop) -> JoinSet<()> {
+    fn start_clients(self: &Arc<Self>, end: &StopRequest) -> JoinSet<()> {
         let (plan, nodes, mut tasks) = (&self.plan, self.cluster.node_ids(), JoinSet::new());
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.operations);
         // `plan.rate` is the total rate of all processes.
@@ -237,7 +237,7 @@ impl Driver {
     }
 
     /// Updates the progress line until the caller drops this future.
-    async fn show_progress(&self, progress: &Progress) {
+    async fn show_progress(&self, progress: &ProgressView) {
         let (began, observer) = (Instant::now(), self.cluster.observer());
         loop {
             progress.drive(&crate::report::DriveState {
@@ -265,7 +265,7 @@ struct ClientProcess {
 
 impl ClientProcess {
     /// Sends about one operation per `period`, until `end` is requested and the process holds no lock.
-    async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: Stop) {
+    async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
         let mut due = Instant::now() + period.mul_f64(rng.random());
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
@@ -347,7 +347,7 @@ impl ClientProcess {
 
     /// Waits until the next operation is due, or until the client must send an operation immediately, for example
     /// because the client lost a lease. Returns `false` if the clients have been asked to end.
-    async fn wait_until_due(&mut self, due: Instant, end: &Stop) -> bool {
+    async fn wait_until_due(&mut self, due: Instant, end: &StopRequest) -> bool {
         let waited = async {
             tokio::select! {
                 goes_on = end.sleep(due.saturating_duration_since(Instant::now())) => goes_on,

@@ -20,10 +20,10 @@ use nemesis::net::{Network, NetworkOptions, Sandbox};
 
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::Progress;
+use crate::report::ProgressView;
 use crate::report::files::report;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
@@ -48,8 +48,8 @@ pub async fn run(
     run: &RunDir,
     sandbox: &Sandbox,
     options: RunOptions,
-    progress: &Progress,
-    stop: &Stop,
+    progress: &ProgressView,
+    stop: &StopRequest,
 ) -> Result<Judgement> {
     self_check::test_checkers()?;
     let network = network(plan, sandbox, Some(run.pcap()))?;

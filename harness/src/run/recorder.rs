@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
-use crate::os::stop::Stop;
+use crate::os::stop::StopRequest;
 use crate::run::self_check::Ledger;
 
 /// The history of one run, shared by all threads and tasks that record events.
@@ -39,7 +39,7 @@ pub(crate) struct Recorder {
     pub(super) ledger: Ledger,
     /// The injections that are not yet healed.
     in_force: Mutex<Vec<FaultRecord>>,
-    stop: Stop,
+    stop: StopRequest,
 }
 
 /// The history file, and the checker that reads the events during the run. One lock protects the file and the checker,
@@ -57,7 +57,7 @@ struct HistoryWriter {
 impl Recorder {
     /// Creates the history file with its header. Returns an error if the file exists, so that no history is
     /// overwritten.
-    pub(crate) fn create(path: &Path, header: &Header, stop: Stop) -> Result<Self> {
+    pub(crate) fn create(path: &Path, header: &Header, stop: StopRequest) -> Result<Self> {
         let failed = |error| Error::io("create the history", path, &error);
         let mut file = File::options().append(true).create_new(true).open(path).map_err(failed)?;
         file.write_all((header.to_line() + "\n").as_bytes()).map_err(failed)?;

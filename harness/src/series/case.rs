@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use systems::program::sha256;
 
-use super::suite::{SuiteCase, SuiteEntry, cases, within};
+use super::suite::{SuiteCase, SuiteEntry, cases};
 use super::tally::Covered;
 use super::{SeriesOptions, digest, guided};
 use crate::error::{self, Error, Result};
@@ -39,8 +39,8 @@ impl Prepared {
         is_built_in: bool,
         options: &SeriesOptions,
     ) -> Result<Vec<Self>> {
-        let named = |case: &SuiteCase, error| {
-            if is_built_in { error } else { within(&format!("entry {}", case.name), error) }
+        let named = |case: &SuiteCase, error: Error| {
+            if is_built_in { error } else { error.within(format!("entry {}", case.name)) }
         };
         let cases = cases(entries)?;
         let admit = |case: &SuiteCase| {

@@ -13,10 +13,10 @@ use super::journal::JournalLine;
 use super::runner::SeriesRunner;
 use super::tally::FailureGroup;
 use crate::error::{Error, Result};
-use crate::os::{logs, pool};
+use crate::os::logs;
 use crate::report::files::judge_run;
 use crate::report::print_progress;
-use crate::reproduce::replay::{Repetition, replay};
+use crate::reproduce::replay::replay;
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Effort, shrink, simulated};
 use crate::results::evidence::read_evidence;
@@ -118,22 +118,19 @@ fn repeat(
     if plan.simulation.is_some() {
         return Ok(vec![keep(&simulated::shrink(&plan, &signature.checker, deadline))?]);
     }
-    let (jobs, run_time) =
-        (pool::cores() as u32, Duration::from_millis(plan.time_limit_ms) + Duration::from_secs(5));
+    let runner = child::Runner::new(results.to_owned(), &series.options.tun, None);
+    let (jobs, run_time) = (runner.jobs, Duration::from_millis(plan.time_limit_ms + 5000));
     let Some(config) = series.cases[case].config().filter(|_| time >= run_time * REPETITIONS.div_ceil(jobs))
     else {
         return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
     };
     let plan = config.admit(plan)?;
-    let runner =
-        child::Runner { results: results.to_owned(), tun: series.options.tun.clone(), keep_going: false };
-    let hits =
-        replay(&failed, &plan, &runner, Repetition { times: REPETITIONS, jobs, as_planned: false })?.hits();
+    let hits = replay(&failed, &plan, &runner, REPETITIONS, false)?.hits();
     let mut remarks = vec![format!("recurred in {hits} of {REPETITIONS} replays")];
     let left = deadline.saturating_duration_since(Instant::now());
     // A search shorter than a few runs finds nothing.
     if hits > 0 && left > run_time * 4 {
-        let effort = Effort { tries: 4, jobs, confirmations: 1, budget: left - run_time };
+        let effort = Effort { tries: 4, confirmations: 1, budget: left - run_time };
         let shrunk = shrink(&failed, &plan, &results.join("shrink"), &runner, effort)
             .and_then(|shrunk| keep(shrunk.plan()));
         remarks.push(shrunk.unwrap_or_else(|error| format!("not shrunk: {}", error.message)));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::LazyLock;
 
+use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, Outcome};
 use checkers::{CHECKERS, Evidence, Finding};
 use raft_kv::bugs::Bug;
@@ -15,7 +16,6 @@ use crate::error::{Error, Result};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::is_of_kind;
 use crate::spec::refuse_unused;
-use checkers::finding::AnomalyKind;
 
 /// The entries of the suite `finds`.
 pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
-use super::suite::{SuiteEntry, cases, within};
+use super::suite::{SuiteEntry, cases};
 use super::tally::Tally;
 use crate::error::{Error, Result};
 use crate::report::print_progress;
@@ -164,7 +164,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
     let Some(JournalLine::Header(header)) = lines.next() else {
         return Err(refuse("the header is missing".to_owned()));
     };
-    let count = cases(&header.entries).map_err(|error| within(&path.display().to_string(), error))?.len();
+    let count = cases(&header.entries).map_err(|error| error.within(path.display()))?.len();
     let is_inside = |path: &PathBuf| path.components().all(|part| matches!(part, Component::Normal(_)));
     let is_wrong = |line: &JournalLine| match line {
         JournalLine::Work(record) => {

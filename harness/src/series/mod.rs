@@ -30,7 +30,7 @@ use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
-pub(crate) use report::Finished;
+pub(crate) use report::{Finished, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
 pub(crate) use summary::Judging;
@@ -106,18 +106,9 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         examples::investigate(&runner, &earlier)?;
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
-        return report::write(shards, Some(&directory), &options.results, &options.judging);
+        return write_report(shards, Some(&directory), &options.results, &options.judging);
     }
     Err(Error::harness("the programs under test keep changing").help("test a copy of them"))
-}
-
-/// Writes the report of the shards in these directories. A shard that is missing or has not ended is named in it.
-///
-/// # Errors
-///
-/// Fails if a journal is damaged, if a shard is named twice, or if the shards belong to different series.
-pub(crate) fn merge(directories: &[PathBuf], results: &Path, judging: &Judging) -> Result<Finished> {
-    report::write(directories, None, results, judging)
 }
 
 /// Whether the name of a directory ends like that of a shard, as in `2026-12-22-2of8`.

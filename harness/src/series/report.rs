@@ -41,8 +41,9 @@ pub(crate) struct Finished {
     pub status: u8,
 }
 
-/// Writes all reports into the directory of the one `own` shard, or of the merged series.
-pub(super) fn write(
+/// Writes all reports into the directory of the one `own` shard, or of the merged series. They name the shards that are
+/// missing or have not ended. Fails if a journal is damaged, or if the shards are not those of one series.
+pub(crate) fn write(
     shards: &[PathBuf],
     own: Option<&Path>,
     results: &Path,

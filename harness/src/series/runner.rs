@@ -20,7 +20,7 @@ use super::tally::{FailureGroup, Tally};
 use super::{SeriesOptions, compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
-use crate::report::Progress;
+use crate::report::ProgressView;
 use crate::results::signature::Signature;
 use crate::run::child::is_interrupted;
 
@@ -155,7 +155,7 @@ impl<'a> SeriesRunner<'a> {
         let all_runs = (0..self.cases.len()).filter_map(|case| self.entry(case).runs).sum::<u64>()
             / self.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
-        let progress = Progress::new(&self.journal.header.suite, parts);
+        let progress = ProgressView::new(&self.journal.header.suite, parts);
         progress.line(&format!(
             "{}; the journal is in {}",
             count(self.cases.len(), "case"),

@@ -128,7 +128,7 @@ impl Suite {
         }
         let name = Path::new(text).file_stem().unwrap_or_default().to_string_lossy();
         let name = if names::is_plain_name(&name) { &name } else { "suite" };
-        Self::parse(name, &file::read(Path::new(text))?).map_err(|error| within(text, error))
+        Self::parse(name, &file::read(Path::new(text))?).map_err(|error| error.within(text))
     }
 
     /// The names of the built-in suites.
@@ -219,7 +219,7 @@ fn merge(base: &mut Map<String, Json>, fields: Map<String, Json>) {
 pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
     let mut all = Vec::<SuiteCase>::new();
     for (position, entry) in entries.iter().enumerate() {
-        let cases = entry.cases(position).map_err(|error| within(&format!("entry {}", entry.name), error))?;
+        let cases = entry.cases(position).map_err(|error| error.within(format!("entry {}", entry.name)))?;
         for case in cases {
             if entry.name.is_empty() || all.iter().any(|other| other.name == case.name) {
                 return Err(Error::usage(format!(
@@ -259,7 +259,7 @@ impl SuiteEntry {
         require(last_seed.is_some(), "--seed: choose a smaller seed")?;
         let case = |(variation, is_control): (&String, bool)| {
             let spec = RunSpec::from_settings(variation)
-                .map_err(|error| within(&format!("`{variation}`"), error))?
+                .map_err(|error| error.within(format!("`{variation}`")))?
                 .over(&self.run);
             let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm || spec.simulated;
             if is_chosen && self.search == Some(SearchKind::Guided) {
@@ -319,11 +319,6 @@ fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
         entry("exposing", spec(bug.exposed_by).over(&spec(short)), 5, false),
         entry("all-faults", spec(all), 1, true),
     ]
-}
-
-/// Puts the place of an error before its message.
-pub(super) fn within(place: &str, error: Error) -> Error {
-    Error { message: format!("{place}: {}", error.message), ..error }
 }
 
 #[cfg(test)]

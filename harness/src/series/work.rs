@@ -94,11 +94,8 @@ impl SeriesRunner<'_> {
             }
             return Ok((tally, None));
         };
-        let runner = child::Runner {
-            results: directory.join("runs"),
-            tun: self.options.tun.clone(),
-            keep_going: entry.is_measured(),
-        };
+        let mut runner = child::Runner::new(directory.join("runs"), &self.options.tun, None);
+        runner.keep_going = entry.is_measured();
         let child::RunResult { found, run, cpu_s } = runner.run(&config.admit(plan.clone())?)?;
         let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
         let mut tally = self.tally(

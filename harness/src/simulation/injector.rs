@@ -130,22 +130,14 @@ impl Injector for Simulated<'_> {
         injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().heal(fault));
         let mut nodes = injected.effect.removed;
         nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
-        self.resume(
-            WaitingWork::Restore { nodes, deadline: nanos(self.now()) + RESTORE_WITHIN, is_final: false },
-            true,
-        )
+        let deadline = nanos(self.now()) + RESTORE_WITHIN;
+        self.resume(WaitingWork::Restore { nodes, deadline, is_final: false }, true)
     }
 
     fn heal_everything(&mut self, nodes: BTreeSet<NodeId>) -> TaskState<Self> {
         self.nodes().into_iter().for_each(|node| self.0.borrow_mut().revive(node));
-        self.resume(
-            WaitingWork::Restore {
-                nodes,
-                deadline: nanos(self.now()) + FINAL_RESTORE_WITHIN,
-                is_final: true,
-            },
-            true,
-        )
+        let deadline = nanos(self.now()) + FINAL_RESTORE_WITHIN;
+        self.resume(WaitingWork::Restore { nodes, deadline, is_final: true }, true)
     }
 
     fn resume(&mut self, work: WaitingWork, may_continue: bool) -> TaskState<Self> {

@@ -36,7 +36,7 @@ pub(super) struct SimMachine {
     pub(super) disk: SimDisk,
     pub(super) failpoints: Failpoints,
     pub(super) devices: Devices,
-    process: Option<Box<NodeProcess>>,
+    process: Option<Box<SimProcess>>,
     /// The percentage of the time for which the node runs: 0 while it is paused.
     cpu_percent: u64,
     /// The time at which the node last crashed at a failpoint.
@@ -59,7 +59,7 @@ pub(super) struct Devices {
 }
 
 /// Everything that a node loses when it ends.
-struct NodeProcess {
+struct SimProcess {
     node: Node,
     storage: Storage,
     requests: VecDeque<ApiRequest>,
@@ -129,7 +129,7 @@ impl SimMachine {
                 failpoints.clone(),
                 &mut StepHost { devices, shared },
             )?;
-            machine.process = Some(Box::new(NodeProcess {
+            machine.process = Some(Box::new(SimProcess {
                 idle_ticks: node.raft().idle_ticks(),
                 node,
                 storage: storage.with_failpoints(failpoints.clone()),
@@ -246,7 +246,7 @@ impl SimMachine {
             (self.process.as_mut().expect("only a running node steps"), &mut self.devices);
         let now = shared.agenda.now;
         process.pass_ticks(devices.monotonic.read(now));
-        let NodeProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
+        let SimProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
         if devices.batch.0 <= now {
             let later = devices.writes.split_off(std::mem::replace(&mut devices.batch, (NEVER, 0)).1);
             let batch = std::mem::replace(&mut devices.writes, later);
@@ -318,7 +318,7 @@ impl SimMachine {
     }
 }
 
-impl NodeProcess {
+impl SimProcess {
     /// Skips the idle ticks up to this reading of the clock, and adds the first other tick to the inputs.
     fn pass_ticks(&mut self, reading: Time) {
         let Some(late) = reading.checked_sub(self.next_tick) else { return };

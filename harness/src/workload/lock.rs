@@ -41,10 +41,10 @@ pub(super) const LOCK: Workload = Workload {
 struct Locks {
     keys: Keys<()>,
     /// The lock that the client of each slot holds.
-    held: HashMap<u32, HeldLock>,
+    held: HashMap<u32, OwnedLock>,
 }
 
-struct HeldLock {
+struct OwnedLock {
     key: String,
     failed_releases: u32,
 }
@@ -63,7 +63,7 @@ impl Generator for Locks {
     fn completed(&mut self, slot: ClientSlot, op: &Op, completion: &Completion) {
         match (op, completion) {
             (Op::Acquire { key }, Completion::Ok(_)) => {
-                let holding = HeldLock { key: key.clone(), failed_releases: 0 };
+                let holding = OwnedLock { key: key.clone(), failed_releases: 0 };
                 self.held.insert(slot.number, holding);
             }
             (Op::Release { .. }, Completion::Fail { .. }) => {

@@ -80,7 +80,7 @@ fn reference() -> String {
         head(&["situation", "meaning", "source"]).chain(situations),
     );
     let scenarios = SCENARIOS.iter().map(|built_in| {
-        let scenario = scenario::find(built_in.name).expect("the scenario is built in");
+        let scenario = scenario::find(built_in.0).expect("the scenario is built in");
         let fails = scenario.fails.as_ref().expect("every built-in scenario can fail");
         let fails = format!("{} ({})", code(format!("{} {}", fails.given, fails.with).trim()), fails.checker);
         vec![

@@ -66,7 +66,7 @@ fn is_simulated(spec: &RunSpec) -> bool {
 #[test]
 fn every_scenario_fails_on_its_bug_and_not_without_it() {
     let problems = sweep(0..SCENARIOS.len() as u64, |number| {
-        let name = SCENARIOS[number as usize].name;
+        let name = SCENARIOS[number as usize].0;
         let (broken, control, checker) = failure(name);
         if !is_simulated(&broken) {
             return None;
@@ -91,8 +91,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
 #[ignore = "downloads systems; runs every night"]
 fn every_scenario_for_another_system_fails_on_it() {
     let scratch = Scratch::new("scenarios-fail");
-    for name in SCENARIOS.iter().map(|built_in| built_in.name).filter(|name| !is_simulated(&failure(name).0))
-    {
+    for name in SCENARIOS.iter().map(|built_in| built_in.0).filter(|name| !is_simulated(&failure(name).0)) {
         let (broken, control, checker) = failure(name);
         let run = |spec: &RunSpec, seed: u64| {
             let options: toml::Table = spec.to_toml().parse().expect("it is TOML");

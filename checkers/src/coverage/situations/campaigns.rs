@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use super::cluster::ClusterState;
-use super::moment::Moment;
+use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
 
 /// Returns the node that starts a campaign with this event, and the term of the campaign.
-fn campaigner(now: &Moment<'_>) -> Option<(NodeId, Term)> {
+fn campaigner(now: &RunEvent<'_>) -> Option<(NodeId, Term)> {
     match now.traced() {
         Some((id, &TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, term })) => {
             Some((id, term))
@@ -53,7 +53,7 @@ struct Campaign {
 }
 
 impl Detector for WorkingLeader {
-    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some((id, &TraceEvent::Role { role, .. })) = now.traced() {
             // If another node is elected, or if the leader changes its role, a later successful update does not prove
             // that the campaign was against a working leader.
@@ -76,7 +76,7 @@ impl Detector for WorkingLeader {
     fn client(
         &mut self,
         event: Recorded<'_>,
-        now: &Moment<'_>,
+        now: &RunEvent<'_>,
         _cluster: &ClusterState<'_>,
         seen: &mut Sightings,
     ) {
@@ -116,7 +116,7 @@ pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
 struct RemovedServer;
 
 impl Detector for RemovedServer {
-    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some((id, term)) = campaigner(now) else { return };
         if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
             let events = vec![removed.at.clone(), now.locate()];
@@ -124,7 +124,7 @@ impl Detector for RemovedServer {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn after(&mut self, now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if ClusterState::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
             seen.step(0);
         }

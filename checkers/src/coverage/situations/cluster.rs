@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::moment::{Moment, What};
+use super::moment::{RunEvent, What};
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
 use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, Trace, TraceEvent};
@@ -138,7 +138,7 @@ impl<'a> ClusterState<'a> {
     }
 
     /// Returns the effect of a fault, if the event `now` is the injection of this fault.
-    pub(super) fn installed<'b>(now: &Moment<'b>) -> Option<&'b FaultEffect> {
+    pub(super) fn installed<'b>(now: &RunEvent<'b>) -> Option<&'b FaultEffect> {
         match now.recorded()? {
             Event::Fault { phase: FaultPhase::Inject, receipt, effect, .. }
                 if receipt.outcome == Outcome::Installed =>
@@ -183,7 +183,7 @@ impl<'a> ClusterState<'a> {
 
     /// Returns the nodes whose processes end with this event. If a trace does not record the end of a process, a fault,
     /// a death in the history or the next boot shows the end.
-    pub(super) fn ended_by(&self, now: &Moment<'_>) -> Vec<NodeId> {
+    pub(super) fn ended_by(&self, now: &RunEvent<'_>) -> Vec<NodeId> {
         let alive = |node: &NodeId| self.nodes.get(node).is_some_and(|node| node.alive);
         let ended = match (now.recorded(), now.traced()) {
             (Some(&Event::Death { node, .. }), _) if !self.exits.contains(&node) => vec![node],
@@ -200,7 +200,7 @@ impl<'a> ClusterState<'a> {
     }
 
     /// Updates the state of the cluster with an event.
-    pub(super) fn follow(&mut self, now: &Moment<'a>) {
+    pub(super) fn follow(&mut self, now: &RunEvent<'a>) {
         for node in self.ended_by(now) {
             self.nodes.get_mut(&node).expect("it was alive").alive = false;
         }
@@ -211,7 +211,7 @@ impl<'a> ClusterState<'a> {
         }
     }
 
-    fn follow_recorded(&mut self, event: &Event, index: EventIndex, now: &Moment<'_>) {
+    fn follow_recorded(&mut self, event: &Event, index: EventIndex, now: &RunEvent<'_>) {
         match event {
             // A fault that ends immediately, such as a leadership transfer, is never in force.
             Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. } => {

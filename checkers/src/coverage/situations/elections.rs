@@ -1,7 +1,7 @@
 //! Situations around elections: refused PreVotes, early campaigns, and transfers of the leadership.
 
 use super::cluster::ClusterState;
-use super::moment::Moment;
+use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
@@ -23,7 +23,7 @@ pub(super) const PRE_VOTE_REFUSED: Situation = Situation {
     detector: || Box::new(Stateless(pre_vote_refused)),
 };
 
-fn pre_vote_refused(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn pre_vote_refused(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     let Some((id, &TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { term, candidate, answer }))) =
         now.traced()
     else {
@@ -57,7 +57,7 @@ pub(super) const CONSTRAINED_ELECTION: Situation = Situation {
     detector: || Box::new(Stateless(constrained_election)),
 };
 
-fn constrained_election(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn constrained_election(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     if ClusterState::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
         seen.step(0);
     }
@@ -88,7 +88,7 @@ pub(super) const CAMPAIGN_UNDER_SKEWED_CLOCK: Situation = Situation {
     detector: || Box::new(Stateless(skewed_clock)),
 };
 
-fn skewed_clock(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn skewed_clock(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     if ClusterState::installed(now).is_some_and(|effect| !effect.skewed.is_empty()) {
         seen.step(0);
     }
@@ -125,7 +125,7 @@ struct Transfers {
 }
 
 impl Detector for Transfers {
-    fn before(&mut self, now: &Moment<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
         match now.traced() {
             Some((_, &TraceEvent::Diagnostic(DiagnosticEvent::Transfer { to, phase, .. }))) => match phase {
                 TransferPhase::Requested => seen.step(0),

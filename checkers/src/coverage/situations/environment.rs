@@ -1,7 +1,7 @@
 //! Situations caused by faults alone, independent of how the nodes react.
 
 use super::cluster::ClusterState;
-use super::moment::{Moment, What};
+use super::moment::{RunEvent, What};
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{DiagnosticEvent, TraceEvent};
@@ -23,7 +23,7 @@ struct QuorumLost {
 }
 
 impl Detector for QuorumLost {
-    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let changes = match now.what {
             What::Recorded(..) => true,
             What::Traced(_, event) => {
@@ -73,7 +73,7 @@ pub(super) const OVERLAPPING_FAULTS: Situation = Situation {
 struct OverlappingFaults;
 
 impl Detector for OverlappingFaults {
-    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some(Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. }) = now.recorded() else {
             return;
         };
@@ -99,7 +99,7 @@ pub(super) const DIED_AT_FAILPOINT: Situation = Situation {
     detector: || Box::new(Stateless(died_at_failpoint)),
 };
 
-fn died_at_failpoint(now: &Moment<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn died_at_failpoint(now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
     if let Some((id, TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name }))) = now.traced() {
         seen.reached(now.time, || (format!("{id} died at {name}"), vec![now.locate()]));
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::cluster::ClusterState;
-use super::moment::Moment;
+use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{LogIndex, Role, Term, TraceEvent};
@@ -26,7 +26,7 @@ pub(super) const TWO_LEADERS: Situation = Situation {
     detector: || Box::new(Stateless(two_leaders)),
 };
 
-fn two_leaders(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn two_leaders(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     let Some((new, &TraceEvent::Role { role: Role::Leader, term })) = now.traced() else { return };
     seen.step(0);
     if cluster.newest_leader().is_some_and(|(newest, _)| newest < term) {
@@ -107,7 +107,7 @@ struct CutLeader {
 }
 
 impl Detector for IsolatedLeaders {
-    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let mut overtaken = cluster.ended_by(now);
         if let Some((node, &TraceEvent::Role { role, term })) = now.traced() {
             let older = self.cut.iter().filter(|(_, leader)| role == Role::Leader && leader.term < term);
@@ -145,7 +145,7 @@ impl Detector for IsolatedLeaders {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some(Event::Fault { .. } | Event::Phase { .. }) = now.recorded() {
             self.cut.retain(|&id, _| cluster.cut_off(id).is_some());
             for (id, node) in cluster.nodes().filter(|(_, node)| node.leads()) {
@@ -162,7 +162,7 @@ impl Detector for IsolatedLeaders {
         }
     }
 
-    fn replicated(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn replicated(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some((id, TraceEvent::Append { .. })) = now.traced() {
             self.look_at_tail(id, cluster, seen);
         }
@@ -202,7 +202,7 @@ struct PausedLeader {
 }
 
 impl Detector for PausedLeader {
-    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         if let Some((_, &TraceEvent::Role { role: Role::Leader, term })) = now.traced() {
             for (old, events) in self.paused.values_mut() {
                 if *old < term && events.len() == 1 {
@@ -227,7 +227,7 @@ impl Detector for PausedLeader {
         }
     }
 
-    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         let Some(Event::Fault { phase: FaultPhase::Inject, nodes, receipt, .. }) = now.recorded() else {
             return;
         };
@@ -256,7 +256,7 @@ pub(super) const LEADER_KILLED_WITH_UNACKNOWLEDGED_WRITES: Situation = Situation
     detector: || Box::new(Stateless(leader_killed)),
 };
 
-fn leader_killed(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn leader_killed(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     for id in cluster.ended_by(now) {
         let Some(node) = cluster.node(id).filter(|node| node.leads()) else { continue };
         seen.step(0);
@@ -283,7 +283,7 @@ pub(super) const LEADER_STEPPED_DOWN: Situation = Situation {
     detector: || Box::new(Stateless(stepped_down)),
 };
 
-fn stepped_down(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn stepped_down(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     let Some((id, &TraceEvent::Role { role, term })) = now.traced() else { return };
     let led = |node: &&super::cluster::NodeState<'_>| node.alive && node.role == Some(Role::Leader);
     let Some(node) = cluster.node(id).filter(led).filter(|_| role != Role::Leader) else { return };

@@ -1,8 +1,8 @@
 //! Situations in which the log of a node is repaired: by the removal of entries, or by a snapshot.
 
 use super::cluster::ClusterState;
-use super::moment::Moment;
-use super::{Detector, Sightings, Situation, Stateless};
+use super::moment::RunEvent;
+use super::{Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{SnapshotOrigin, TraceEvent};
 
@@ -14,8 +14,16 @@ pub(super) const SNAPSHOT_INSTALLED: Situation = Situation {
     source: "Raft paper, section 7",
     needs: TraceCoverage::Everything,
     steps: &["a node took a snapshot", "a node installed a snapshot of its leader"],
-    detector: || Box::new(Installed { under_cut: false }),
+    detector: || Box::new(Stateless(snapshot_installed)),
 };
+
+fn snapshot_installed(now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    let Some((id, &TraceEvent::Snapshot { index, origin, .. })) = now.traced() else { return };
+    if origin == SnapshotOrigin::Taken {
+        return seen.step(0);
+    }
+    seen.reached(now.time, || (format!("{id} installed a snapshot up to {index}"), vec![now.locate()]));
+}
 
 /// The transfer of a snapshot takes long, and a partition can interrupt it.
 pub(super) const SNAPSHOT_DURING_PARTITION: Situation = Situation {
@@ -24,37 +32,18 @@ pub(super) const SNAPSHOT_DURING_PARTITION: Situation = Situation {
     source: "Raft paper, section 7 and 5.5",
     needs: TraceCoverage::Everything,
     steps: &["links were cut", "a snapshot was installed", "both happened at the same time"],
-    detector: || Box::new(Installed { under_cut: true }),
+    detector: || Box::new(Stateless(snapshot_during_partition)),
 };
 
-struct Installed {
-    under_cut: bool,
-}
-
-impl Detector for Installed {
-    fn after(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        if self.under_cut && ClusterState::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
-            seen.step(0);
-        }
-        let Some((id, &TraceEvent::Snapshot { index, origin, .. })) = now.traced() else { return };
-        match (origin, self.under_cut) {
-            (SnapshotOrigin::Taken, false) => seen.step(0),
-            (SnapshotOrigin::Taken, true) => {}
-            (SnapshotOrigin::Installed, false) => {
-                seen.reached(now.time, || {
-                    (format!("{id} installed a snapshot up to {index}"), vec![now.locate()])
-                });
-            }
-            (SnapshotOrigin::Installed, true) => {
-                seen.step(1);
-                if let Some(cut) = cluster.cut() {
-                    seen.reached(now.time, || {
-                        let text = format!("{id} installed a snapshot up to {index} during {}", cut.fault);
-                        (text, vec![cut.at.clone(), now.locate()])
-                    });
-                }
-            }
-        }
+fn snapshot_during_partition(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    if ClusterState::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
+        seen.step(0);
+    }
+    if let Some((id, &TraceEvent::Snapshot { index, origin: SnapshotOrigin::Installed, .. })) = now.traced() {
+        seen.step(1);
+        let Some(cut) = cluster.cut() else { return };
+        let text = format!("{id} installed a snapshot up to {index} during {}", cut.fault);
+        seen.reached(now.time, || (text, vec![cut.at.clone(), now.locate()]));
     }
 }
 
@@ -68,7 +57,7 @@ pub(super) const TAIL_TRUNCATED: Situation = Situation {
     detector: || Box::new(Stateless(tail_truncated)),
 };
 
-fn tail_truncated(now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+fn tail_truncated(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     let Some((id, &TraceEvent::Truncate { from_index })) = now.traced() else { return };
     let last = cluster.node(id).and_then(|node| node.log.last());
     seen.reached(now.time, || {

@@ -28,7 +28,7 @@ use crate::evidence::{Evidence, TraceCoverage};
 use crate::history::{EventRef, Phase, Recorded, Time};
 
 use cluster::ClusterState;
-use moment::{Moment, What, moments};
+use moment::{RunEvent, What, moments};
 
 /// Every situation, in the order shown by `harness list`.
 pub const SITUATIONS: &[&Situation] = &[
@@ -72,16 +72,16 @@ pub struct Situation {
 /// A detector for one situation in one run.
 trait Detector {
     /// Handles an event, except those of the last two methods. `cluster` is the state of the cluster before the event.
-    fn before(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    fn before(&mut self, _now: &RunEvent<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
     /// Handles the same events. `cluster` is the state of the cluster after the event.
-    fn after(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    fn after(&mut self, _now: &RunEvent<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
     /// Handles an event of normal replication. These are separate, because they are frequent and few detectors need them.
-    fn replicated(&mut self, _now: &Moment<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
+    fn replicated(&mut self, _now: &RunEvent<'_>, _cluster: &ClusterState<'_>, _seen: &mut Sightings) {}
     /// Handles the invocation or the completion of an operation.
     fn client(
         &mut self,
         _event: Recorded<'_>,
-        _now: &Moment<'_>,
+        _now: &RunEvent<'_>,
         _cluster: &ClusterState<'_>,
         _seen: &mut Sightings,
     ) {
@@ -89,10 +89,10 @@ trait Detector {
 }
 
 /// A detector that needs only an event and the state of the cluster before it.
-struct Stateless(fn(&Moment<'_>, &ClusterState<'_>, &mut Sightings));
+struct Stateless(fn(&RunEvent<'_>, &ClusterState<'_>, &mut Sightings));
 
 impl Detector for Stateless {
-    fn before(&mut self, now: &Moment<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         self.0(now, cluster, seen);
     }
 }

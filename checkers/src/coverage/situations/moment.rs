@@ -7,7 +7,7 @@ use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
 use crate::history::{Event, EventIndex, EventRef, FaultPhase, History, NodeId, Recorded, Time};
 
 /// One event of the history or of a trace.
-pub(super) struct Moment<'a> {
+pub(super) struct RunEvent<'a> {
     /// The time of the event, on the clock of the history.
     pub(super) time: Time,
     pub(super) what: What<'a>,
@@ -23,7 +23,7 @@ pub(super) enum What<'a> {
     Traced(Place<'a>, &'a TraceEvent),
 }
 
-impl<'a> Moment<'a> {
+impl<'a> RunEvent<'a> {
     /// Whether this is one of the events of normal replication, which make up most of a trace.
     pub(super) fn is_replication(&self) -> bool {
         use TraceEvent::{Append, Apply, Commit, Diagnostic, Durable};
@@ -71,7 +71,7 @@ impl<'a> Moment<'a> {
 
 /// Returns the events of the history and of all traces, merged by time. At equal times, the events of the history come
 /// first. The events are merged lazily, because a list of all events would need more memory than the evidence.
-pub(super) fn moments(evidence: &Evidence) -> impl Iterator<Item = Moment<'_>> {
+pub(super) fn moments(evidence: &Evidence) -> impl Iterator<Item = RunEvent<'_>> {
     let history = &evidence.history;
     let recorded = in_order(history);
     let mut recorded = recorded.peekable();
@@ -89,12 +89,13 @@ pub(super) fn moments(evidence: &Evidence) -> impl Iterator<Item = Moment<'_>> {
 
 /// Returns the events of the history, ordered by time. A fault takes effect before its evidence is complete, so an
 /// injection is placed at the time when it began.
-fn in_order(history: &History) -> impl Iterator<Item = Moment<'_>> {
+fn in_order(history: &History) -> impl Iterator<Item = RunEvent<'_>> {
     let began = |event: &Event| match *event {
         Event::Fault { began, phase: FaultPhase::Inject, .. } => Some(began),
         _ => None,
     };
-    let moment = move |index, recorded, time| Moment { time, what: What::Recorded(index, recorded), history };
+    let moment =
+        move |index, recorded, time| RunEvent { time, what: What::Recorded(index, recorded), history };
     let incidents = history.incidents().iter();
     let injections = incidents.filter_map(|&(index, ref event)| {
         Some((began(event)?, index, moment(index, Recorded::Incident(event), began(event)?)))
@@ -116,12 +117,12 @@ fn in_order(history: &History) -> impl Iterator<Item = Moment<'_>> {
     })
 }
 
-fn traced<'a>(trace: &'a Trace, history: &'a History) -> impl Iterator<Item = Moment<'a>> {
+fn traced<'a>(trace: &'a Trace, history: &'a History) -> impl Iterator<Item = RunEvent<'a>> {
     let mut latest = 0;
     trace.events().map(move |(place, event)| {
         // The events keep the order of the lines in the trace, even if a timestamp is earlier than the previous
         // timestamp.
         latest = place.at_ns().saturating_sub(history.header().origin_ns).max(latest);
-        Moment { time: latest, what: What::Traced(place, event), history }
+        RunEvent { time: latest, what: What::Traced(place, event), history }
     })
 }

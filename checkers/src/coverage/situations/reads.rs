@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::cluster::ClusterState;
-use super::moment::Moment;
+use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::Term;
@@ -32,7 +32,7 @@ impl Detector for DeposedRead {
     fn client(
         &mut self,
         event: Recorded<'_>,
-        now: &Moment<'_>,
+        now: &RunEvent<'_>,
         cluster: &ClusterState<'_>,
         seen: &mut Sightings,
     ) {

@@ -32,8 +32,6 @@ const BYTES_MAX: usize = 1_000_000;
 const OPERATIONS_MAX: [usize; 4] = [10_000, 5_000, 2_000, 500];
 /// The maximum number of log lines per node, around the anomaly.
 const LOG_LINES_MAX: usize = 200;
-/// The evidence of a fault that was planned for later, when a violation had already ended the run.
-const NOT_DUE: &str = "the run ended before this step was due";
 /// The maximum length of a log line, in characters.
 const LOG_LINE_MAX: usize = 300;
 
@@ -150,7 +148,7 @@ impl RunPage<'_> {
                     h2 { "Faults" }
                     table {
                         (table_head(&["Fault", "Nodes", "Time", "Outcome", "Evidence"]))
-                        tbody { @for (number, fault) in timeline.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault)) { (fault_row(number, fault)) } }
+                        tbody { @for (number, fault) in timeline.faults.iter().enumerate().filter(|(_, fault)| is_listed(fault, verdict)) { (fault_row(number, fault)) } }
                     }
                     @let unlisted = timeline.faults.iter().filter(|fault| fault.text.is_empty()).count();
                     @if unlisted > 0 { p.note { (unlisted) " more faults are in the timeline; history.jsonl contains their evidence." } }
@@ -244,10 +242,10 @@ fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
     }
 }
 
-/// Whether the table contains the fault: faults that were planned for a time after the end of the run are omitted, and
-/// faults without evidence, of which a long run has many.
-fn is_listed(fault: &Fault) -> bool {
-    !fault.text.is_empty() && !fault.text.contains(NOT_DUE)
+/// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends
+/// the run, so an invalid run also omits the steps that never selected their nodes.
+fn is_listed(fault: &Fault, verdict: Verdict) -> bool {
+    !fault.text.is_empty() && (verdict != Verdict::Invalid || !fault.nodes.is_empty())
 }
 
 fn fault_row(number: usize, fault: &Fault) -> Markup {

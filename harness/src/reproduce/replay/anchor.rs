@@ -157,36 +157,28 @@ impl RecordedSchedule {
         let last = recovery.unwrap_or_else(|| evidence.history.last_time());
         // The history contains one injection event per step, even for skipped steps. An event is recorded when the
         // injection was confirmed, so the events may not be in the order of the steps.
-        let injections = incidents.iter().enumerate().filter_map(|(at, (_, event))| match event {
-            Event::Fault { injection, began, fault, phase: FaultPhase::Inject, nodes, receipt, .. } => {
-                Some((*injection, at, *began, fault, nodes, receipt.outcome))
-            }
-            _ => None,
-        });
-        let mut injections = injections.collect::<Vec<_>>();
+        let event = |step: usize, wanted: FaultPhase| {
+            incidents.iter().find_map(|(_, event)| match event {
+                Event::Fault { injection, phase, began, nodes, receipt, .. }
+                    if (*injection, *phase) == (Some(step), wanted) =>
+                {
+                    Some((*began, nodes, receipt.outcome))
+                }
+                _ => None,
+            })
+        };
         let (mut injected, mut was_injected) = (Vec::new(), Vec::new());
         // In the recorded run, a step that waited for its condition may have begun after later steps. In the new plan,
         // all steps begin in order.
         let mut earliest = drive;
-        for (index, step) in plan.schedule.steps.iter().enumerate() {
-            // Histories of earlier versions do not contain injection numbers.
-            let is_own = |number: Option<usize>| number.is_none_or(|number| number == index);
-            let own = injections
-                .iter()
-                .position(|(number, _, _, fault, ..)| is_own(*number) && **fault == step.fault);
-            let own = own.map(|own| injections.remove(own));
-            let own = own.filter(|(.., outcome)| *outcome != Outcome::Skipped);
-            was_injected.push(own.is_some());
-            let Some((number, at, began, fault, nodes, _)) = own else { continue };
-            let healed = incidents[at..].iter().find_map(|(_, event)| match event {
-                Event::Fault {
-                    injection, began, fault: healed, phase: FaultPhase::Heal, nodes: hit, ..
-                } if *injection == number && healed == fault && hit == nodes => Some(*began),
-                _ => None,
-            });
+        for index in 0..plan.schedule.steps.len() {
+            let injection =
+                event(index, FaultPhase::Inject).filter(|(.., outcome)| *outcome != Outcome::Skipped);
+            was_injected.push(injection.is_some());
+            let Some((began, nodes, _)) = injection else { continue };
             earliest = earliest.max(began);
-            let (began, ended) = (earliest, healed.unwrap_or(last).max(earliest));
-            injected.push((nodes.clone(), began, ended));
+            let ended = event(index, FaultPhase::Heal).map_or(last, |(began, ..)| began);
+            injected.push((nodes.clone(), earliest, ended.max(earliest)));
         }
         let is_cut_short = recovery.is_none();
         let begun = was_injected.iter().rposition(|was_injected| *was_injected).map_or(0, |last| last + 1);

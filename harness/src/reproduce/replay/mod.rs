@@ -10,12 +10,13 @@ use std::collections::BTreeMap;
 
 pub use anchor::{anchor, resolve};
 use checkers::Verdict;
+use serde_json::json;
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
-use crate::report::{Progress, print_progress};
+use crate::report::{ProgressView, print_progress};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
@@ -30,37 +31,26 @@ pub struct Replayed {
     /// The verdict of the recorded run.
     original_verdict: Verdict,
     /// The repetitions, in the order of their numbers.
-    runs: Vec<Repeat>,
+    runs: Vec<Repetition>,
     /// The plan of the repetitions.
     pub plan: Plan,
     /// The error of a repetition that ended without a verdict. After this error, no further repetition was started.
     pub error: Option<Error>,
 }
 
-#[derive(Debug)]
-struct Repeat {
+#[derive(Debug, serde::Serialize)]
+struct Repetition {
     verdict: Verdict,
     /// Whether a checker that found a violation in the recorded run has found a violation again. If the recorded run
     /// has no violation: whether both runs have the same verdict.
-    is_same: bool,
+    reproduced: bool,
     /// Whether this repetition and the recorded run have an anomaly of the same kind.
-    is_same_kind: bool,
-    run: RunDir,
+    same_kind: bool,
+    run: std::path::PathBuf,
 }
 
-/// Options for repeating a recorded run.
-#[derive(Clone, Copy, Debug)]
-pub struct Repetition {
-    /// The number of repetitions.
-    pub times: u32,
-    /// The maximum number of repetitions that run in parallel.
-    pub jobs: u32,
-    /// Whether the recorded plan is used without changes. Otherwise, each fault waits for the events after which it was
-    /// injected in the recorded run.
-    pub as_planned: bool,
-}
-
-/// Repeats the recorded run, whose plan is `admitted`.
+/// Repeats the recorded run, whose plan is `admitted`. If `as_planned`, the plan is used without changes. Otherwise, each
+/// fault waits for the events after which it was injected in the recorded run.
 ///
 /// # Errors
 ///
@@ -69,9 +59,9 @@ pub fn replay(
     recorded: &RunDir,
     admitted: &Admitted<Plan>,
     runner: &Runner,
-    repetition: Repetition,
+    times: u32,
+    as_planned: bool,
 ) -> Result<Replayed> {
-    let Repetition { times, jobs, as_planned } = repetition;
     let original = read_findings(recorded.path())?;
     let plan = if as_planned { Plan::clone(admitted) } else { anchor(admitted, &read_evidence(recorded)?.0) };
     print_progress(&plan.summary());
@@ -80,30 +70,33 @@ pub fn replay(
         original.anomalies().iter().map(|(checker, kind)| format!("{checker}: {kind}")).collect();
     let checkers = original.failed_checkers();
     let mut runs = BTreeMap::new();
-    let progress = Progress::new("replay", times.into());
+    let progress = ProgressView::new("replay", times.into());
     let mut record = |nth: u32, run: RunDir| {
         let found_again = read_findings(run.path())?;
-        let is_same = if checkers.is_empty() {
+        let reproduced = if checkers.is_empty() {
             found_again.verdict == original.verdict
         } else {
             found_again.shows(&checkers)
         };
-        let is_same_kind =
-            if original_kinds.is_empty() { is_same } else { found_again.shows(&original_kinds) };
+        let same_kind =
+            if original_kinds.is_empty() { reproduced } else { found_again.shows(&original_kinds) };
         let first = found_again.deciding();
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
         progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
         // The repetitions end in any order. The map sorts them by number.
-        runs.insert(nth, Repeat { verdict: found_again.verdict, is_same, is_same_kind, run });
-        let hits = runs.values().filter(|repeat| repeat.is_same).count();
+        runs.insert(
+            nth,
+            Repetition { verdict: found_again.verdict, reproduced, same_kind, run: run.path().to_owned() },
+        );
+        let hits = runs.values().filter(|repeat| repeat.reproduced).count();
         progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
         Ok(())
     };
     let repeated = if plan.simulation.is_some() {
         (0..times).try_for_each(|nth| record(nth, save_in(&runner.results, &plan.interleaving(nth.into()))?))
     } else {
-        runner.repeat(&admitted.admit(plan.clone())?, times, jobs, &mut |nth, ran| {
+        runner.repeat(&admitted.admit(plan.clone())?, times, &mut |nth, ran| {
             record(nth, ran.run).map(|()| true)
         })
     };
@@ -124,7 +117,7 @@ impl Replayed {
 
     /// The number of repetitions with the same outcome as the recorded run.
     pub fn hits(&self) -> usize {
-        self.runs.iter().filter(|repeat| repeat.is_same).count()
+        self.runs.iter().filter(|repeat| repeat.reproduced).count()
     }
 
     /// The result as text.
@@ -134,7 +127,7 @@ impl Replayed {
             [] => format!("the run was {}", self.original_verdict),
             [kind, ..] => kind.clone(),
         };
-        let same_kind = self.runs.iter().filter(|repeat| repeat.is_same_kind).count();
+        let same_kind = self.runs.iter().filter(|repeat| repeat.same_kind).count();
         let rate_text = |hits: usize| {
             format!("{hits} of {times}, a rate of {}", rate(hits, times).expect("there was at least one run"))
         };
@@ -148,16 +141,7 @@ impl Replayed {
 
     /// The result as JSON.
     pub fn to_json(&self) -> serde_json::Value {
-        let share = rate(self.hits(), self.runs.len());
-        let runs = self.runs.iter().map(|repeat| {
-            serde_json::json!({ "verdict": repeat.verdict, "reproduced": repeat.is_same, "same_kind": repeat.is_same_kind, "run": repeat.run.path() })
-        });
-        serde_json::json!({
-            "format": 1,
-            "verdict": self.verdict(),
-            "reproduced": self.hits(),
-            "rate": share,
-            "runs": runs.collect::<Vec<_>>(),
-        })
+        let (hits, runs) = (self.hits(), &self.runs);
+        json!({ "format": 1, "verdict": self.verdict(), "reproduced": hits, "rate": rate(hits, runs.len()), "runs": runs })
     }
 }

@@ -32,7 +32,7 @@ use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
-use crate::report::{Progress, labelled};
+use crate::report::{ProgressView, labelled};
 use crate::reproduce::replay::{anchor, resolve};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::read_findings;
@@ -57,8 +57,6 @@ const RUN_OVERHEAD: Duration = Duration::from_secs(4);
 pub(crate) struct Effort {
     /// Maximum number of runs per candidate.
     pub tries: u32,
-    /// Maximum number of runs at the same time.
-    pub jobs: u32,
     /// Number of runs of the smallest plan at the end, to measure its failure rate.
     pub confirmations: u32,
     /// Time limit of the search.
@@ -131,7 +129,8 @@ pub(crate) fn shrink(
     runner: &Runner,
     effort: Effort,
 ) -> Result<Shrunk> {
-    let (file, progress) = (&directory.join("shrink.json"), Progress::new("shrink", effort.budget.as_secs()));
+    let (file, progress) =
+        (&directory.join("shrink.json"), ProgressView::new("shrink", effort.budget.as_secs()));
     let mut context =
         SearchContext { original, runner, effort, file, began: Instant::now(), earlier_ms: 0, progress };
     let mut search = match ShrinkState::read(file, original)? {
@@ -184,9 +183,9 @@ impl ShrinkState {
         }
         for plan in search.before.iter().chain([&search.best]) {
             plan.check(file)?;
-            let named =
-                |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
-            if original.admit(plan.clone()).map_err(named)?.streams != original.streams {
+            if original.admit(plan.clone()).map_err(|error| error.within(file.display()))?.streams
+                != original.streams
+            {
                 return Err(refuse(&"this search belongs to another run"));
             }
         }
@@ -408,13 +407,13 @@ struct SearchContext<'a> {
     began: Instant,
     /// The duration of earlier commands for the same failed run.
     earlier_ms: u64,
-    progress: Progress,
+    progress: ProgressView,
 }
 
 impl SearchContext<'_> {
     /// Whether the search must end, because the final runs of the smallest plan need the remaining time.
     fn is_over(&self, best: &Plan) -> bool {
-        let rounds = self.effort.confirmations.div_ceil(self.effort.jobs);
+        let rounds = self.effort.confirmations.div_ceil(self.runner.jobs);
         self.began.elapsed() + rounds * run_duration(best) >= self.effort.budget
     }
 
@@ -435,7 +434,7 @@ impl SearchContext<'_> {
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Repeated> {
         let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
-        self.runner.repeat(&self.original.admit(plan.clone())?, tries, self.effort.jobs, &mut |_, ran| {
+        self.runner.repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
             outcome.tries += 1;
             outcome.hits += u32::from(ran.found.shows(checkers));
             let unneeded =

@@ -10,7 +10,7 @@ use checkers::trace::{DiagnosticEvent, SecondResponse, TraceEvent, TraceLine};
 use super::Cluster;
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
-use crate::report::Progress;
+use crate::report::ProgressView;
 
 impl Cluster {
     /// Keeps the second responses that a client of this node received, until the end of the run.
@@ -20,7 +20,7 @@ impl Cluster {
 
     /// Writes the second responses and the logged operations to the traces. A log that cannot be read causes only a
     /// warning, because faults can damage it.
-    pub fn record_requests(&self, progress: &Progress) -> Result<()> {
+    pub fn record_requests(&self, progress: &ProgressView) -> Result<()> {
         let responses = std::mem::take(&mut self.states().second_responses);
         for (node, response) in responses {
             self.append_to_trace(node, [DiagnosticEvent::SecondResponse(Box::new(response))])?;

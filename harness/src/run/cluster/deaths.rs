@@ -44,13 +44,6 @@ pub struct Death {
     pub log: Vec<String>,
 }
 
-/// A death that was detected but not reported yet. The log of the node has not been read.
-pub(super) struct UnreportedDeath {
-    death: Death,
-    /// The length of the log when the death was detected, in bytes. The restarted node appends to the same log.
-    log_bytes: u64,
-}
-
 impl Cluster {
     /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a service
     /// manager, this function also restarts ended nodes after a short delay.
@@ -59,10 +52,8 @@ impl Cluster {
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
         due.into_iter().for_each(|(node, _)| self.restart(node));
         let deaths = std::mem::take(&mut self.states().unreported);
-        let report = |UnreportedDeath { death, log_bytes }| Death {
-            log: self.last_lines(death.node, log_bytes),
-            ..death
-        };
+        let report =
+            |(death, log_bytes): (Death, u64)| Death { log: self.last_lines(death.node, log_bytes), ..death };
         deaths.into_iter().map(report).collect()
     }
 
@@ -132,7 +123,7 @@ impl Cluster {
             };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
             let log_bytes = std::fs::metadata(self.log_path(node)).map_or(0, |log| log.len());
-            self.states().unreported.push(UnreportedDeath { death, log_bytes });
+            self.states().unreported.push((death, log_bytes));
         }
     }
 

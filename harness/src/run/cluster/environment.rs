@@ -196,6 +196,6 @@ fn sync_below(path: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
+pub(super) fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
     ClusterError::Os { action, node, source }
 }

@@ -40,10 +40,7 @@ impl Cluster {
         // If the node has no failpoint file, it was started without failpoints.
         let Some(path) = &self.shared.specs[&node].failpoints else { return Ok(()) };
         // The file is replaced atomically. Otherwise, the node could read a partly written line as a complete line.
-        systems::file::replace(path, text.as_bytes()).map_err(|source| ClusterError::Os {
-            action: "write the failpoints of",
-            node,
-            source,
-        })
+        systems::file::replace(path, text.as_bytes())
+            .map_err(|source| super::environment::os("write the failpoints of", node, source))
     }
 }

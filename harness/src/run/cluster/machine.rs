@@ -21,7 +21,6 @@ use std::{io, thread};
 use nemesis::clock::Child;
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::os::NodeProcesses;
-use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 /// Time between two checks whether a killed process has ended. The harness polls only if the process may be blocked on
@@ -32,8 +31,8 @@ const REAP_POLL_PERIOD: Duration = Duration::from_millis(1);
 pub(super) struct RunningNode {
     main: Child,
     /// Other processes that the harness started for the node.
-    auxiliary: Vec<Child>,
-    all: NodeProcesses,
+    pub(super) auxiliary: Vec<Child>,
+    pub(super) all: NodeProcesses,
     /// The disk of the node, if the plan contains disk faults. A killed process that waits for this disk ends only when
     /// the disk responds.
     disk: Option<Arc<Disk>>,
@@ -56,10 +55,6 @@ impl RunningNode {
         Self { main, auxiliary: Vec::new(), all, disk, in_background: false }
     }
 
-    pub(super) fn add_auxiliary(&mut self, process: Child) {
-        self.auxiliary.push(process);
-    }
-
     /// The pid of the main process. If the node runs in the background after its main process has ended, the pid of its
     /// first remaining process. `None` if the node has ended.
     pub(super) fn pid(&mut self) -> io::Result<Option<Pid>> {
@@ -75,11 +70,6 @@ impl RunningNode {
         let Some(main) = self.pid()? else { return Ok(Vec::new()) };
         let others = self.all.list()?.into_iter().map(|process| process.pid).filter(|&pid| pid != main);
         Ok(std::iter::once(main).chain(others).collect())
-    }
-
-    /// Sends a signal to every process of the node.
-    pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
-        self.all.signal(signal)
     }
 
     /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its

@@ -28,55 +28,43 @@ pub(super) struct MemberChanges {
 
 #[derive(Default)]
 struct Pending {
-    /// The number of the last requested membership change.
+    /// The number of the last request.
     last: u64,
     /// The numbers of the membership changes without a response, each with the leader to which the request was sent.
     leaders: BTreeMap<u64, NodeId>,
 }
 
-/// The position of a request in the order of membership changes.
+/// The position of a request in the order of membership changes. A change counts as answered when this value is dropped.
 struct ChangeOrder {
     changes: Arc<MemberChanges>,
     /// The request waits for all changes with a lower number.
-    before: u64,
-}
-
-impl ChangeOrder {
-    /// The position of a request that reads the members.
-    fn of_read(changes: &Arc<MemberChanges>) -> Self {
-        let before = changes.pending.lock().last + 1;
-        Self { changes: Arc::clone(changes), before }
-    }
-
-    /// Returns the position of a new membership change, and a guard. When the guard is dropped, the change counts as
-    /// answered. This function also removes all pending changes that were sent to an earlier leader, so that no request
-    /// waits for them. A change that was sent to an earlier leader is either in the log of the new leader or lost.
-    fn of_change(changes: &Arc<MemberChanges>, leader: NodeId) -> (Self, ChangeGuard) {
-        let mut pending = changes.pending.lock();
-        pending.last += 1;
-        let number = pending.last;
-        pending.leaders.retain(|_, other| *other == leader);
-        pending.leaders.insert(number, leader);
-        changes.answered.notify_all();
-        let changes = Arc::clone(changes);
-        (Self { changes: Arc::clone(&changes), before: number }, ChangeGuard { changes, number })
-    }
-
-    fn wait(&self) {
-        let mut pending = self.changes.pending.lock();
-        let has_earlier_change =
-            |pending: &mut Pending| pending.leaders.range(..self.before).next().is_some();
-        self.changes.answered.wait_while(&mut pending, has_earlier_change);
-    }
-}
-
-/// Marks a membership change as answered when this guard is dropped.
-struct ChangeGuard {
-    changes: Arc<MemberChanges>,
     number: u64,
 }
 
-impl Drop for ChangeGuard {
+impl ChangeOrder {
+    /// Queues a change that is sent to this leader, or without a leader, a read of the members. A change also removes all
+    /// pending changes that were sent to an earlier leader, so that no request waits for them. They are either in the log
+    /// of the new leader or lost.
+    fn new(changes: &Arc<MemberChanges>, leader: Option<NodeId>) -> Self {
+        let mut pending = changes.pending.lock();
+        pending.last += 1;
+        let number = pending.last;
+        if let Some(leader) = leader {
+            pending.leaders.retain(|_, other| *other == leader);
+            pending.leaders.insert(number, leader);
+            changes.answered.notify_all();
+        }
+        Self { changes: Arc::clone(changes), number }
+    }
+
+    fn wait(&self) {
+        let has_earlier_change =
+            |pending: &mut Pending| pending.leaders.range(..self.number).next().is_some();
+        self.changes.answered.wait_while(&mut self.changes.pending.lock(), has_earlier_change);
+    }
+}
+
+impl Drop for ChangeOrder {
     fn drop(&mut self) {
         self.changes.pending.lock().leaders.remove(&self.number);
         self.changes.answered.notify_all();
@@ -89,7 +77,7 @@ impl Membership for Cluster {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let (api, spec) = (self.api(), self.spec(asked).clone());
-        let position = ChangeOrder::of_read(&self.shared.changes);
+        let position = ChangeOrder::new(&self.shared.changes, None);
         Answer::of(move || {
             position.wait();
             let refused =
@@ -140,12 +128,10 @@ impl Cluster {
             return Answer::known(Err(refused("no leader is known".to_owned())));
         };
         let (api, leader_spec, spec) = (self.api(), self.spec(leader).clone(), self.spec(node).clone());
-        let (position, guard) = ChangeOrder::of_change(&self.shared.changes, leader);
+        let position = ChangeOrder::new(&self.shared.changes, Some(leader));
         Answer::of(move || {
             position.wait();
-            let changed = api.change(&leader_spec, change, &spec).map_err(refused);
-            drop(guard);
-            changed
+            api.change(&leader_spec, change, &spec).map_err(refused)
         })
     }
 

@@ -11,7 +11,6 @@ use std::time::Instant;
 use checkers::history::NodeId;
 use checkers::trace::{DiagnosticEvent, SecondResponse};
 use clients::PausedClients;
-use deaths::UnreportedDeath;
 use errors::Errors;
 use machine::RunningNode;
 use members::MemberChanges;
@@ -77,8 +76,9 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`].
-    unreported: Vec<UnreportedDeath>,
+    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`], each with the length of the log at
+    /// that time, in bytes. The restarted node appends to the same log.
+    unreported: Vec<(Death, u64)>,
     /// Crashes during the boot, which the history does not contain yet.
     boot_crashes: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
@@ -171,6 +171,11 @@ impl Cluster {
     /// The specification with which the node was first started.
     pub fn spec(&self, node: NodeId) -> &NodeSpec {
         &self.shared.specs[&node]
+    }
+
+    /// The specifications of all nodes.
+    pub fn specs(&self) -> impl Iterator<Item = &NodeSpec> {
+        self.shared.specs.values()
     }
 
     /// The system under test.

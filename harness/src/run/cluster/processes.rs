@@ -122,7 +122,7 @@ impl Cluster {
         // its pid.
         let machines = self.shared.machines.lock();
         let machine = machines.get(&node).ok_or(ClusterError::Down(node))?;
-        machine.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
+        machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
     }
 
     fn spawn(&self, node: NodeId) -> std::io::Result<(RunningNode, Pid)> {
@@ -149,7 +149,7 @@ impl Cluster {
                 None => Child::plain(&mut command),
             });
             match process {
-                Ok(process) => machine.add_auxiliary(process),
+                Ok(process) => machine.auxiliary.push(process),
                 Err(error) => {
                     // Kill the processes of the node that have already been started.
                     let _ = machine.end();

@@ -180,30 +180,24 @@ impl Observer {
 }
 
 /// The fields of a trace line that the observer uses. Other fields are ignored, and unknown events are only counted.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct TraceEventFields<'a> {
     event: Cow<'a, str>,
     role: Option<Cow<'a, str>>,
-    #[serde(default)]
     term: u64,
-    #[serde(default)]
     index: u64,
-    #[serde(default)]
     first_index: u64,
-    #[serde(default)]
     from_index: u64,
-    #[serde(default)]
     last_index: u64,
-    #[serde(default)]
     entries: Vec<IgnoredAny>,
 }
 
 /// Updates the observed state of the cluster with lines from a node's trace.
 fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
-    let parsed = lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty());
-    let parsed = parsed
-        .filter_map(|line| serde_json::from_slice::<TraceEventFields<'_>>(line).ok())
-        .collect::<Vec<_>>();
+    let lines = lines.split(|&byte| byte == b'\n');
+    let parsed: Vec<TraceEventFields<'_>> =
+        lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
     let mut view = view.lock();
     for line in &parsed {
         view.update_view(node, line);

@@ -14,7 +14,7 @@ use super::leader::{self, CUTS};
 use crate::plan::{RunConfig, Variety};
 use crate::series::expect::FINDS;
 use crate::series::tally::{Covered, Dimension, pair};
-use crate::spec::scenario::{self, SCENARIOS, Scenario};
+use crate::spec::scenario::{self, Scenario};
 
 /// The name of a tactic, and the function that draws its run. It returns `None` if it does not apply to the system.
 type Tactic = (&'static str, fn(&GuidedPlanner, &Covered, &mut Pcg64Mcg) -> Option<RunConfig>);
@@ -88,8 +88,7 @@ impl GuidedPlanner {
     /// unreachable situation does not use up the budget.
     fn rare_situation(&self, coverage: &Covered, rng: &mut Pcg64Mcg) -> Option<RunConfig> {
         let of_finds = FINDS.iter().filter_map(|find| find.run.scenario.clone()).collect::<Vec<_>>();
-        let scenarios = SCENARIOS.iter().filter_map(|built_in| scenario::find(built_in.name).ok());
-        let candidates = scenarios
+        let candidates = scenario::all()
             .filter(|known| !of_finds.contains(&known.name) && self.allows(&known.steps))
             .filter_map(|known| {
                 let aims = known.situations(&self.base.settings);

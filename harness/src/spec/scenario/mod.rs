@@ -22,20 +22,11 @@ use systems::{Settings, file, names};
 use crate::error::{Error, Result};
 use crate::spec::left_out::{LeftOut, Omitted};
 
-/// A built-in scenario.
-#[derive(Clone, Copy, Debug)]
-pub struct BuiltIn {
-    /// The name of the scenario on the command line.
-    pub name: &'static str,
-    text: &'static str,
-}
-
 /// Declares the built-in scenarios by the names of their files.
 macro_rules! scenarios {
     ($($name:literal,)*) => {
-        /// Every scenario, in the order shown by `harness list`.
-        pub const SCENARIOS: &[BuiltIn] =
-            &[$(BuiltIn { name: $name, text: include_str!(concat!($name, ".toml")) },)*];
+        /// The name and the text of every scenario, in the order shown by `harness list`.
+        pub const SCENARIOS: &[(&str, &str)] = &[$(($name, include_str!(concat!($name, ".toml"))),)*];
     };
 }
 
@@ -214,14 +205,19 @@ impl When {
     }
 }
 
+/// All built-in scenarios.
+pub fn all() -> impl Iterator<Item = Scenario> {
+    SCENARIOS.iter().map(|(name, text)| read(text, name, name).expect("a test parses all scenarios"))
+}
+
 /// Finds a built-in scenario by its name, or reads a scenario from a file whose name ends with `.toml`.
 ///
 /// # Errors
 ///
 /// Fails if the scenario does not exist, or if the file is not a valid scenario.
 pub fn find(name: &str) -> Result<Scenario> {
-    if let Some(built_in) = SCENARIOS.iter().find(|built_in| built_in.name == name) {
-        return read(built_in.text, built_in.name, built_in.name);
+    if let Some((_, text)) = SCENARIOS.iter().find(|(known, _)| *known == name) {
+        return read(text, name, name);
     }
     let path = Path::new(name);
     if path.extension().is_some_and(|extension| extension == "toml") {
@@ -229,13 +225,8 @@ pub fn find(name: &str) -> Result<Scenario> {
         let stem = path.file_stem().unwrap_or_default().to_string_lossy();
         return read(&text, &stem, name);
     }
-    Err(names::unknown(
-        "scenario",
-        name,
-        SCENARIOS.iter().map(|built_in| built_in.name),
-        "harness list scenarios",
-    )
-    .into())
+    let known = SCENARIOS.iter().map(|(name, _)| *name);
+    Err(names::unknown("scenario", name, known, "harness list scenarios").into())
 }
 
 /// Parses a scenario. Error messages contain `file_name`.
@@ -352,10 +343,10 @@ mod tests {
 
     #[test]
     fn every_scenario_can_be_read_and_written() {
-        for built_in in SCENARIOS {
-            let scenario = find(built_in.name).expect(built_in.name);
-            assert_eq!(scenario.name, built_in.name);
-            assert!(!scenario.steps.is_empty() && !scenario.about.is_empty(), "{}", built_in.name);
+        for &(name, _) in SCENARIOS {
+            let scenario = find(name).expect(name);
+            assert_eq!(scenario.name, name);
+            assert!(!scenario.steps.is_empty() && !scenario.about.is_empty(), "{}", name);
             let again = read(&scenario.to_toml(), "again", "again").expect("what is written can be read");
             assert_eq!(again, scenario);
         }
@@ -363,16 +354,16 @@ mod tests {
 
     #[test]
     fn every_scenario_fits_its_default_cluster_and_time_limit() {
-        for built_in in SCENARIOS {
-            let scenario = find(built_in.name).expect(built_in.name);
+        for &(name, _) in SCENARIOS {
+            let scenario = find(name).expect(name);
             let schedule = scenario.schedule(scenario.nodes, Duration::from_secs(scenario.time_limit_s));
             assert!(schedule.is_ok(), "{schedule:?}");
-            assert!(scenario.steps.iter().any(|step| step.trigger.is_some()), "{}", built_in.name);
+            assert!(scenario.steps.iter().any(|step| step.trigger.is_some()), "{}", name);
             for pre_vote in [Some(true), Some(false)] {
                 for check_quorum in [Some(true), Some(false)] {
                     let settings = Settings { pre_vote, check_quorum, ..Settings::default() };
                     let checks = scenario.situations(&settings).len() + scenario.bounds(&settings).len();
-                    assert!(checks > 0, "{} checks nothing with {settings:?}", built_in.name);
+                    assert!(checks > 0, "{name} checks nothing with {settings:?}");
                 }
             }
         }
