@@ -25,7 +25,9 @@ pub mod text;
 #[doc(hidden)]
 pub use check::story;
 pub use check::{CHECKERS, check, completed, survive};
-pub use client::{Isolated, Sequential, Staleness, transactions};
+pub use client::sequential::CHECKER as SEQUENTIAL;
+pub use client::staleness::CHECKER as STALENESS;
+pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
 pub use evidence::summary::Summary;
 pub use evidence::{
@@ -40,6 +42,6 @@ pub use finding::{Budget, Checker, Finding, NotChecked, Verdict, verdict};
 pub use history::History;
 pub use history::json::{Malformed, Warning};
 pub use history::trace::{self, Trace};
-pub use linearizable::Linearizable;
+pub use linearizable::CHECKER as LINEARIZABLE;
 pub use liveness::{STOP_AFTER_DISK_ERROR_NS, measures};
 pub use text::{log_lines, plain};

@@ -5,74 +5,83 @@ pub mod story;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::coverage::Coverage;
 use crate::evidence::Evidence;
 use crate::evidence::receipts::failed_heal;
 use crate::evidence::restorations::{Restored, restorations, view};
 use crate::explain::{cause, diagnosis};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{Budget, Checker, Clusters, Finding, Verdict};
 use crate::history::History;
-use crate::linearizable::Linearizable;
-use crate::{client, liveness, raft};
+
+use crate::{client, coverage, linearizable, liveness, raft};
 
 /// All checkers, in causal order. The violation of a rule can cause violations of rules later in the list, but rarely
 /// of rules earlier in the list. The findings have the same order as the checkers, so the first invalid finding shows
 /// the likely cause.
-pub const CHECKERS: &[&dyn Checker] = &[
+pub const CHECKERS: &[&Checker] = &[
     // Data that nodes lose at restarts, and unsafe membership changes.
-    &raft::DurableVotes,
-    &raft::Monotone,
-    &raft::Membership,
+    &raft::durable_votes::CHECKER,
+    &raft::monotone::CHECKER,
+    &raft::membership::CHECKER,
     // Elections and commits.
-    &raft::Elections,
-    &raft::ElectionSafety,
-    &raft::DurableCommit,
-    &raft::LeaderAppendOnly,
-    &raft::LeaderCompleteness,
+    &raft::elections::CHECKER,
+    &raft::election_safety::CHECKER,
+    &raft::durable_commit::CHECKER,
+    &raft::leader_append_only::CHECKER,
+    &raft::leader_completeness::CHECKER,
     // Differences between the logs or the states of nodes.
-    &raft::LogMatching,
-    &raft::StateMachineSafety,
-    &raft::SnapshotMatchesLog,
-    &raft::SameConfiguration,
-    &raft::SameStates,
+    &raft::log_matching::CHECKER,
+    &raft::state_machine_safety::CHECKER,
+    &raft::snapshot_matches_log::CHECKER,
+    &raft::same_configuration::CHECKER,
+    &raft::same_states::CHECKER,
     // How nodes execute requests.
-    &raft::AtMostOnce,
-    &client::LoggedOnce,
-    &client::OneResponse,
-    &raft::Reads,
+    &raft::at_most_once::CHECKER,
+    &client::logged_once::CHECKER,
+    &client::one_response::CHECKER,
+    &raft::reads::CHECKER,
     // Results that clients observe.
-    &client::Restoration,
-    &client::LostWrites,
-    &client::Delivery,
-    &client::Exclusion,
-    &Linearizable,
-    &client::Sequential,
-    &client::Staleness,
-    &client::Isolated,
-    &client::Watch,
+    &client::restoration::CHECKER,
+    &client::lost_writes::CHECKER,
+    &client::DELIVERY,
+    &client::exclusion::CHECKER,
+    &linearizable::CHECKER,
+    &client::sequential::CHECKER,
+    &client::staleness::CHECKER,
+    &client::transactions::CHECKER,
+    &client::watch::CHECKER,
     // Needless or missing elections and messages, which can interrupt the service.
-    &raft::ReadQuorum,
-    &raft::PreVote,
-    &raft::CheckQuorum,
-    &raft::MessageStorm,
-    &raft::StableLeader,
-    &raft::Replication,
+    &raft::read_quorum::CHECKER,
+    &raft::pre_vote::CHECKER,
+    &raft::check_quorum::CHECKER,
+    &raft::message_storm::CHECKER,
+    &raft::stable_leader::CHECKER,
+    &raft::replication::CHECKER,
     // Crashes, service to clients, and what the run exercised.
-    &liveness::Crashes,
-    &liveness::Recovery,
-    &liveness::Availability,
-    &liveness::Bounds,
-    &Coverage,
+    &liveness::crashes::CHECKER,
+    &liveness::recovery::CHECKER,
+    &liveness::availability::CHECKER,
+    &liveness::bounds::CHECKER,
+    &coverage::CHECKER,
+];
+
+/// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote and log
+/// entries. A leader can lack a committed entry because its log was damaged before its election. A node can use a wrong
+/// configuration because a snapshot contained it. A damaged log can make a later vote or transfer wrong.
+const EITHER_FIRST: [[&Checker; 2]; 4] = [
+    [&raft::durable_votes::CHECKER, &raft::monotone::CHECKER],
+    [&raft::leader_completeness::CHECKER, &raft::log_matching::CHECKER],
+    [&raft::membership::CHECKER, &raft::snapshot_matches_log::CHECKER],
+    [&raft::elections::CHECKER, &raft::log_matching::CHECKER],
 ];
 
 /// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
 /// The last finding, which is that of `coverage` for a run, lists its promise as not checked.
-pub fn check(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let restorations = restorations(&evidence.history);
     let all = checkers.iter().filter_map(|&checker| {
         let check =
-            || checker.applies(evidence).then(|| check_clusters(checker, evidence, &restorations, budget));
-        survive(checker.name(), &check).unwrap_or_else(|finding| Some(*finding))
+            || (checker.applies)(evidence).then(|| check_clusters(checker, evidence, &restorations, budget));
+        survive(checker.name, &check).unwrap_or_else(|finding| Some(*finding))
     });
     let (skipped, mut findings) = all.partition::<Vec<_>, _>(|finding| finding.is_skipped);
     if let Some(last) = findings.last_mut() {
@@ -101,31 +110,26 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
     discount_outages(&evidence.history, &mut findings);
-    diagnosis::order(evidence, &mut findings);
+    for [one, other] in EITHER_FIRST {
+        diagnosis::order(evidence, &mut findings, [one.name, other.name]);
+    }
     diagnosis::refine_kinds(evidence, &mut findings);
     cause::add(evidence, &mut findings);
     findings.into_iter().map(Finding::escaped).collect()
 }
 
-/// The checkers that judge the operations of each cluster separately.
-const OF_EACH_CLUSTER: [&str; 3] = ["linearizable", "transactions", "watch"];
-
-/// The checker that needs the final reads, which only the last cluster answers.
-const OF_LAST_CLUSTER: &str = "lost-writes";
-
 /// Runs a checker on the whole run, or on the views of the clusters. Returns the worst finding.
 fn check_clusters(
-    checker: &dyn Checker,
+    checker: &Checker,
     evidence: &Evidence,
     restorations: &[Restored],
     budget: Budget,
 ) -> Finding {
-    let first = match checker.name() {
-        _ if restorations.is_empty() => None,
-        OF_LAST_CLUSTER => Some(restorations.len()),
-        name => OF_EACH_CLUSTER.contains(&name).then_some(0),
+    let first = match checker.clusters {
+        Clusters::Each if !restorations.is_empty() => 0,
+        Clusters::Last if !restorations.is_empty() => restorations.len(),
+        _ => return checker.check(evidence, budget),
     };
-    let Some(first) = first else { return checker.check(evidence, budget) };
     let findings = (first..=restorations.len()).map(|number| {
         let history = view(&evidence.history, restorations, number);
         let (traces, expectations) = (evidence.traces.clone(), evidence.expectations.clone());
@@ -134,14 +138,10 @@ fn check_clusters(
     findings.max_by_key(|finding| finding.verdict).expect("a run has at least one cluster")
 }
 
-/// The checkers whose verdict depends on when the faults ended.
-const OF_OUTAGES: &[&str] = &["disturbance", "message-storm", "recovery", "availability", "bounds"];
-
 /// Changes the findings about outages from invalid to unknown if the harness left a fault in force.
 fn discount_outages(history: &History, findings: &mut [Finding]) {
-    let is_outage = |finding: &&mut Finding| {
-        finding.verdict == Verdict::Invalid && OF_OUTAGES.contains(&finding.checker.as_str())
-    };
+    let is_outage =
+        |finding: &&mut Finding| finding.verdict == Verdict::Invalid && finding.symptom.depends_on_heals();
     for finding in findings.iter_mut().filter(is_outage) {
         let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) else {
             return;

@@ -35,7 +35,7 @@
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
-//! n1: members 5 n1 n2 | members-committed 5 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | expire 2000 | exit | reset | group-leader g2 1
+//! n1: members 5 n1 n2 | members-committed 5 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
 //! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
@@ -49,8 +49,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::trace::{
-    Configuration, DiagnosticEvent, Digest, LogIndex, Members, PreVoteAnswer, Role, SecondResponse,
-    SnapshotOrigin, Term, TraceEvent, TraceLine, TransferPhase,
+    Configuration, Digest, LogIndex, Members, PreVoteAnswer, Role, SecondResponse, SnapshotOrigin, Term,
+    TraceEvent, TraceLine, TransferPhase,
 };
 use crate::history::{
     Backup, Completion, Event, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op, OpKind, Outcome, Phase,
@@ -612,11 +612,7 @@ impl<'a> Words<'a> {
                     _ => self.fail("an answer to a PreVote"),
                 };
                 let candidate = self.parse("a node");
-                TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer {
-                    term: self.number(),
-                    candidate,
-                    answer,
-                })
+                TraceEvent::PreVoteAnswer { term: self.number(), candidate, answer }
             }
             "read" => {
                 let (index, term) = self.entry();
@@ -624,11 +620,9 @@ impl<'a> Words<'a> {
                     self.skip("lease");
                     self.number()
                 });
-                TraceEvent::Diagnostic(DiagnosticEvent::Read { term, index, lease_age_ms })
+                TraceEvent::Read { term, index, lease_age_ms }
             }
-            "members-committed" => {
-                TraceEvent::Diagnostic(DiagnosticEvent::MembersCommitted { index: self.number() })
-            }
+            "members-committed" => TraceEvent::MembersCommitted { index: self.number() },
             "transfer" => {
                 let phase = match self.next() {
                     "asked" => TransferPhase::Requested,
@@ -638,57 +632,37 @@ impl<'a> Words<'a> {
                     _ => self.fail("a phase of a transfer"),
                 };
                 let to = self.parse("a node");
-                TraceEvent::Diagnostic(DiagnosticEvent::Transfer { term: self.number(), to, phase })
+                TraceEvent::Transfer { term: self.number(), to, phase }
             }
             "state" => {
                 let index = self.number();
-                TraceEvent::Diagnostic(DiagnosticEvent::State { index, state: self.digest() })
+                TraceEvent::State { index, state: self.digest() }
             }
             "configuration" => {
                 let settings = [("version".to_owned(), self.value_of("version").to_owned())].into();
                 let reported = Configuration { members: self.members(), settings };
-                TraceEvent::Diagnostic(DiagnosticEvent::Configuration(Box::new(reported)))
+                TraceEvent::Configuration(Box::new(reported))
             }
-            "pre-vote" => TraceEvent::Diagnostic(DiagnosticEvent::PreVote { term: self.number() }),
-            "vote-stored" => TraceEvent::Diagnostic(DiagnosticEvent::VoteStored { term: self.number() }),
-            "lost" => TraceEvent::Diagnostic(DiagnosticEvent::CampaignLost {
-                term: self.number(),
-                votes: 1,
-                voters: 3,
-            }),
-            "messages" => TraceEvent::Diagnostic(DiagnosticEvent::Messages {
-                to: self.parse("a node"),
-                count: self.number(),
-            }),
-            "matched" => TraceEvent::Diagnostic(DiagnosticEvent::Matched {
-                term: self.number(),
-                follower: self.parse("a node"),
-            }),
-            "chunk" => TraceEvent::Diagnostic(DiagnosticEvent::SnapshotChunk {
-                index: self.number(),
-                offset: self.number(),
-            }),
-            "snapshot-sent" => TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent {
-                index: self.number(),
-                to: self.parse("a node"),
-            }),
-            "expire" => TraceEvent::Diagnostic(DiagnosticEvent::SessionExpired { timeout_ms: self.number() }),
+            "pre-vote" => TraceEvent::PreVote { term: self.number() },
+            "vote-stored" => TraceEvent::VoteStored { term: self.number() },
+            "lost" => TraceEvent::CampaignLost { term: self.number(), votes: 1, voters: 3 },
+            "messages" => TraceEvent::Messages { to: self.parse("a node"), count: self.number() },
+            "matched" => TraceEvent::Matched { term: self.number(), follower: self.parse("a node") },
+            "chunk" => TraceEvent::SnapshotChunk { index: self.number(), offset: self.number() },
+            "snapshot-sent" => TraceEvent::SnapshotSent { index: self.number(), to: self.parse("a node") },
             "group-leader" => {
                 let (role, group) = (Role::Leader, self.next().to_owned());
-                TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term: self.number() })
+                TraceEvent::GroupRole { group, role, term: self.number() }
             }
-            "logged" => TraceEvent::Diagnostic(DiagnosticEvent::Logged {
-                index: self.number(),
-                op: Box::new(self.op()),
-            }),
+            "logged" => TraceEvent::Logged { index: self.number(), op: Box::new(self.op()) },
             "responses" => {
                 let responses =
                     SecondResponse { op: self.op(), first: self.response(), second: self.response() };
-                TraceEvent::Diagnostic(DiagnosticEvent::SecondResponse(Box::new(responses)))
+                TraceEvent::SecondResponse(Box::new(responses))
             }
-            "failpoint" => TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name: self.rest() }),
-            "reset" => TraceEvent::Diagnostic(DiagnosticEvent::Reset),
-            "exit" => TraceEvent::Diagnostic(DiagnosticEvent::Exit),
+            "failpoint" => TraceEvent::Failpoint { name: self.rest() },
+            "reset" => TraceEvent::Reset,
+            "exit" => TraceEvent::Exit,
             _ => self.fail("a trace event"),
         }
     }

@@ -15,42 +15,32 @@ use crate::text::count;
 const LISTED_MAX: usize = 5;
 
 /// The checker of at-least-once delivery.
-pub struct Delivery;
+pub const CHECKER: Checker = Checker {
+    name: "delivery",
+    about: "a queue returns every acknowledged element at least once, and only elements that were enqueued",
+    applies: |evidence| evidence.expectations.consistency == Consistency::AtLeastOnce,
+    ..Checker::new(check)
+};
 
-impl Checker for Delivery {
-    fn name(&self) -> &'static str {
-        "delivery"
-    }
-
-    fn about(&self) -> &'static str {
-        "a queue returns every acknowledged element at least once, and only elements that were enqueued"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.consistency == Consistency::AtLeastOnce
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let mut report = FindingBuilder::new(&evidence.history);
-        let (mut delivered, mut repeated) = (0, 0);
-        for operations in by_key(evidence.history.operations()).values() {
-            let queue = Queue::of(operations);
-            for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {
-                delivered += 1;
-                repeated += element.dequeues.len().saturating_sub(element.enqueues.len().max(1));
-            }
-            queue.check_sources(Duplicates::Allowed, &mut report);
-            check_lost(&queue, emptied(&evidence.history, operations), &mut report);
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut report = FindingBuilder::new(&evidence.history);
+    let (mut delivered, mut repeated) = (0, 0);
+    for operations in by_key(evidence.history.operations()).values() {
+        let queue = Queue::of(operations);
+        for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {
+            delivered += 1;
+            repeated += element.dequeues.len().saturating_sub(element.enqueues.len().max(1));
         }
-        if delivered == 0 {
-            report.undecided("no element was dequeued, so there is nothing to check");
-        }
-        report.checked("elements", delivered);
-        report.checked("duplicates", repeated);
-        let valid =
-            format!("none of {} was lost; {}", count(delivered, "element"), count(repeated, "duplicate"));
-        report.finish(self.name(), &valid)
+        queue.check_sources(Duplicates::Allowed, &mut report);
+        check_lost(&queue, emptied(&evidence.history, operations), &mut report);
     }
+    if delivered == 0 {
+        report.undecided("no element was dequeued, so there is nothing to check");
+    }
+    report.checked("elements", delivered);
+    report.checked("duplicates", repeated);
+    let valid = format!("none of {} was lost; {}", count(delivered, "element"), count(repeated, "duplicate"));
+    report.finish(CHECKER.name, &valid)
 }
 
 /// Returns the operation that emptied the queue at the end. In a run, this is the last reply of the final reads if it shows

@@ -2,49 +2,41 @@
 //!
 //! An election service that revokes the leadership of unresponsive processes cannot guarantee exclusion. An
 //! unresponsive process still believes that it leads until it resumes and learns of the revocation. So this checker
-//! applies only to systems that claim to guarantee exclusion. [`Linearizable`](crate::Linearizable) checks what every
+//! applies only to systems that claim to guarantee exclusion. [`crate::LINEARIZABLE`] checks what every
 //! election service can guarantee: one leader at a time from the view of the service, with increasing fencing tokens.
 
 use crate::evidence::claims::{Belief, Believers, Elected};
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::{EventIndex, History, Operation, Reply, Time};
 use crate::text::{count, seconds};
 
-pub(crate) struct Exclusion;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "exclusion",
+    about: "no process is elected while another process still believes that it leads",
+    applies: |evidence| evidence.expectations.consistency == Consistency::Exclusive,
+    suspect: Some(Suspect::SkewedClock),
+    ..Checker::new(check)
+};
 
-impl Checker for Exclusion {
-    fn name(&self) -> &'static str {
-        "exclusion"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let replies = history.operations().iter().filter_map(Operation::reply);
+    let elections = replies.filter(|reply| matches!(reply, Reply::Elected { .. })).count();
+    if elections == 0 {
+        return Finding::unknown("not checked: no process was elected");
     }
-
-    fn about(&self) -> &'static str {
-        "no process is elected while another process still believes that it leads"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.consistency == Consistency::Exclusive
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let replies = history.operations().iter().filter_map(Operation::reply);
-        let elections = replies.filter(|reply| matches!(reply, Reply::Elected { .. })).count();
-        if elections == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no process was elected");
+    let mut believers = Believers::default();
+    let mut anomalies = Vec::new();
+    for (index, event) in history.recorded() {
+        let Some(belief) = believers.follow(index, event) else { continue };
+        if !belief.others.is_empty() {
+            anomalies.push(anomaly(history, &belief, index, event.time()));
         }
-        let mut believers = Believers::default();
-        let mut anomalies = Vec::new();
-        for (index, event) in history.recorded() {
-            let Some(belief) = believers.follow(index, event) else { continue };
-            if !belief.others.is_empty() {
-                anomalies.push(anomaly(history, &belief, index, event.time()));
-            }
-        }
-        let found = anomalies.len();
-        let valid = format!("{}, at most one at a time", count(elections, "leader"));
-        Finding::from_anomalies(self, anomalies, found, valid).with_checked("leaders", elections)
     }
+    let found = anomalies.len();
+    let valid = format!("{}, at most one at a time", count(elections, "leader"));
+    Finding::from_anomalies(anomalies, found, valid).with_checked("leaders", elections)
 }
 
 fn anomaly(history: &History, belief: &Belief, end: EventIndex, resigned_at: Time) -> Anomaly {

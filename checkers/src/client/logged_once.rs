@@ -8,77 +8,60 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
-use crate::history::trace::{DiagnosticEvent, LogIndex, Trace, TraceEvent};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::history::trace::{LogIndex, Trace, TraceEvent};
 use crate::history::{NodeId, Op, Operation};
 use crate::text::{count, names};
 use rustc_hash::FxHashMap;
 
-pub(crate) struct LoggedOnce;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "logged-once",
+    about: "the system's own log contains no operation more often than clients invoked it",
+    promise: Some("no operation is logged twice"),
+    // With complete traces, `at-most-once` checks the same promise.
+    applies: |evidence| !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence),
+    ..Checker::new(check)
+};
 
-impl Checker for LoggedOnce {
-    fn name(&self) -> &'static str {
-        "logged-once"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if !has_logs(evidence) {
+        return Finding::skipped("no `log.command` listed the committed operations");
     }
-
-    fn about(&self) -> &'static str {
-        "the system's own log contains no operation more often than clients invoked it"
+    let mut invoked: FxHashMap<&Op, Vec<&Operation>> = FxHashMap::default();
+    for operation in evidence.history.operations() {
+        invoked.entry(&operation.op).or_default().push(operation);
     }
-
-    fn promise(&self) -> &'static str {
-        "no operation is logged twice"
-    }
-
-    /// With complete traces, `at-most-once` checks the same promise.
-    fn applies(&self, evidence: &Evidence) -> bool {
-        !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence)
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if !has_logs(evidence) {
-            return Finding::skipped(self, "no `log.command` listed the committed operations");
+    let (mut repeated, mut entries) = (BTreeMap::new(), 0);
+    // Each log is counted on its own, because the nodes of some systems number their entries independently.
+    for trace in &evidence.traces {
+        let mut log: FxHashMap<&Op, BTreeSet<LogIndex>> = FxHashMap::default();
+        for (index, op) in logged(trace) {
+            log.entry(op).or_default().insert(index);
         }
-        let mut invoked: FxHashMap<&Op, Vec<&Operation>> = FxHashMap::default();
-        for operation in evidence.history.operations() {
-            invoked.entry(&operation.op).or_default().push(operation);
-        }
-        let (mut repeated, mut entries) = (BTreeMap::new(), 0);
-        // Each log is counted on its own, because the nodes of some systems number their entries independently.
-        for trace in &evidence.traces {
-            let mut log: FxHashMap<&Op, BTreeSet<LogIndex>> = FxHashMap::default();
-            for (index, op) in logged(trace) {
-                log.entry(op).or_default().insert(index);
-            }
-            for (op, indexes) in log {
-                let Some(operations) = invoked.get(op) else { continue };
-                entries += indexes.len();
-                if indexes.len() > operations.iter().filter(|operation| !operation.failed()).count() {
-                    repeated.entry(operations[0].index).or_insert((operations, trace.node(), indexes));
-                }
+        for (op, indexes) in log {
+            let Some(operations) = invoked.get(op) else { continue };
+            entries += indexes.len();
+            if indexes.len() > operations.iter().filter(|operation| !operation.failed()).count() {
+                repeated.entry(operations[0].index).or_insert((operations, trace.node(), indexes));
             }
         }
-        if entries == 0 {
-            return Finding::new(
-                self,
-                Verdict::Unknown,
-                "not checked: the logs contain no operation of the history",
-            );
-        }
-        let listed = repeated.values().take(ANOMALIES_MAX);
-        let anomalies =
-            listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
-        let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
-        let finding = Finding::from_anomalies(self, anomalies.collect(), repeated.len(), valid);
-        let mut unread = evidence.expectations.nodes.clone();
-        unread.retain(|&node| {
-            !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
-        });
-        let finding = finding.with_checked("entries", entries);
-        match unread[..] {
-            [] => finding,
-            _ => finding
-                .without(self.promise(), &format!("`log.command` listed nothing for {}", names(&unread))),
-        }
+    }
+    if entries == 0 {
+        return Finding::unknown("not checked: the logs contain no operation of the history");
+    }
+    let listed = repeated.values().take(ANOMALIES_MAX);
+    let anomalies = listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
+    let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
+    let finding = Finding::from_anomalies(anomalies.collect(), repeated.len(), valid);
+    let mut unread = evidence.expectations.nodes.clone();
+    unread.retain(|&node| {
+        !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())
+    });
+    let finding = finding.with_checked("entries", entries);
+    match unread[..] {
+        [] => finding,
+        _ => finding
+            .without(CHECKER.promise(), &format!("`log.command` listed nothing for {}", names(&unread))),
     }
 }
 
@@ -88,7 +71,7 @@ fn has_logs(evidence: &Evidence) -> bool {
 
 fn logged(trace: &Trace) -> impl Iterator<Item = (LogIndex, &Op)> {
     trace.lines().iter().filter_map(|line| match &line.event {
-        TraceEvent::Diagnostic(DiagnosticEvent::Logged { index, op }) => Some((*index, &**op)),
+        TraceEvent::Logged { index, op } => Some((*index, &**op)),
         _ => None,
     })
 }

@@ -25,75 +25,65 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Suspect};
 use crate::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
 use crate::text::{count, seconds};
 use rustc_hash::FxHashSet;
 
-pub(crate) struct LostWrites;
-
-impl Checker for LostWrites {
-    fn name(&self) -> &'static str {
-        "lost-writes"
-    }
-
-    fn about(&self) -> &'static str {
-        "acknowledged writes are still present at the end of the run; lost writes are counted"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub(crate) const CHECKER: Checker = Checker {
+    name: "lost-writes",
+    about: "acknowledged writes are still present at the end of the run; lost writes are counted",
+    applies: |evidence| {
         let expected = &evidence.expectations;
         // A system with a weaker guarantee may answer the final reads with an old state.
         !expected.trace_coverage.is_everything()
             && expected.consistency == Consistency::Linearizable
             && matches!(evidence.history.object(), Object::Register | Object::Set | Object::List)
             && evidence.history.operations().iter().any(|operation| written(operation).is_some())
-    }
+    },
+    suspect: Some(Suspect::LostData),
+    clusters: Clusters::Last,
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let Some(end) = history.phase_start(Phase::FinalReads) else {
-            return Finding::new(self, Verdict::Unknown, "the run ended before its final reads");
-        };
-        let (mut checked, mut lost) = (Scope::default(), Vec::new());
-        let mut all = Scope::default();
-        let majority = evidence.expectations.nodes.len() / 2 + 1;
-        for operations in by_key(history.operations()).values() {
-            let writes = operations.iter().filter_map(|&write| Some((write, written(write)?)));
-            let writes = writes.collect::<Vec<_>>();
-            all.add(writes.len());
-            let reads = operations.iter().filter(|operation| operation.invoked_at >= end);
-            let last =
-                reads.filter_map(|read| Some((*read, Shown::by(read, operations)?))).collect::<Vec<_>>();
-            let through = last.iter().map(|(read, _)| read.node).collect::<BTreeSet<_>>();
-            let Some(&(read, _)) = last.first().filter(|_| through.len() >= majority) else { continue };
-            checked.add(writes.len());
-            let is_lost = |value| last.iter().all(|(_, shown)| shown.lacks(value));
-            lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
-        }
-        if checked.writes == 0 {
-            return Finding::new(
-                self,
-                Verdict::Unknown,
-                "not checked: no key was read from a majority of the nodes at the end",
-            );
-        }
-        lost.sort_by_key(|(write, _)| write.index);
-        let unchecked = all.writes - checked.writes;
-        let rest = (unchecked > 0).then(|| {
-            let writes = count(unchecked, "acknowledged write");
-            format!(
-                "{writes} not checked, because their keys were not read from a majority of the nodes at the end"
-            )
-        });
-        let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
-        anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
-        let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
-        let finding = Finding::from_anomalies(self, anomalies, 1, valid)
-            .with_checked("acknowledged writes", checked.writes)
-            .with_checked("lost writes", lost.len());
-        rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let Some(end) = history.phase_start(Phase::FinalReads) else {
+        return Finding::unknown("the run ended before its final reads");
+    };
+    let (mut checked, mut lost) = (Scope::default(), Vec::new());
+    let mut all = Scope::default();
+    let majority = evidence.expectations.nodes.len() / 2 + 1;
+    for operations in by_key(history.operations()).values() {
+        let writes = operations.iter().filter_map(|&write| Some((write, written(write)?)));
+        let writes = writes.collect::<Vec<_>>();
+        all.add(writes.len());
+        let reads = operations.iter().filter(|operation| operation.invoked_at >= end);
+        let last = reads.filter_map(|read| Some((*read, Shown::by(read, operations)?))).collect::<Vec<_>>();
+        let through = last.iter().map(|(read, _)| read.node).collect::<BTreeSet<_>>();
+        let Some(&(read, _)) = last.first().filter(|_| through.len() >= majority) else { continue };
+        checked.add(writes.len());
+        let is_lost = |value| last.iter().all(|(_, shown)| shown.lacks(value));
+        lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
     }
+    if checked.writes == 0 {
+        return Finding::unknown("not checked: no key was read from a majority of the nodes at the end");
+    }
+    lost.sort_by_key(|(write, _)| write.index);
+    let unchecked = all.writes - checked.writes;
+    let rest = (unchecked > 0).then(|| {
+        let writes = count(unchecked, "acknowledged write");
+        format!(
+            "{writes} not checked, because their keys were not read from a majority of the nodes at the end"
+        )
+    });
+    let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
+    anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
+    let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
+    let finding = Finding::from_anomalies(anomalies, 1, valid)
+        .with_checked("acknowledged writes", checked.writes)
+        .with_checked("lost writes", lost.len());
+    rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
 }
 
 /// A number of acknowledged writes, and the number of their keys.

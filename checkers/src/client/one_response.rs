@@ -4,48 +4,38 @@
 //! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
-use crate::history::trace::{DiagnosticEvent, Place, SecondResponse, Trace, TraceEvent};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::history::trace::{Place, SecondResponse, TraceEvent};
 use crate::history::{Completion, OpKind, Operation};
 use crate::text::count;
 
-pub(crate) struct OneResponse;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "one-response",
+    about: "a second response to a request does not contradict the first",
+    applies: |evidence| second_responses(evidence).next().is_some(),
+    ..Checker::new(check)
+};
 
-impl Checker for OneResponse {
-    fn name(&self) -> &'static str {
-        "one-response"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let all = second_responses(evidence).count();
+    if all == 0 {
+        return Finding::unknown("not checked: no client reported a second response");
     }
-
-    fn about(&self) -> &'static str {
-        "a second response to a request does not contradict the first"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        second_responses(evidence).next().is_some()
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let all = second_responses(evidence).count();
-        if all == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no client reported a second response");
-        }
-        let mut wrong =
-            second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
-        // A client that takes the first response is misled only if that response is a rejection, above all of an update.
-        wrong.sort_by_key(|(_, responses)| {
-            (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
-        });
-        let anomalies =
-            wrong.iter().take(ANOMALIES_MAX).map(|&(place, responses)| anomaly(evidence, place, responses));
-        let valid = format!("{}, without a contradiction", count(all, "second response"));
-        Finding::from_anomalies(self, anomalies.collect(), wrong.len(), valid)
-            .with_checked("second responses", all)
-    }
+    let mut wrong =
+        second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
+    // A client that takes the first response is misled only if that response is a rejection, above all of an update.
+    wrong.sort_by_key(|(_, responses)| {
+        (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
+    });
+    let anomalies =
+        wrong.iter().take(ANOMALIES_MAX).map(|&(place, responses)| anomaly(evidence, place, responses));
+    let valid = format!("{}, without a contradiction", count(all, "second response"));
+    Finding::from_anomalies(anomalies.collect(), wrong.len(), valid).with_checked("second responses", all)
 }
 
 fn second_responses(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &SecondResponse)> {
-    evidence.traces.iter().flat_map(Trace::events).filter_map(|(place, event)| match event {
-        TraceEvent::Diagnostic(DiagnosticEvent::SecondResponse(responses)) => Some((place, &**responses)),
+    evidence.events().filter_map(|(place, event)| match event {
+        TraceEvent::SecondResponse(responses) => Some((place, &**responses)),
         _ => None,
     })
 }

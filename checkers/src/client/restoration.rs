@@ -9,67 +9,58 @@
 use crate::client::lost_writes::{Shown, written};
 use crate::evidence::Evidence;
 use crate::evidence::restorations::{Restored, restorations, view};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
 use crate::history::{History, Object, Operation, Time, by_key, is_write};
 use crate::text::{count, seconds};
 
-pub(crate) struct Restoration;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "restoration",
+    about: "a restored cluster has every write that was acknowledged before its backup began; later updates are counted as lost",
+    applies: |evidence| !restorations(&evidence.history).is_empty(),
+    ..Checker::new(check)
+};
 
-impl Checker for Restoration {
-    fn name(&self) -> &'static str {
-        "restoration"
-    }
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let all = restorations(history);
+    let Some(last) = all.last() else {
+        return Finding::unknown("not checked: the cluster was not restored");
+    };
+    let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
+    let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
 
-    fn about(&self) -> &'static str {
-        "a restored cluster has every write that was acknowledged before its backup began; later updates are counted as lost"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        !restorations(&evidence.history).is_empty()
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let all = restorations(history);
-        let Some(last) = all.last() else {
-            return Finding::new(self, Verdict::Unknown, "not checked: the cluster was not restored");
-        };
-        let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
-        let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
-
-        let updates = || history.operations().iter().filter(|operation| is_write(operation));
-        let (mut kept, mut uncertain, mut lost) = (0, 0, 0);
-        for update in updates().filter(|update| update.invoked_at <= last.ended) {
-            if all.iter().any(|restored| restored.discards(update)) {
-                lost += 1;
-            } else if all.iter().any(|restored| restored.overlaps(restored.backup_began, update)) {
-                uncertain += 1;
-            } else {
-                kept += 1;
-            }
+    let updates = || history.operations().iter().filter(|operation| is_write(operation));
+    let (mut kept, mut uncertain, mut lost) = (0, 0, 0);
+    for update in updates().filter(|update| update.invoked_at <= last.ended) {
+        if all.iter().any(|restored| restored.discards(update)) {
+            lost += 1;
+        } else if all.iter().any(|restored| restored.overlaps(restored.backup_began, update)) {
+            uncertain += 1;
+        } else {
+            kept += 1;
         }
-        let resumed = |restored: &Restored| {
-            let later = updates().filter(|update| update.invoked_at > restored.ended);
-            Some(later.filter_map(|update| update.completed_at).min()? - restored.began)
-        };
-        if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
-            let when = if kept == 0 { "before the backup" } else { "after the restoration" };
-            return Finding::new(self, Verdict::Unknown, format!("not checked: no update succeeded {when}"));
-        }
-        let slowest = all.iter().filter_map(resumed).max().unwrap_or(0);
-        let valid = format!(
-            "{}, with service after {}; acknowledged updates: {kept} before a backup (kept), {uncertain} during one (may be \
-             lost), {lost} after one (lost)",
-            count(all.len(), "restoration"),
-            seconds(slowest),
-        );
-        let found = anomalies.len();
-        Finding::from_anomalies(self, anomalies, found, valid)
-            .with_checked("updates before a backup", kept)
-            .with_checked("updates during a backup", uncertain)
-            .with_checked("updates lost after a backup", lost)
-            .with_checked("served after ms", (slowest / 1_000_000) as usize)
     }
+    let resumed = |restored: &Restored| {
+        let later = updates().filter(|update| update.invoked_at > restored.ended);
+        Some(later.filter_map(|update| update.completed_at).min()? - restored.began)
+    };
+    if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
+        let when = if kept == 0 { "before the backup" } else { "after the restoration" };
+        return Finding::unknown(format!("not checked: no update succeeded {when}"));
+    }
+    let slowest = all.iter().filter_map(resumed).max().unwrap_or(0);
+    let valid = format!(
+        "{}, with service after {}; acknowledged updates: {kept} before a backup (kept), {uncertain} during one (may be \
+         lost), {lost} after one (lost)",
+        count(all.len(), "restoration"),
+        seconds(slowest),
+    );
+    let found = anomalies.len();
+    Finding::from_anomalies(anomalies, found, valid)
+        .with_checked("updates before a backup", kept)
+        .with_checked("updates during a backup", uncertain)
+        .with_checked("updates lost after a backup", lost)
+        .with_checked("served after ms", (slowest / 1_000_000) as usize)
 }
 
 /// Compares the first read of each key in the view of a restored cluster with the writes before the backup.

@@ -11,105 +11,95 @@ use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
 use crate::evidence::{Evidence, TraceCoverage, receipts};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
 use crate::history::{
     Completion, Event, FaultPhase, History, INVALID_RESPONSE, NodeId, Op, Outcome, Phase, Time, is_write,
 };
 use crate::text::log_lines::printable;
 use crate::text::{count, names, seconds};
 
-pub(crate) struct Coverage;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "coverage",
+    about: "the run was complete, operations of each kind succeeded, faults were installed, and the intended situations were reached",
+    ..Checker::new(check)
+};
 
-impl Checker for Coverage {
-    fn name(&self) -> &'static str {
-        "coverage"
-    }
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let summary = Summary::of(evidence);
+    let expected = &evidence.expectations;
+    let history = &evidence.history;
+    let mut missing_items = Vec::new();
 
-    fn about(&self) -> &'static str {
-        "the run was complete, operations of each kind succeeded, faults were installed, and the intended situations were reached"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let summary = Summary::of(evidence);
-        let expected = &evidence.expectations;
-        let history = &evidence.history;
-        let mut missing_items = Vec::new();
-
-        for &kind in &expected.operation_kinds {
-            let succeeded = |operation: &&crate::history::Operation| operation.reply().is_some();
-            let mut of_kind = history.operations().iter().filter(|operation| operation.op.kind() == kind);
-            if !of_kind.any(|operation| succeeded(&operation)) {
-                missing_items.push(format!("no {kind} succeeded"));
-            }
+    for &kind in &expected.operation_kinds {
+        let succeeded = |operation: &&crate::history::Operation| operation.reply().is_some();
+        let mut of_kind = history.operations().iter().filter(|operation| operation.op.kind() == kind);
+        if !of_kind.any(|operation| succeeded(&operation)) {
+            missing_items.push(format!("no {kind} succeeded"));
         }
-        if summary.operations.ok < expected.ok_operations_min {
+    }
+    if summary.operations.ok < expected.ok_operations_min {
+        missing_items.push(format!(
+            "{} succeeded, needed {}",
+            count(summary.operations.ok as usize, "operation"),
+            expected.ok_operations_min
+        ));
+    }
+    for fault in &expected.faults {
+        let nothing = FaultCounts { name: fault.name.clone(), ..FaultCounts::default() };
+        let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
+        if counts.installed < fault.times {
             missing_items.push(format!(
-                "{} succeeded, needed {}",
-                count(summary.operations.ok as usize, "operation"),
-                expected.ok_operations_min
+                "fault {} was installed {}, needed {} ({} skipped, {} indeterminate)",
+                fault.name,
+                count(counts.installed as usize, "time"),
+                fault.times,
+                counts.skipped,
+                counts.indeterminate
             ));
+            missing_items.extend(not_injected(history, counts));
         }
-        for fault in &expected.faults {
-            let nothing = FaultCounts { name: fault.name.clone(), ..FaultCounts::default() };
-            let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
-            if counts.installed < fault.times {
-                missing_items.push(format!(
-                    "fault {} was installed {}, needed {} ({} skipped, {} indeterminate)",
-                    fault.name,
-                    count(counts.installed as usize, "time"),
-                    fault.times,
-                    counts.skipped,
-                    counts.indeterminate
-                ));
-                missing_items.extend(not_injected(history, counts));
-            }
-        }
-        missing_items.extend(invalid_responses(history));
-        missing_items.extend(missed_situations(evidence));
-        if expected.successor && history.phase_start(Phase::Recovery).is_some() {
-            missing_items.extend(no_successor(evidence));
-        }
-        missing_items.extend(history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)));
-        let unread = unread_keys(history);
-        if history.phase_start(Phase::End).is_some() {
-            missing_items.extend(never_healed(history));
-            let lost =
-                unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
-            missing_items.extend(lost.first().map(|key| {
-                format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"))
-            }));
-        }
-        if expected.complete && history.phase_start(Phase::End).is_none() {
-            missing_items.push("the run ended early".to_owned());
-        }
-
-        let mut exercised = exercised(&summary);
-        if expected.trace_coverage != TraceCoverage::Nothing {
-            let changes = count(summary.leader_changes as usize, "leader change");
-            exercised.insert(1, format!("{changes} up to term {}", summary.terms));
-        }
-        if missing_items.is_empty() {
-            let mut finding = with_counts(Finding::new(self, Verdict::Valid, exercised.join(", ")), &summary);
-            if let Some((key, (nodes, _))) = unread.first_key_value() {
-                let (keys, nodes) =
-                    (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
-                let missing =
-                    format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
-                finding = finding.without("every node has every key", &missing);
-            }
-            let is_unseen = expected.successor
-                && !expected.faults.is_empty()
-                && leadership_intervals(evidence).is_empty();
-            return if is_unseen {
-                finding.without("a successor takes over", "no log patterns show leaders and terms")
-            } else {
-                finding
-            };
-        }
-        let finding = Finding::new(self, Verdict::Unknown, missing_items.join("; "));
-        let anomaly = Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new());
-        with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
     }
+    missing_items.extend(invalid_responses(history));
+    missing_items.extend(missed_situations(evidence));
+    if expected.successor && history.phase_start(Phase::Recovery).is_some() {
+        missing_items.extend(no_successor(evidence));
+    }
+    missing_items.extend(history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)));
+    let unread = unread_keys(history);
+    if history.phase_start(Phase::End).is_some() {
+        missing_items.extend(never_healed(history));
+        let lost = unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
+        missing_items.extend(lost.first().map(|key| {
+            format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"))
+        }));
+    }
+    if expected.complete && history.phase_start(Phase::End).is_none() {
+        missing_items.push("the run ended early".to_owned());
+    }
+
+    let mut exercised = exercised(&summary);
+    if expected.trace_coverage != TraceCoverage::Nothing {
+        let changes = count(summary.leader_changes as usize, "leader change");
+        exercised.insert(1, format!("{changes} up to term {}", summary.terms));
+    }
+    if missing_items.is_empty() {
+        let mut finding = with_counts(Finding::valid(exercised.join(", ")), &summary);
+        if let Some((key, (nodes, _))) = unread.first_key_value() {
+            let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
+            let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+            finding = finding.without("every node has every key", &missing);
+        }
+        let is_unseen =
+            expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
+        return if is_unseen {
+            finding.without("a successor takes over", "no log patterns show leaders and terms")
+        } else {
+            finding
+        };
+    }
+    let finding = Finding::unknown(missing_items.join("; "));
+    let anomaly = Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new());
+    with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
 }
 
 /// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.

@@ -232,7 +232,7 @@ impl Traced {
     fn of(evidence: &Evidence) -> Self {
         let origin = evidence.history.header().origin_ns;
         let mut traced = Self { boots: BTreeMap::new(), configurations: BTreeMap::new() };
-        for (place, event) in evidence.traces.iter().flat_map(crate::history::trace::Trace::events) {
+        for (place, event) in evidence.events() {
             let at = place.at_ns().saturating_sub(origin);
             match event {
                 TraceEvent::Boot { .. } => traced.boots.entry(place.node()).or_default().push(at),

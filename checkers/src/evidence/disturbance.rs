@@ -4,7 +4,7 @@
 //! which the nemesis collects evidence.
 
 use crate::evidence::Evidence;
-use crate::history::trace::{DiagnosticEvent, Trace, TraceEvent};
+use crate::history::trace::{Trace, TraceEvent};
 use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
 
 /// A fault or the death of a node, with its start and its end.
@@ -134,7 +134,7 @@ fn death(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time
         let lines = evidence.traces.iter().filter(move |trace| trace.node() == node).flat_map(Trace::lines);
         lines.filter(move |line| matches(&line.event)).map(move |line| line.at_ns.saturating_sub(origin_ns))
     };
-    let exits = times(|event| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)));
+    let exits = times(|event| matches!(event, TraceEvent::Exit));
     let ended = exits.take_while(|at| *at <= noticed).last().unwrap_or(noticed);
     let started = times(|event| matches!(event, TraceEvent::Boot { .. })).find(|at| *at >= ended);
     (ended, started)

@@ -2,7 +2,7 @@
 
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::history::trace::{DiagnosticEvent, Role, Term, Trace, TraceEvent};
+use crate::history::trace::{Role, Term, Trace, TraceEvent};
 use crate::history::{NodeId, Time};
 
 /// A period in which a node considered itself leader.
@@ -38,7 +38,8 @@ pub(crate) fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterva
                 TraceEvent::Role { .. }
                 | TraceEvent::Boot { .. }
                 | TraceEvent::Term { .. }
-                | TraceEvent::Diagnostic(DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. }) => {
+                | TraceEvent::Exit
+                | TraceEvent::Failpoint { .. } => {
                     end(&mut present, at);
                 }
                 _ => {}

@@ -17,8 +17,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::trace::Trace;
-use crate::history::{History, NodeId, OpKind};
+use crate::history::trace::{Place, Trace, TraceEvent};
+use crate::history::{History, NodeId, OpKind, Time};
 use level::Level;
 
 /// Everything that a checker may read about a run.
@@ -30,6 +30,18 @@ pub struct Evidence {
     pub traces: Vec<Trace>,
     /// What the run was expected to exercise.
     pub expectations: Expectations,
+}
+
+impl Evidence {
+    /// Returns the trace events of all nodes, grouped by node.
+    pub(crate) fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
+        self.traces.iter().flat_map(Trace::events)
+    }
+
+    /// Returns the time of a trace event on the clock of the history.
+    pub(crate) fn time(&self, place: Place<'_>) -> Time {
+        place.at_ns().saturating_sub(self.history.header().origin_ns)
+    }
 }
 
 /// Creates the evidence of a history without traces and without a plan.

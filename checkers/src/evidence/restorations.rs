@@ -78,7 +78,7 @@ pub(crate) fn view(history: &History, restorations: &[Restored], number: usize) 
 #[cfg(test)]
 mod tests {
     use crate::check::story::Story;
-    use crate::{Linearizable, Verdict};
+    use crate::{LINEARIZABLE, Verdict};
 
     /// Judges a register that is written before (1), during (2) and after (3) a backup, and read in both clusters.
     fn verdict(old: &str, restored: &str) -> Verdict {
@@ -87,7 +87,7 @@ mod tests {
         let loss = "@4 fault lose-majority inject installed backup 1.9 2.5 n1\nfault lose-majority heal installed n1\n";
         let text = [write(1, 1), write(2, 2), write(3, 3), read(old), loss.to_owned(), read(restored)];
         let story = Story::read("restoration", &text.concat());
-        crate::verdict(&crate::check(&[&Linearizable], &story.evidence, story.budget))
+        crate::verdict(&crate::check(&[&LINEARIZABLE], &story.evidence, story.budget))
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::explain::diagnosis::times;
+use crate::explain::diagnosis::completed_at;
 use crate::finding::{Finding, Verdict};
 use crate::history::Time;
 use crate::text::{names, seconds};
@@ -23,9 +23,7 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
         return;
     }
     for finding in findings.iter_mut().filter(|finding| finding.verdict == Verdict::Invalid) {
-        let events = finding.anomalies.first().map(|anomaly| anomaly.events.iter().collect::<Vec<_>>());
-        // An anomaly is complete at the time of its last event.
-        let complete = events.and_then(|events| times(evidence, &events).into_values().max());
+        let complete = finding.anomalies.first().and_then(|anomaly| completed_at(evidence, anomaly));
         let complete = complete.unwrap_or(Time::MAX);
         let Some(fault) = strict.iter().rfind(|fault| fault.began <= complete) else { continue };
         let line = strict_mode_cause(fault);

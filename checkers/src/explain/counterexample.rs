@@ -8,9 +8,7 @@ use serde::Serialize;
 use crate::evidence::Evidence;
 use crate::finding::Anomaly;
 use crate::history::event_ref::lines_of;
-use crate::history::trace::{
-    DiagnosticEvent, PreVoteAnswer, Role, SnapshotOrigin, Term, Trace, TraceEvent, TransferPhase,
-};
+use crate::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, Trace, TraceEvent, TransferPhase};
 use crate::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
 
 /// The operations and trace events that prove an anomaly. In `findings.json`, the field `core` contains the
@@ -142,7 +140,58 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
         TraceEvent::Members { index, voters, .. } => {
             format!("uses the voters {} of entry {index}", crate::text::names(voters))
         }
-        TraceEvent::Diagnostic(event) => describe_diagnostic(event),
+        TraceEvent::PreVote { term } => format!("requests PreVotes for term {term}"),
+        TraceEvent::PreVoteAnswer { term, candidate, answer } => {
+            let answer = match answer {
+                PreVoteAnswer::Granted => "granted",
+                PreVoteAnswer::LeaderAlive => "rejected, there is a leader",
+                PreVoteAnswer::LogBehind => "rejected, the candidate's log is behind",
+                PreVoteAnswer::TermPassed => "rejected, the term is old",
+            };
+            format!("answers the PreVote of {candidate} for term {term}: {answer}")
+        }
+        TraceEvent::CampaignLost { term, votes, voters } => {
+            format!("ends its campaign in term {term} with {votes} of {voters} votes")
+        }
+        TraceEvent::Read { index, lease_age_ms: Some(age), .. } => {
+            format!("serves a read at {index} by a lease of {age} ms")
+        }
+        TraceEvent::Read { index, .. } => format!("serves a read at {index}"),
+        TraceEvent::MembersCommitted { index } => {
+            format!("commits the configuration of entry {index}")
+        }
+        TraceEvent::Matched { term, follower } => {
+            format!("counts an acknowledgement of {follower} in term {term}")
+        }
+        TraceEvent::SnapshotChunk { index, offset } => {
+            format!("receives the snapshot up to {index} from byte {offset}")
+        }
+        TraceEvent::SnapshotSent { index, to } => {
+            format!("starts to send a snapshot up to {index} to {to}")
+        }
+        TraceEvent::Transfer { to, phase, .. } => match phase {
+            TransferPhase::Requested => format!("starts to transfer its leadership to {to}"),
+            TransferPhase::Sent => format!("sends TimeoutNow to {to}"),
+            TransferPhase::Done => format!("has transferred its leadership to {to}"),
+            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
+        },
+        TraceEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
+        TraceEvent::Messages { to, count } => format!("has sent {count} more messages to {to}"),
+        TraceEvent::State { index, state } => format!("has state {state} at index {index}"),
+        TraceEvent::Configuration(_) => "reports its members and settings".to_owned(),
+
+        TraceEvent::GroupRole { group, role, term } => {
+            format!("{} of group {group}", describe_role(*role, *term))
+        }
+        TraceEvent::Logged { index, op } => format!("has {op} at index {index} of its log"),
+        TraceEvent::SecondResponse(responses) => {
+            format!("has delivered two responses to {}", responses.op)
+        }
+        TraceEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
+        TraceEvent::Reset => "discards its Raft state".to_owned(),
+        TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
+        TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
+        TraceEvent::Exit => "has exited".to_owned(),
     }
 }
 
@@ -155,64 +204,5 @@ fn describe_role(role: Role, term: Term) -> String {
         Role::Candidate => format!("candidate in term {term}"),
         Role::PreCandidate => format!("pre-candidate in term {term}"),
         Role::Follower => format!("follower in term {term}"),
-    }
-}
-
-fn describe_diagnostic(event: &DiagnosticEvent) -> String {
-    match event {
-        DiagnosticEvent::PreVote { term } => format!("requests PreVotes for term {term}"),
-        DiagnosticEvent::PreVoteAnswer { term, candidate, answer } => {
-            let answer = match answer {
-                PreVoteAnswer::Granted => "granted",
-                PreVoteAnswer::LeaderAlive => "rejected, there is a leader",
-                PreVoteAnswer::LogBehind => "rejected, the candidate's log is behind",
-                PreVoteAnswer::TermPassed => "rejected, the term is old",
-            };
-            format!("answers the PreVote of {candidate} for term {term}: {answer}")
-        }
-        DiagnosticEvent::CampaignLost { term, votes, voters } => {
-            format!("ends its campaign in term {term} with {votes} of {voters} votes")
-        }
-        DiagnosticEvent::Read { index, lease_age_ms: Some(age), .. } => {
-            format!("serves a read at {index} by a lease of {age} ms")
-        }
-        DiagnosticEvent::Read { index, .. } => format!("serves a read at {index}"),
-        DiagnosticEvent::MembersCommitted { index } => {
-            format!("commits the configuration of entry {index}")
-        }
-        DiagnosticEvent::Matched { term, follower } => {
-            format!("counts an acknowledgement of {follower} in term {term}")
-        }
-        DiagnosticEvent::SnapshotChunk { index, offset } => {
-            format!("receives the snapshot up to {index} from byte {offset}")
-        }
-        DiagnosticEvent::SnapshotSent { index, to } => {
-            format!("starts to send a snapshot up to {index} to {to}")
-        }
-        DiagnosticEvent::Transfer { to, phase, .. } => match phase {
-            TransferPhase::Requested => format!("starts to transfer its leadership to {to}"),
-            TransferPhase::Sent => format!("sends TimeoutNow to {to}"),
-            TransferPhase::Done => format!("has transferred its leadership to {to}"),
-            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
-        },
-        DiagnosticEvent::VoteStored { term } => format!("has stored its vote of term {term}"),
-        DiagnosticEvent::Messages { to, count } => format!("has sent {count} more messages to {to}"),
-        DiagnosticEvent::State { index, state } => format!("has state {state} at index {index}"),
-        DiagnosticEvent::Configuration(_) => "reports its members and settings".to_owned(),
-        DiagnosticEvent::SessionExpired { timeout_ms } => {
-            format!("expires a session after {timeout_ms} ms without a heartbeat")
-        }
-        DiagnosticEvent::GroupRole { group, role, term } => {
-            format!("{} of group {group}", describe_role(*role, *term))
-        }
-        DiagnosticEvent::Logged { index, op } => format!("has {op} at index {index} of its log"),
-        DiagnosticEvent::SecondResponse(responses) => {
-            format!("has delivered two responses to {}", responses.op)
-        }
-        DiagnosticEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
-        DiagnosticEvent::Reset => "discards its Raft state".to_owned(),
-        DiagnosticEvent::OlderTerm { term } => format!("logs the older term {term}"),
-        DiagnosticEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
-        DiagnosticEvent::Exit => "has exited".to_owned(),
     }
 }

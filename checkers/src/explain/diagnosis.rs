@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::Disturbance;
 use crate::explain::{Case, PERIOD_MAX_NS};
-use crate::finding::{AnomalyKind, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Finding, Suspect, Symptom, Verdict};
 use crate::history::event_ref::lines_of;
 use crate::history::{Completion, Event, EventRef, FaultEffect, NodeId, Phase, Time};
 use crate::text::log_lines::{is_error, printable};
@@ -29,12 +29,6 @@ const FAULTS_MAX: usize = 3;
 const QUOTE_CHARS: usize = 240;
 /// The longest time from an error in a log until the harness records it.
 const ERROR_DELAY_NS: Time = 1_200_000_000;
-
-/// The checkers that find nodes which do not work, as opposed to wrong results.
-const OF_FAILURES: [&str; 3] = ["crashes", "recovery", "availability"];
-
-/// The checkers that compare the nodes only at the end of the run. Any earlier fault can be the cause of a difference.
-const COMPARE_AT_END: [&str; 2] = ["same-states", "same-configuration"];
 
 /// The cause of an invalid run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,7 +59,7 @@ impl Diagnosis {
             finding.anomalies.first().map_or_else(|| finding.summary.clone(), |anomaly| anomaly.title.clone())
         };
         let others = invalid.map(|finding| (finding.checker.clone(), finding.summary.clone())).collect();
-        let checker = first.checker.clone();
+        let (checker, symptom) = (first.checker.clone(), first.symptom);
         let Some(anomaly) = first.anomalies.first() else {
             let cause = sentence(&first.summary);
             return Some(Self {
@@ -83,30 +77,26 @@ impl Diagnosis {
         let event = case.event_at(anomaly.at);
         let at = event.as_ref().map_or_else(|| evidence.history.last_time(), |event| event.at);
         let mut nodes = case.involved();
-        if nodes.is_empty() || checker == "availability" {
+        if nodes.is_empty() || symptom == Symptom::Outage {
             nodes.clone_from(&evidence.expectations.nodes);
         }
-        let faults = likely_faults(evidence, &case, &checker, &nodes, at);
-        let is_timeless = match checker.as_str() {
-            "bounds" => true,
-            // The states are compared only at the end of the run, so any restart can be the cause.
-            name => {
-                COMPARE_AT_END.contains(&name)
-                    && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty())
-            }
-        };
+        let faults = likely_faults(evidence, &case, first, &nodes, at);
+        // The states are compared only at the end of the run, so any restart can be the cause.
+        let is_timeless = symptom == Symptom::OutOfBounds
+            || (symptom == Symptom::DifferenceAtTheEnd
+                && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty()));
         let fault = match &faults[..] {
             _ if is_timeless => all_faults(case.faults()),
             // This checker reports only events that no fault explains.
-            _ if checker == "disturbance" => None,
+            _ if symptom == Symptom::NeedlessElection => None,
             [] => None,
             faults => Some(faults_sentence(evidence, faults, at)),
         };
         let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
         let mut errors =
             Vec::from_iter(node_error(evidence, &nodes, from, at, anomaly.kind == AnomalyKind::NodePanicked));
-        if OF_FAILURES.contains(&checker.as_str()) {
-            errors.extend(client_error(evidence, &nodes, &checker, case.first_event()));
+        if symptom.is_failure() {
+            errors.extend(client_error(evidence, &nodes, symptom, case.first_event()));
         }
         let replaced_leader =
             if anomaly.kind == AnomalyKind::StaleRead { case.replaced_leader() } else { None };
@@ -158,11 +148,11 @@ fn node_error(
 }
 
 /// Quotes the most frequent error that the clients of the nodes received since the failure began.
-fn client_error(evidence: &Evidence, nodes: &[NodeId], checker: &str, began: Time) -> Option<String> {
+fn client_error(evidence: &Evidence, nodes: &[NodeId], symptom: Symptom, began: Time) -> Option<String> {
     let healed = evidence.history.phase_start(Phase::Recovery);
-    let period = match (checker, healed) {
-        ("recovery", Some(healed)) => healed..Time::MAX,
-        ("availability", Some(healed)) => began..healed,
+    let period = match (symptom, healed) {
+        (Symptom::NoRecovery, Some(healed)) => healed..Time::MAX,
+        (Symptom::Outage, Some(healed)) => began..healed,
         _ => began..Time::MAX,
     };
     let mut errors = BTreeMap::<&str, usize>::new();
@@ -182,31 +172,17 @@ fn client_error(evidence: &Evidence, nodes: &[NodeId], checker: &str, began: Tim
     ))
 }
 
-/// Pairs of checkers that can each find the cause of what the other one finds. A power loss can remove a vote and log
-/// entries. A leader can lack a committed entry because its log was damaged before its election. A node can use a wrong
-/// configuration because a snapshot contained it. A damaged log can make a later vote or transfer wrong.
-const EITHER_FIRST: [[&str; 2]; 4] = [
-    ["durable-votes", "monotone"],
-    ["leader-completeness", "log-matching"],
-    ["membership", "snapshot-matches-log"],
-    ["elections", "log-matching"],
-];
-
-/// Puts the findings in causal order. The findings must be in the order of [`CHECKERS`](crate::CHECKERS). Only the pairs in
-/// [`EITHER_FIRST`] can change places: the violation that happened first is the cause.
-pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding]) {
-    for pair in EITHER_FIRST {
-        let violated = |checker: &str| {
-            let finding = findings.iter().position(|finding| finding.checker == checker)?;
-            let events = findings[finding].anomalies.first()?.events.iter().collect::<Vec<_>>();
-            Some((finding, times(evidence, &events).into_values().max()?))
-        };
-        if let (Some((first, at)), Some((second, earlier))) = (violated(pair[0]), violated(pair[1]))
-            && first < second
-            && earlier < at
-        {
-            findings[first..=second].rotate_right(1);
-        }
+/// Puts the findings of two checkers in causal order: the violation that happened first is the cause.
+pub(crate) fn order(evidence: &Evidence, findings: &mut [Finding], pair: [&str; 2]) {
+    let violated = |checker: &str| {
+        let finding = findings.iter().position(|finding| finding.checker == checker)?;
+        Some((finding, completed_at(evidence, findings[finding].anomalies.first()?)?))
+    };
+    if let (Some((first, at)), Some((second, earlier))) = (violated(pair[0]), violated(pair[1]))
+        && first < second
+        && earlier < at
+    {
+        findings[first..=second].rotate_right(1);
     }
 }
 
@@ -229,32 +205,19 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
     }
 }
 
-/// Returns whether the violations that `checker` finds are often caused by a node that lost stored data at a restart.
-fn depends_on_disk(checker: &str) -> bool {
-    matches!(
-        checker,
-        "durable-votes"
-            | "monotone"
-            | "durable-commit"
-            | "leader-completeness"
-            | "same-states"
-            | "lost-writes"
-    )
-}
-
-/// Returns the faults that can have triggered the violation that `checker` found at the time `at`, the most likely one
+/// Returns the faults that can have triggered the violation of a finding at the time `at`, the most likely one
 /// first. They were in force between the first event of the violation and `at`, and affected the involved `nodes`.
 fn likely_faults<'a>(
     evidence: &Evidence,
     case: &'a Case<'_>,
-    checker: &str,
+    &Finding { symptom, suspect, .. }: &Finding,
     nodes: &[NodeId],
     at: Time,
 ) -> Vec<&'a Disturbance> {
     let size = evidence.expectations.nodes.len();
-    let depends_on_disk = depends_on_disk(checker);
-    let from = match checker {
-        _ if COMPARE_AT_END.contains(&checker) => 0,
+    let depends_on_disk = suspect == Some(Suspect::LostData);
+    let from = match symptom {
+        Symptom::DifferenceAtTheEnd => 0,
         _ => case.first_event().max(at.saturating_sub(PERIOD_MAX_NS)),
     };
     let replaced = case.last_replaced(from, at);
@@ -262,7 +225,7 @@ fn likely_faults<'a>(
         let concerns = |node: &NodeId| nodes.contains(node);
         let effect = &fault.effect;
         let only_skews = *effect == FaultEffect { skewed: effect.skewed.clone(), ..FaultEffect::default() };
-        if only_skews && !depends_on_time(checker) {
+        if only_skews && suspect != Some(Suspect::SkewedClock) {
             return None;
         }
         let lost_data = effect.lost_unsynced.iter().chain(&effect.wiped).any(concerns);
@@ -273,8 +236,8 @@ fn likely_faults<'a>(
         });
         let is_active = fault.ended.is_none_or(|ended| ended >= at);
         // A compaction affects the watches on all nodes.
-        let concerns_nodes =
-            fault.nodes.iter().any(concerns) || (checker == "watch" && !effect.compacting.is_empty());
+        let concerns_nodes = fault.nodes.iter().any(concerns)
+            || (symptom == Symptom::WrongEvents && !effect.compacting.is_empty());
         let cut_off = |node: &NodeId| effect.cut.iter().filter(|(_, to)| to == node).count();
         let cuts_links = effect.cut.iter().any(|(from, to)| concerns(from) && concerns(to))
             || nodes.iter().any(|node| cut_off(node) > 0 && 2 * cut_off(node) >= size);
@@ -284,34 +247,20 @@ fn likely_faults<'a>(
         relevant.then_some(rank)
     };
     // A crash is not its own cause.
-    let earlier =
-        case.faults().iter().filter(|fault| fault.began <= at && !(fault.is_death() && checker == "crashes"));
+    let earlier = case
+        .faults()
+        .iter()
+        .filter(|fault| fault.began <= at && !(fault.is_death() && symptom == Symptom::Crash));
     let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
     let last = ranked.last().map(|(_, fault)| *fault);
     ranked.retain(|(_, fault)| fault.touches(from, at));
     ranked.sort_by_key(|(relevance, _)| Reverse(*relevance));
     let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
     // A node can fail long after its last fault was healed.
-    if faults.is_empty() && OF_FAILURES.contains(&checker) {
+    if faults.is_empty() && symptom.is_failure() {
         faults.extend(last);
     }
     faults
-}
-
-/// Returns whether a skewed clock can cause the violations that `checker` finds. The safety of Raft does not depend on
-/// time (Raft paper, section 5.6), but leases do.
-fn depends_on_time(checker: &str) -> bool {
-    matches!(
-        checker,
-        "exclusion"
-            | "linearizable"
-            | "sequential"
-            | "staleness"
-            | "transactions"
-            | "recovery"
-            | "availability"
-            | "crashes"
-    )
 }
 
 /// Counts the faults of a run.
@@ -364,17 +313,13 @@ fn lost_data(evidence: &Evidence, fault: &Disturbance) -> Vec<String> {
     lost
 }
 
-/// Returns the times of the given events of the history and the traces.
-pub(crate) fn times(evidence: &Evidence, named: &[&EventRef]) -> BTreeMap<EventRef, Time> {
-    let history = &evidence.history;
-    let lines = lines_of(history.name(), named);
-    let is_named = |index| lines.contains(&history.line(index));
-    let of_history = history.recorded().filter(|(index, _)| is_named(*index));
-    let of_history = of_history.map(|(index, event)| (history.locate(index), event.time()));
-    let origin_ns = history.header().origin_ns;
-    let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(named));
-    let of_traces = of_traces.map(|(place, _)| (place.locate(), place.at_ns().saturating_sub(origin_ns)));
-    of_history.chain(of_traces).collect()
+/// Returns the time of the last event of an anomaly.
+pub(crate) fn completed_at(evidence: &Evidence, anomaly: &Anomaly) -> Option<Time> {
+    let (history, named) = (&evidence.history, Vec::from_iter(&anomaly.events));
+    let lines = lines_of(history.name(), &named);
+    let of_history = history.recorded().filter(|(index, _)| lines.contains(&history.line(*index)));
+    let of_traces = evidence.traces.iter().flat_map(|trace| trace.named(&named));
+    of_history.map(|(_, event)| event.time()).chain(of_traces.map(|(place, _)| evidence.time(place))).max()
 }
 
 /// Converts a headline to a sentence. A headline begins with a lowercase letter, because it follows a title and a

@@ -41,7 +41,7 @@ const LINES_MAX: usize = 60;
 
 /// Explains the first violation of a run, starting with its cause, or reports that there is no violation.
 /// `checkers` contains the checkers of the findings, which describe the violated rule.
-pub fn explain(checkers: &[&dyn Checker], evidence: &Evidence, findings: &[Finding]) -> String {
+pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding]) -> String {
     let header = evidence.history.header();
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
@@ -523,10 +523,10 @@ impl<'a> Case<'a> {
         text
     }
 
-    fn rule(&self, checkers: &[&dyn Checker], finding: &Finding) -> String {
+    fn rule(&self, checkers: &[&Checker], finding: &Finding) -> String {
         let mut text = "Violated rule\n".to_owned();
-        if let Some(checker) = checkers.iter().find(|checker| checker.name() == finding.checker) {
-            writeln!(text, "  {}: {}", checker.name(), checker.about()).expect(INTO_STRING);
+        if let Some(checker) = checkers.iter().find(|checker| checker.name == finding.checker) {
+            writeln!(text, "  {}: {}", checker.name, checker.about).expect(INTO_STRING);
         }
         if let Some(read) = self.last_read()
             && let (Some(node), Some(at)) = (read.node, read.completed_ns)

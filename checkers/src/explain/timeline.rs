@@ -16,7 +16,7 @@ use crate::explain::Case;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Finding, Verdict};
-use crate::history::trace::{DiagnosticEvent, Role, Trace, TraceEvent};
+use crate::history::trace::{Role, Trace, TraceEvent};
 use crate::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
 use crate::text::plain::one_line;
 use crate::text::seconds;
@@ -347,16 +347,11 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
     for line in trace.lines() {
         let at = line.at_ns.saturating_sub(origin_ns);
         let is_near = at + CONTEXT_NS >= from && at <= until + CONTEXT_NS;
-        let is_important = match &line.event {
-            TraceEvent::Boot { .. }
-            | TraceEvent::Truncate { .. }
-            | TraceEvent::Role { .. }
-            | TraceEvent::Vote { .. } => true,
-            TraceEvent::Diagnostic(event) => {
-                matches!(event, DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. })
-            }
-            _ => false,
-        };
+        let is_important = line.event.ends_process()
+            || matches!(
+                line.event,
+                TraceEvent::Truncate { .. } | TraceEvent::Role { .. } | TraceEvent::Vote { .. }
+            );
         if is_near || is_important {
             // If there are too many events, only the events nearest to the anomaly are kept.
             let distance = if at < from { from - at } else { at.saturating_sub(until) };

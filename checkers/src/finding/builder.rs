@@ -108,7 +108,10 @@ impl<'a> FindingBuilder<'a> {
                 self.unfinished.truncate(ANOMALIES_MAX);
                 Finding { anomalies: self.unfinished, ..Finding::named(checker, Verdict::Unknown, summary) }
             }
-            _ => Finding::named_from_anomalies(checker, self.anomalies, self.total, valid),
+            _ => Finding {
+                checker: checker.to_owned(),
+                ..Finding::from_anomalies(self.anomalies, self.total, valid)
+            },
         };
         for (what, number) in self.checked {
             *finding.checked.entry(what.to_owned()).or_default() += number as u64;

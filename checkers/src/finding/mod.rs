@@ -8,6 +8,7 @@
 //! of the check nor a collection in random order.
 
 mod builder;
+mod checker;
 mod kind;
 
 use std::collections::BTreeMap;
@@ -16,11 +17,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use crate::evidence::Evidence;
 use crate::history::{EventRef, Time};
 use crate::text::plain::message;
 
 pub use builder::FindingBuilder;
+pub use checker::{Checker, Suspect, Symptom};
+pub(crate) use checker::{Clusters, NO_TRACE};
 pub use kind::AnomalyKind;
 
 /// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
@@ -68,6 +70,12 @@ pub struct Finding {
     /// The number of anomalies, including those that are not in the list.
     #[serde(skip)]
     pub total: usize,
+    /// The symptom that the checker looks for.
+    #[serde(skip)]
+    pub symptom: Symptom,
+    /// The kind of fault that the checker suspects.
+    #[serde(skip)]
+    pub suspect: Option<Suspect>,
 }
 
 /// A promise of the system about which a run shows nothing. It does not affect the verdict of the run.
@@ -156,26 +164,6 @@ impl Default for Budget {
     }
 }
 
-/// A checker for one property of a run.
-pub trait Checker: Sync {
-    /// Returns the name of the checker, in kebab case.
-    fn name(&self) -> &'static str;
-    /// Returns a one-line description of the property.
-    fn about(&self) -> &'static str;
-    /// Returns the property in a few words, for the list of promises that were not checked.
-    fn promise(&self) -> &'static str {
-        self.about()
-    }
-    /// Returns whether the system makes this promise for the workload and the settings of the run. Missing evidence is no
-    /// reason to return false, because reports do not mention a checker that does not apply.
-    fn applies(&self, evidence: &Evidence) -> bool {
-        let _ = evidence;
-        true
-    }
-    /// Checks whether the property holds for a run.
-    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding;
-}
-
 /// Returns the promises that the verdict of these findings does not cover.
 pub fn not_checked(findings: &[Finding]) -> Vec<&NotChecked> {
     findings.iter().flat_map(|finding| &finding.not_checked).collect()
@@ -187,9 +175,14 @@ pub fn verdict(findings: &[Finding]) -> Verdict {
 }
 
 impl Finding {
-    /// Creates a finding without anomalies.
-    pub(crate) fn new(checker: &dyn Checker, verdict: Verdict, summary: impl Into<String>) -> Finding {
-        Finding::named(checker.name(), verdict, summary)
+    /// Creates a valid finding. [`Checker::check`] adds the name of the checker, also for the following functions.
+    pub(crate) fn valid(summary: impl Into<String>) -> Finding {
+        Finding::named("", Verdict::Valid, summary)
+    }
+
+    /// Creates the finding of a checker that could not decide.
+    pub(crate) fn unknown(summary: impl Into<String>) -> Finding {
+        Finding::named("", Verdict::Unknown, summary)
     }
 
     /// Creates an unknown finding, because a limit from outside ended the check.
@@ -208,23 +201,19 @@ impl Finding {
             not_checked: Vec::new(),
             is_skipped: false,
             total: 0,
+            symptom: Symptom::default(),
+            suspect: None,
         }
     }
 
     /// Creates the finding of a checker that lacks the evidence to fail.
-    pub(crate) fn skipped(checker: &dyn Checker, missing: &str) -> Finding {
-        let finding = Finding::new(checker, Verdict::Unknown, missing).without(checker.promise(), missing);
-        Finding { is_skipped: true, ..finding }
+    pub(crate) fn skipped(missing: &str) -> Finding {
+        Finding { is_skipped: true, ..Finding::unknown(missing) }
     }
 
-    /// Replaces a valid finding by a [skipped](Self::skipped) one if `is_vacuous` returns true.
-    pub(crate) fn skipped_if(
-        self,
-        checker: &dyn Checker,
-        is_vacuous: impl FnOnce() -> bool,
-        missing: &str,
-    ) -> Finding {
-        if self.verdict == Verdict::Valid && is_vacuous() { Finding::skipped(checker, missing) } else { self }
+    /// Replaces a valid finding by a [skipped](Self::skipped) one if the evidence could not have shown a violation.
+    pub(crate) fn skipped_if(self, is_vacuous: bool, missing: &str) -> Finding {
+        if self.verdict == Verdict::Valid && is_vacuous { Finding::skipped(missing) } else { self }
     }
 
     /// Adds a part of the checker's promise that was not checked.
@@ -247,24 +236,13 @@ impl Finding {
     /// Creates an invalid finding that has the first anomaly as its summary, or a valid finding if there are no
     /// anomalies. `found` is the total number of anomalies, including anomalies that are not in the list.
     pub(crate) fn from_anomalies(
-        checker: &dyn Checker,
-        anomalies: Vec<Anomaly>,
-        found: usize,
-        valid: impl Into<String>,
-    ) -> Finding {
-        Finding::named_from_anomalies(checker.name(), anomalies, found, valid)
-    }
-
-    /// Like [`Finding::from_anomalies`], for the name of a checker or of a model.
-    pub(crate) fn named_from_anomalies(
-        checker: &str,
         mut anomalies: Vec<Anomaly>,
         found: usize,
         valid: impl Into<String>,
     ) -> Finding {
         let verdict = if anomalies.is_empty() { Verdict::Valid } else { Verdict::Invalid };
         anomalies.truncate(ANOMALIES_MAX);
-        let mut finding = Finding { anomalies, total: found, ..Finding::named(checker, verdict, valid) };
+        let mut finding = Finding { anomalies, total: found, ..Finding::named("", verdict, valid) };
         finding.summarize();
         finding
     }

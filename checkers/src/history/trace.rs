@@ -219,15 +219,7 @@ pub enum TraceEvent {
         /// The nodes that receive entries but do not vote.
         learners: Vec<NodeId>,
     },
-    /// An event that does not change the node's term, vote, log or state.
-    #[serde(untagged)]
-    Diagnostic(DiagnosticEvent),
-}
-
-/// A trace event that helps to explain how a node reached its state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "event", rename_all = "snake_case")]
-pub enum DiagnosticEvent {
+    // The following events do not change the term, the vote, the log or the state of the node.
     /// The node requests PreVotes before it starts a campaign.
     PreVote {
         /// The term in which the node would campaign.
@@ -317,11 +309,6 @@ pub enum DiagnosticEvent {
     },
     /// On request, the node reported its members and settings.
     Configuration(Box<Configuration>),
-    /// A leader expired the session of a client, according to the clock of the leader.
-    SessionExpired {
-        /// The session timeout.
-        timeout_ms: u64,
-    },
     /// The node has changed its role in an additional Raft group. All other trace events belong to the main Raft group.
     GroupRole {
         /// The name of the group.
@@ -359,6 +346,29 @@ pub enum DiagnosticEvent {
     Exit,
 }
 
+impl TraceEvent {
+    /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of the node.
+    pub(crate) fn changes_state(&self) -> bool {
+        use TraceEvent::{Append, Apply, Commit, Durable, Members, Restore, Snapshot, Truncate, Vote};
+        self.entered_term().is_some()
+            || matches!(self, Vote { .. } | Append { .. } | Truncate { .. } | Durable { .. } | Commit { .. })
+            || matches!(self, Apply { .. } | Snapshot { .. } | Restore { .. } | Members { .. })
+    }
+
+    /// Returns the term of the node, if the event is a boot, a new term or a new role.
+    pub(crate) fn entered_term(&self) -> Option<Term> {
+        match *self {
+            Self::Boot { term, .. } | Self::Term { term } | Self::Role { term, .. } => Some(term),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the event shows that the process of the node has ended, which can happen between any two events.
+    pub(crate) fn ends_process(&self) -> bool {
+        matches!(self, Self::Boot { .. } | Self::Exit | Self::Failpoint { .. })
+    }
+}
+
 /// The names of all events in a trace.
 pub const EVENTS: &[&str] = &[
     "boot",
@@ -386,7 +396,6 @@ pub const EVENTS: &[&str] = &[
     "vote_stored",
     "state",
     "configuration",
-    "session_expired",
     "group_role",
     "logged",
     "second_response",
@@ -492,9 +501,9 @@ impl Trace {
         &self.lines
     }
 
-    /// Returns whether the trace contains a [`DiagnosticEvent::Exit`].
+    /// Returns whether the trace contains a [`TraceEvent::Exit`].
     pub(crate) fn records_exits(&self) -> bool {
-        self.lines.iter().any(|line| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)))
+        self.lines.iter().any(|line| matches!(line.event, TraceEvent::Exit))
     }
 
     /// Returns the events with their places in the trace.
@@ -600,75 +609,58 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             voters: line.field("voters")?,
             learners: line.field("learners")?,
         },
-        event => match read_diagnostic(line, event)? {
-            Some(event) => TraceEvent::Diagnostic(event),
-            None => {
-                let problem = format!("`{event}` is not an event of format {FORMAT}");
-                return Err(line.malformed("event", problem));
-            }
-        },
-    })
-}
-
-fn read_diagnostic(line: &Line<'_>, event: &str) -> Result<Option<DiagnosticEvent>, Malformed> {
-    Ok(Some(match event {
-        "pre_vote" => DiagnosticEvent::PreVote { term: number(line, "term")? },
-        "pre_vote_answer" => DiagnosticEvent::PreVoteAnswer {
+        "pre_vote" => TraceEvent::PreVote { term: number(line, "term")? },
+        "pre_vote_answer" => TraceEvent::PreVoteAnswer {
             term: number(line, "term")?,
             candidate: line.field("candidate")?,
             answer: line.field("answer")?,
         },
-        "campaign_lost" => DiagnosticEvent::CampaignLost {
+        "campaign_lost" => TraceEvent::CampaignLost {
             term: number(line, "term")?,
             votes: line.field("votes")?,
             voters: line.field("voters")?,
         },
-        "read" => DiagnosticEvent::Read {
+        "read" => TraceEvent::Read {
             term: number(line, "term")?,
             index: number(line, "index")?,
             lease_age_ms: line.optional::<Option<u64>>("lease_age_ms")?.flatten(),
         },
-        "members_committed" => DiagnosticEvent::MembersCommitted { index: number(line, "index")? },
-        "matched" => {
-            DiagnosticEvent::Matched { term: number(line, "term")?, follower: line.field("follower")? }
-        }
+        "members_committed" => TraceEvent::MembersCommitted { index: number(line, "index")? },
+        "matched" => TraceEvent::Matched { term: number(line, "term")?, follower: line.field("follower")? },
         "snapshot_chunk" => {
-            DiagnosticEvent::SnapshotChunk { index: number(line, "index")?, offset: number(line, "offset")? }
+            TraceEvent::SnapshotChunk { index: number(line, "index")?, offset: number(line, "offset")? }
         }
-        "snapshot_sent" => {
-            DiagnosticEvent::SnapshotSent { index: number(line, "index")?, to: line.field("to")? }
-        }
-        "transfer" => DiagnosticEvent::Transfer {
+        "snapshot_sent" => TraceEvent::SnapshotSent { index: number(line, "index")?, to: line.field("to")? },
+        "transfer" => TraceEvent::Transfer {
             term: number(line, "term")?,
             to: line.field("to")?,
             phase: line.field("phase")?,
         },
-        "vote_stored" => DiagnosticEvent::VoteStored { term: number(line, "term")? },
-        "messages" => DiagnosticEvent::Messages { to: line.field("to")?, count: line.field("count")? },
-        "state" => DiagnosticEvent::State { index: number(line, "index")?, state: line.field("state")? },
-        "configuration" => DiagnosticEvent::Configuration(Box::new(Configuration {
+        "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
+        "messages" => TraceEvent::Messages { to: line.field("to")?, count: line.field("count")? },
+        "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },
+        "configuration" => TraceEvent::Configuration(Box::new(Configuration {
             members: line.field("members")?,
             settings: line.field("settings")?,
         })),
-        "session_expired" => DiagnosticEvent::SessionExpired { timeout_ms: line.field("timeout_ms")? },
-        "group_role" => DiagnosticEvent::GroupRole {
+        "group_role" => TraceEvent::GroupRole {
             group: line.field("group")?,
             role: line.field("role")?,
             term: number(line, "term")?,
         },
-        "logged" => DiagnosticEvent::Logged { index: number(line, "index")?, op: line.field("op")? },
-        "second_response" => DiagnosticEvent::SecondResponse(Box::new(SecondResponse {
+        "logged" => TraceEvent::Logged { index: number(line, "index")?, op: line.field("op")? },
+        "second_response" => TraceEvent::SecondResponse(Box::new(SecondResponse {
             op: line.field("op")?,
             first: line.field("first")?,
             second: line.field("second")?,
         })),
-        "failpoint" => DiagnosticEvent::Failpoint { name: line.field("name")? },
-        "reset" => DiagnosticEvent::Reset,
-        "older_term" => DiagnosticEvent::OlderTerm { term: number(line, "term")? },
-        "leader_without_term" => DiagnosticEvent::LeaderWithoutTerm,
-        "exit" => DiagnosticEvent::Exit,
-        _ => return Ok(None),
-    }))
+        "failpoint" => TraceEvent::Failpoint { name: line.field("name")? },
+        "reset" => TraceEvent::Reset,
+        "older_term" => TraceEvent::OlderTerm { term: number(line, "term")? },
+        "leader_without_term" => TraceEvent::LeaderWithoutTerm,
+        "exit" => TraceEvent::Exit,
+        event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),
+    })
 }
 
 /// Reads a term or an index.

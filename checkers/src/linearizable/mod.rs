@@ -42,84 +42,80 @@ pub(crate) use hash::scatter;
 pub use live::LiveCheck;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, FindingBuilder, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Suspect};
 use crate::history::keys::for_each_key;
 use crate::history::{History, Object, Operation, Reply, by_key};
 use crate::model::{Election, List, Lock, Register};
 use crate::text::{count, seconds};
 
 /// The linearizability checker. All keys of a history have the same model.
-pub struct Linearizable;
-
-impl Checker for Linearizable {
-    fn name(&self) -> &'static str {
-        "linearizable"
-    }
-
-    fn about(&self) -> &'static str {
-        "each key behaves like one object on which operations happen one at a time, in real-time order"
-    }
-
-    /// Returns false if the system promises a weaker consistency. Also returns false for a history of transactions,
-    /// because a transaction can access several keys.
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub const CHECKER: Checker = Checker {
+    name: "linearizable",
+    about: "each key behaves like one object on which operations happen one at a time, in real-time order",
+    // Returns false if the system promises a weaker consistency. Also returns false for a history of transactions,
+    // because a transaction can access several keys.
+    applies: |evidence| {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::Linearizable | Consistency::Exclusive)
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
-    }
+    },
+    suspect: Some(Suspect::SkewedClock),
+    clusters: Clusters::Each,
+    needs_plan: false,
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let object = history.object();
-        if let Some(reason) = object.unsupported_reason(history) {
-            return Finding::new(self, Verdict::Unknown, reason);
-        }
-        let keys = by_key(history.operations());
-        let mut report = FindingBuilder::new(history);
-        let by_search = |report: &mut FindingBuilder<'_>,
-                         judge: fn(&History, &[&Operation], Budget) -> KeyResult| {
-            for_each_key(&keys, |_, operations| judge(history, operations, budget))
-                .into_iter()
-                .for_each(|result| report.add(result));
-        };
-        let by_rules = |report: &mut FindingBuilder<'_>,
-                        check: fn(&[&Operation], Budget, &mut FindingBuilder<'_>)| {
-            keys.values().for_each(|operations| check(operations, budget, report));
-        };
-        match object {
-            Object::Register => by_search(&mut report, judge_register),
-            Object::List => by_search(&mut report, objects::judge_key::<List>),
-            Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
-            Object::Election => by_search(&mut report, objects::judge_key::<Election>),
-            Object::Set => by_rules(&mut report, set::check),
-            Object::Counter => by_rules(&mut report, counter::check),
-            Object::Queue => by_rules(&mut report, queue::check),
-        }
-        let checked = history.operations().len();
-        let mut replies = history.operations().iter().filter_map(Operation::reply);
-        let shows_state = |reply: &Reply| match reply {
-            Reply::ReadList { values } if object == Object::Queue => !values.is_empty(),
-            reply => !matches!(reply, Reply::Add | Reply::Enqueue | Reply::Dequeue { value: None }),
-        };
-        if checked == 0 {
-            report.undecided("the history has no operations");
-        } else if replies.clone().next().is_none() {
-            report.undecided("no operation succeeded, so there is nothing to check");
-        } else if !replies.any(shows_state) {
-            report.undecided(&format!(
-                "no operation returned the content of a {}, so there is nothing to check",
-                object.name()
-            ));
-        }
-        report.checked("operations", checked);
-        report.checked("keys", keys.len());
-        let valid = format!(
-            "found a valid order for all {} on {}",
-            count(checked, "operation"),
-            count(keys.len(), "key")
-        );
-        report.finish(self.name(), &valid)
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let object = history.object();
+    if let Some(reason) = object.unsupported_reason(history) {
+        return Finding::unknown(reason);
     }
+    let keys = by_key(history.operations());
+    let mut report = FindingBuilder::new(history);
+    let by_search = |report: &mut FindingBuilder<'_>,
+                     judge: fn(&History, &[&Operation], Budget) -> KeyResult| {
+        for_each_key(&keys, |_, operations| judge(history, operations, budget))
+            .into_iter()
+            .for_each(|result| report.add(result));
+    };
+    let by_rules = |report: &mut FindingBuilder<'_>,
+                    check: fn(&[&Operation], Budget, &mut FindingBuilder<'_>)| {
+        keys.values().for_each(|operations| check(operations, budget, report));
+    };
+    match object {
+        Object::Register => by_search(&mut report, judge_register),
+        Object::List => by_search(&mut report, objects::judge_key::<List>),
+        Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
+        Object::Election => by_search(&mut report, objects::judge_key::<Election>),
+        Object::Set => by_rules(&mut report, set::check),
+        Object::Counter => by_rules(&mut report, counter::check),
+        Object::Queue => by_rules(&mut report, queue::check),
+    }
+    let checked = history.operations().len();
+    let mut replies = history.operations().iter().filter_map(Operation::reply);
+    let shows_state = |reply: &Reply| match reply {
+        Reply::ReadList { values } if object == Object::Queue => !values.is_empty(),
+        reply => !matches!(reply, Reply::Add | Reply::Enqueue | Reply::Dequeue { value: None }),
+    };
+    if checked == 0 {
+        report.undecided("the history has no operations");
+    } else if replies.clone().next().is_none() {
+        report.undecided("no operation succeeded, so there is nothing to check");
+    } else if !replies.any(shows_state) {
+        report.undecided(&format!(
+            "no operation returned the content of a {}, so there is nothing to check",
+            object.name()
+        ));
+    }
+    report.checked("operations", checked);
+    report.checked("keys", keys.len());
+    let valid = format!(
+        "found a valid order for all {} on {}",
+        count(checked, "operation"),
+        count(keys.len(), "key")
+    );
+    report.finish(CHECKER.name, &valid)
 }
 
 /// The anomaly of a key, which has the kind [`AnomalyKind::Undecided`] if the search used up its budget. `None` if the

@@ -13,71 +13,63 @@
 //! is connected with every node that could lead.
 
 use crate::evidence::{Evidence, MajorityService};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::is_update;
 use crate::liveness::exemption::Excuse;
 use crate::liveness::service::Service;
 use crate::text::{count, seconds};
 
-pub(crate) struct Availability;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "availability",
+    about: "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes",
+    promise: Some("a connected majority serves clients"),
+    symptom: Symptom::Outage,
+    suspect: Some(Suspect::SkewedClock),
+    ..Checker::new(check)
+};
 
-impl Checker for Availability {
-    fn name(&self) -> &'static str {
-        "availability"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if evidence.history.operations().is_empty() {
+        return Finding::unknown("not checked: there were no requests");
     }
-
-    fn about(&self) -> &'static str {
-        "a connected majority serves clients within a few election timeouts, whatever happens to the other nodes"
+    let expected = &evidence.expectations;
+    let limit_ms = match (&expected.majority_service, expected.unavailable_max_ms) {
+        (MajorityService::NotJudged(reason), _) => Err(reason.as_str()),
+        (_, Some(limit_ms)) => Ok(limit_ms),
+        (MajorityService::Required(times), None) => Ok(times.limit_ms),
+    };
+    let limit = limit_ms.map(|limit_ms| limit_ms.saturating_mul(1_000_000));
+    let mut service = Service::of(evidence);
+    let periods = limit.map_or(0, |limit| service.judge_majority(limit));
+    if let Some(limit_ms) = expected.unavailable_max_ms {
+        service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-
-    fn promise(&self) -> &'static str {
-        "a connected majority serves clients"
+    let Service { anomalies, overloaded, excused, .. } = service;
+    if !anomalies.is_empty() {
+        let found = anomalies.len();
+        return Finding::from_anomalies(anomalies, found, "");
     }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if evidence.history.operations().is_empty() {
-            return Finding::new(self, Verdict::Unknown, "not checked: there were no requests");
-        }
-        let expected = &evidence.expectations;
-        let limit_ms = match (&expected.majority_service, expected.unavailable_max_ms) {
-            (MajorityService::NotJudged(reason), _) => Err(reason.as_str()),
-            (_, Some(limit_ms)) => Ok(limit_ms),
-            (MajorityService::Required(times), None) => Ok(times.limit_ms),
-        };
-        let limit = limit_ms.map(|limit_ms| limit_ms.saturating_mul(1_000_000));
-        let mut service = Service::of(evidence);
-        let periods = limit.map_or(0, |limit| service.judge_majority(limit));
-        if let Some(limit_ms) = expected.unavailable_max_ms {
-            service.judge_nodes(limit_ms.saturating_mul(1_000_000));
-        }
-        let Service { anomalies, overloaded, excused, .. } = service;
-        if !anomalies.is_empty() {
-            let found = anomalies.len();
-            return Finding::from_anomalies(self, anomalies, found, "");
-        }
-        if let Some(outage) = overloaded {
-            let summary = format!("{outage}, but the machine was overloaded; replay the run with less load");
-            return Finding::new(self, Verdict::Unknown, summary);
-        }
-        let limit = match limit {
-            Ok(limit) => seconds(limit),
-            Err(reason) => return Finding::skipped(self, reason),
-        };
-        let outages = excused.iter().map(|(excuse, longest)| {
-            (excuse, format!("no update succeeded for {}: {}", seconds(*longest), excuse.reason(expected)))
-        });
-        // Without a majority, the system promises nothing.
-        let mut outages =
-            outages.filter(|(excuse, _)| **excuse != Excuse::NoMajority).map(|(_, outage)| outage);
-        if !evidence.history.operations().iter().any(is_update) {
-            return Finding::skipped(self, "the workload has no updates that must succeed");
-        }
-        if periods == 0 {
-            let missing = format!("no fault that spares a majority lasted for the limit of {limit}");
-            return Finding::skipped(self, &outages.next().unwrap_or(missing));
-        }
-        let valid = format!("no outage of {limit} in {} of at least this length", count(periods, "period"));
-        let finding = Finding::new(self, Verdict::Valid, valid).with_checked("periods", periods);
-        outages.fold(finding, |finding, outage| finding.without("service under every fault", &outage))
+    if let Some(outage) = overloaded {
+        let summary = format!("{outage}, but the machine was overloaded; replay the run with less load");
+        return Finding::unknown(summary);
     }
+    let limit = match limit {
+        Ok(limit) => seconds(limit),
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let outages = excused.iter().map(|(excuse, longest)| {
+        (excuse, format!("no update succeeded for {}: {}", seconds(*longest), excuse.reason(expected)))
+    });
+    // Without a majority, the system promises nothing.
+    let mut outages = outages.filter(|(excuse, _)| **excuse != Excuse::NoMajority).map(|(_, outage)| outage);
+    if !evidence.history.operations().iter().any(is_update) {
+        return Finding::skipped("the workload has no updates that must succeed");
+    }
+    if periods == 0 {
+        let missing = format!("no fault that spares a majority lasted for the limit of {limit}");
+        return Finding::skipped(&outages.next().unwrap_or(missing));
+    }
+    let valid = format!("no outage of {limit} in {} of at least this length", count(periods, "period"));
+    let finding = Finding::valid(valid).with_checked("periods", periods);
+    outages.fold(finding, |finding, outage| finding.without("service under every fault", &outage))
 }

@@ -3,86 +3,73 @@
 //! the term does not rise in a run without PreVote, the run proves nothing.
 
 use crate::evidence::{Bound, Evidence, overload};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::{Event, FaultPhase, Outcome, Phase};
 use crate::liveness::measures::measure;
 
-pub(crate) struct Bounds;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "bounds",
+    about: "the run stays within the limits of its scenario, such as the rise of the term or the number of leader changes",
+    applies: |evidence| !evidence.expectations.bounds.is_empty(),
+    symptom: Symptom::OutOfBounds,
+    ..Checker::new(check)
+};
 
-impl Checker for Bounds {
-    fn name(&self) -> &'static str {
-        "bounds"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if evidence.expectations.bounds.is_empty() {
+        return Finding::unknown("the scenario sets no bounds");
     }
-
-    fn about(&self) -> &'static str {
-        "the run stays within the limits of its scenario, such as the rise of the term or the number of leader changes"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        !evidence.expectations.bounds.is_empty()
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if evidence.expectations.bounds.is_empty() {
-            return Finding::new(self, Verdict::Unknown, "the scenario sets no bounds");
-        }
-        let measured = measure(evidence);
-        let is_carried_out = is_carried_out(evidence);
-        let history = &evidence.history;
-        let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
-        let speed = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
-        let (mut broken, mut missed, mut kept) = (Vec::new(), Vec::new(), Vec::new());
-        for bound in &evidence.expectations.bounds {
-            let name = &bound.measure;
-            let value = measured
-                .iter()
-                .find(|measured| measured.measure == *name)
-                .and_then(|measured| measured.value);
-            let Some(value) = value else {
-                missed.push(format!("{name} could not be measured"));
-                continue;
-            };
-            let mut out_of_bounds = |line| {
-                let title = format!("{name} out of bounds");
-                broken.push(Anomaly {
-                    title,
-                    ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new())
-                });
-            };
-            // An overload makes durations longer, and reduces the number of operations. It explains no other event.
-            let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {
-                (Some(most), _) if value > most => name.ends_with("_ms") && value * speed <= most,
-                (_, Some(least)) if value < least => name == "ok_operations" && value >= least * speed,
-                _ => false,
-            };
-            match bound {
-                _ if is_late && from < until => {
-                    missed.push(format!(
-                        "{name} was {value}, but the machine was overloaded; replay the run with less load"
-                    ));
-                }
-                Bound { at_most: Some(most), because, .. } if value > f64::from(*most) => {
-                    out_of_bounds(format!("{name} was {value}, but at most {most} is allowed: {because}"));
-                }
-                Bound { at_least: Some(least), because, required: true, .. }
-                    if value < f64::from(*least) && is_carried_out =>
-                {
-                    out_of_bounds(format!("{name} was {value}, but at least {least} is required: {because}"));
-                }
-                Bound { at_least: Some(least), because, .. } if value < f64::from(*least) => {
-                    missed.push(format!("{name} was {value}, but at least {least} was expected: {because}"));
-                }
-                Bound { .. } => kept.push(format!("{name} {value}")),
+    let measured = measure(evidence);
+    let is_carried_out = is_carried_out(evidence);
+    let history = &evidence.history;
+    let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
+    let speed = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
+    let (mut broken, mut missed, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+    for bound in &evidence.expectations.bounds {
+        let name = &bound.measure;
+        let value =
+            measured.iter().find(|measured| measured.measure == *name).and_then(|measured| measured.value);
+        let Some(value) = value else {
+            missed.push(format!("{name} could not be measured"));
+            continue;
+        };
+        let mut out_of_bounds = |line| {
+            let title = format!("{name} out of bounds");
+            broken.push(Anomaly { title, ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new()) });
+        };
+        // An overload makes durations longer, and reduces the number of operations. It explains no other event.
+        let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {
+            (Some(most), _) if value > most => name.ends_with("_ms") && value * speed <= most,
+            (_, Some(least)) if value < least => name == "ok_operations" && value >= least * speed,
+            _ => false,
+        };
+        match bound {
+            _ if is_late && from < until => {
+                missed.push(format!(
+                    "{name} was {value}, but the machine was overloaded; replay the run with less load"
+                ));
             }
+            Bound { at_most: Some(most), because, .. } if value > f64::from(*most) => {
+                out_of_bounds(format!("{name} was {value}, but at most {most} is allowed: {because}"));
+            }
+            Bound { at_least: Some(least), because, required: true, .. }
+                if value < f64::from(*least) && is_carried_out =>
+            {
+                out_of_bounds(format!("{name} was {value}, but at least {least} is required: {because}"));
+            }
+            Bound { at_least: Some(least), because, .. } if value < f64::from(*least) => {
+                missed.push(format!("{name} was {value}, but at least {least} was expected: {because}"));
+            }
+            Bound { .. } => kept.push(format!("{name} {value}")),
         }
-        let bounds = evidence.expectations.bounds.len();
-        if broken.is_empty() && !missed.is_empty() {
-            return Finding::new(self, Verdict::Unknown, missed.join("; ")).with_checked("bounds", bounds);
-        }
-        let found = broken.len();
-        Finding::from_anomalies(self, broken, found, format!("within bounds: {}", kept.join(", ")))
-            .with_checked("bounds", bounds)
     }
+    let bounds = evidence.expectations.bounds.len();
+    if broken.is_empty() && !missed.is_empty() {
+        return Finding::unknown(missed.join("; ")).with_checked("bounds", bounds);
+    }
+    let found = broken.len();
+    Finding::from_anomalies(broken, found, format!("within bounds: {}", kept.join(", ")))
+        .with_checked("bounds", bounds)
 }
 
 /// Returns whether the scenario took place: every fault was installed, and the run lasted until the last fault was

@@ -10,7 +10,7 @@ use crate::evidence::connectivity::Period;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
-use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Trace, TraceEvent};
+use crate::history::trace::{PreVoteAnswer, Trace, TraceEvent};
 use crate::history::{FaultEffect, NodeId, Time};
 use crate::liveness::measures::candidacies;
 use crate::raft::log_view::LogView;
@@ -121,8 +121,7 @@ impl Outage<'_> {
             log.last().is_some_and(|last| last < index) || log.term(index).is_some_and(|held| held != term)
         });
         let is_refused = |(at, event): (Time, &TraceEvent)| {
-            let TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { candidate, answer, .. }) = event
-            else {
+            let TraceEvent::PreVoteAnswer { candidate, answer, .. } = event else {
                 return false;
             };
             at >= self.from && *candidate == node && *answer == PreVoteAnswer::LogBehind
@@ -175,7 +174,7 @@ impl Outage<'_> {
         let mut refusals: BTreeMap<NodeId, usize> = BTreeMap::new();
         for trace in &self.evidence.traces {
             let refused = self.until_end(trace).filter(|(at, event)| {
-                let TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { answer, .. }) = event else {
+                let TraceEvent::PreVoteAnswer { answer, .. } = event else {
                     return false;
                 };
                 *at >= self.from && *answer == PreVoteAnswer::LeaderAlive

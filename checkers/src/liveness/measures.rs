@@ -6,12 +6,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::client::lost_writes::LostWrites;
+use crate::client::lost_writes::CHECKER as LOST_WRITES;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{Budget, Checker};
-use crate::history::trace::{DiagnosticEvent, Role, Term, Trace, TraceEvent};
+use crate::finding::Budget;
+use crate::history::trace::{Role, Trace, TraceEvent};
 use crate::history::{Completion, History, Phase, Time, is_write};
 
 /// One number about a run.
@@ -167,7 +167,8 @@ impl Run<'_> {
 
     fn term_rise(&self) -> f64 {
         let highest = |until: Time| {
-            let terms = self.events().filter(|(at, _)| *at <= until).filter_map(|(_, event)| term_of(event));
+            let terms =
+                self.events().filter(|(at, _)| *at <= until).filter_map(|(_, event)| event.entered_term());
             terms.max().unwrap_or(0)
         };
         (highest(self.ended) - highest(self.began)) as f64
@@ -223,8 +224,8 @@ impl Run<'_> {
 
     /// Returns a count of the checker `lost-writes`, or `None` if this checker cannot judge the run.
     fn writes(&self, kind: &str) -> Option<f64> {
-        let finding =
-            LostWrites.applies(self.evidence).then(|| LostWrites.check(self.evidence, Budget::default()))?;
+        let finding = (LOST_WRITES.applies)(self.evidence)
+            .then(|| LOST_WRITES.check(self.evidence, Budget::default()))?;
         finding.checked.get(kind).map(|&count| count as f64)
     }
 
@@ -248,22 +249,9 @@ pub(crate) fn candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
 /// in the same role count as one request.
 pub(crate) fn pre_candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
     let is_pre_vote = |event: &TraceEvent| {
-        matches!(
-            event,
-            TraceEvent::Diagnostic(DiagnosticEvent::PreVote { .. })
-                | TraceEvent::Role { role: Role::PreCandidate, .. }
-        )
+        matches!(event, TraceEvent::PreVote { .. } | TraceEvent::Role { role: Role::PreCandidate, .. })
     };
     trace.lines().iter().filter(move |line| is_pre_vote(&line.event)).map(|line| line.at_ns)
-}
-
-fn term_of(event: &TraceEvent) -> Option<Term> {
-    match *event {
-        TraceEvent::Boot { term, .. } | TraceEvent::Term { term } | TraceEvent::Role { term, .. } => {
-            Some(term)
-        }
-        _ => None,
-    }
 }
 
 fn millis(time: Time) -> f64 {

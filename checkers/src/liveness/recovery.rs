@@ -11,144 +11,140 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::overload::counted_between;
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
 use crate::text::{count, seconds};
 
-pub(crate) struct Recovery;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "recovery",
+    about: "within a time limit after the heal, every node acknowledges a write and answers a read",
+    symptom: Symptom::NoRecovery,
+    suspect: Some(Suspect::SkewedClock),
+    ..Checker::new(check)
+};
 
-impl Checker for Recovery {
-    fn name(&self) -> &'static str {
-        "recovery"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let expected = &evidence.expectations;
+    let Some(healed_at) = history.phase_start(Phase::Recovery) else {
+        return Finding::unknown("the run ended before its recovery phase");
+    };
+    if expected.nodes.is_empty() {
+        return Finding::unknown("the plan contains no nodes that should recover");
     }
+    let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
+    // The final reads begin when the harness has waited for the whole limit.
+    let cut_short = history.phase_start(Phase::FinalReads).is_none()
+        && counted_between(history, healed_at, history.last_time()) < limit;
+    let deadline = Deadline { history, healed_at, limit, cut_short };
 
-    fn about(&self) -> &'static str {
-        "within a time limit after the heal, every node acknowledges a write and answers a read"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let expected = &evidence.expectations;
-        let Some(healed_at) = history.phase_start(Phase::Recovery) else {
-            return Finding::new(self, Verdict::Unknown, "the run ended before its recovery phase");
+    let only_writer = only_writer(evidence, healed_at);
+    let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for &node in &expected.nodes {
+        let requests = history.operations().iter().filter(|operation| {
+            operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
+        });
+        late.extend(deadline.without_reads(node, requests.clone()));
+        let updates = requests.clone().filter(|operation| is_update(operation)).count();
+        // Workloads with locks have no updates that must succeed.
+        let must_write = updates > 0 && only_writer.is_none();
+        let (what, requests) = match must_write {
+            true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
+            false => ("request", requests.collect()),
         };
-        if expected.nodes.is_empty() {
-            return Finding::new(self, Verdict::Unknown, "the plan contains no nodes that should recover");
-        }
-        let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
-        // The final reads begin when the harness has waited for the whole limit.
-        let cut_short = history.phase_start(Phase::FinalReads).is_none()
-            && counted_between(history, healed_at, history.last_time()) < limit;
-        let deadline = Deadline { history, healed_at, limit, cut_short };
-
-        let only_writer = only_writer(evidence, healed_at);
-        let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for &node in &expected.nodes {
-            let requests = history.operations().iter().filter(|operation| {
-                operation.node == Some(node) && operation.completed_at.is_none_or(|at| at >= healed_at)
-            });
-            late.extend(deadline.without_reads(node, requests.clone()));
-            let updates = requests.clone().filter(|operation| is_update(operation)).count();
-            // Workloads with locks have no updates that must succeed.
-            let must_write = updates > 0 && only_writer.is_none();
-            let (what, requests) = match must_write {
-                true => ("write", requests.filter(|operation| is_update(operation)).collect::<Vec<_>>()),
-                false => ("request", requests.collect()),
-            };
-            let succeeded = requests
-                .iter()
-                .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
-            let first = succeeded.filter_map(|request| request.completed_at).min();
-            served.extend(first.map(|at| (node, at)));
-            let (kind, line) = match deadline.judge(first) {
-                Served::InTime => continue,
-                Served::Undecided => {
-                    undecided.push(node.to_string());
-                    continue;
-                }
-                Served::Late(took) => (
-                    AnomalyKind::NodeDidNotRecoverInTime,
-                    format!(
-                        "{node} served its first {what} {} after the heal, the limit is {}",
-                        seconds(took),
-                        seconds(limit)
-                    ),
-                ),
-                Served::Never => (
-                    AnomalyKind::NodeDidNotRecover,
-                    format!(
-                        "{node} served 0 of {} within {} after the heal at {}",
-                        count(requests.len(), what),
-                        seconds(limit),
-                        seconds(healed_at)
-                    ),
-                ),
-            };
-            let mut anomaly = deadline.anomaly(kind, line, Some(node));
-            let failed = requests.iter().rfind(|request| request.reply().is_none());
-            anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
-            late.push(anomaly);
-        }
-        let first_write = history.operations().iter().filter(|operation| is_write(operation));
-        let first_write =
-            first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
-        match deadline.judge(first_write) {
-            Served::InTime => {}
-            Served::Late(took) => late.push(deadline.anomaly(
-                AnomalyKind::WritesDidNotRecoverInTime,
+        let succeeded = requests
+            .iter()
+            .filter(|request| if must_write { is_write(request) } else { request.reply().is_some() });
+        let first = succeeded.filter_map(|request| request.completed_at).min();
+        served.extend(first.map(|at| (node, at)));
+        let (kind, line) = match deadline.judge(first) {
+            Served::InTime => continue,
+            Served::Undecided => {
+                undecided.push(node.to_string());
+                continue;
+            }
+            Served::Late(took) => (
+                AnomalyKind::NodeDidNotRecoverInTime,
                 format!(
-                    "the first write succeeded {} after the heal, the limit is {}",
+                    "{node} served its first {what} {} after the heal, the limit is {}",
                     seconds(took),
                     seconds(limit)
                 ),
-                None,
-            )),
-            Served::Never => late.push(deadline.anomaly(
-                AnomalyKind::WritesDidNotRecover,
-                format!("no write succeeded within {} after the heal", seconds(limit)),
-                None,
-            )),
-            Served::Undecided => undecided.push("writes".to_owned()),
-        }
-
-        let boot = history.phase_start(Phase::Drive).unwrap_or(0);
-        let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
-            let summary = format!(
-                "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
-                seconds(limit),
-                seconds(boot)
-            );
-            Finding::new(self, Verdict::Unknown, summary)
-        } else if late.is_empty() && !undecided.is_empty() {
-            let summary = format!(
-                "the run ended {} after the heal, before these nodes had recovered: {}",
-                seconds(history.last_time() - healed_at),
-                undecided.join(", ")
-            );
-            Finding::new(self, Verdict::Unknown, summary)
-        } else {
-            let slowest = served.iter().max_by_key(|(_, at)| **at);
-            let valid = slowest.map_or_else(String::new, |(node, &at)| {
+            ),
+            Served::Never => (
+                AnomalyKind::NodeDidNotRecover,
                 format!(
-                    "{} served requests again, {node} last, {} after the heal",
-                    count(expected.nodes.len(), "node"),
-                    seconds(at - healed_at)
-                )
-            });
-            let found = late.len();
-            Finding::from_anomalies(self, late, found, valid)
+                    "{node} served 0 of {} within {} after the heal at {}",
+                    count(requests.len(), what),
+                    seconds(limit),
+                    seconds(healed_at)
+                ),
+            ),
         };
-        let finding = match only_writer {
-            Some(node) => {
-                let missing = format!("before the first fault, only {node} accepted writes");
-                finding.without("every node accepts writes again", &missing)
-            }
-            None => finding,
-        };
-        served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
-            finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
-        })
+        let mut anomaly = deadline.anomaly(kind, line, Some(node));
+        let failed = requests.iter().rfind(|request| request.reply().is_none());
+        anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
+        late.push(anomaly);
     }
+    let first_write = history.operations().iter().filter(|operation| is_write(operation));
+    let first_write =
+        first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
+    match deadline.judge(first_write) {
+        Served::InTime => {}
+        Served::Late(took) => late.push(deadline.anomaly(
+            AnomalyKind::WritesDidNotRecoverInTime,
+            format!(
+                "the first write succeeded {} after the heal, the limit is {}",
+                seconds(took),
+                seconds(limit)
+            ),
+            None,
+        )),
+        Served::Never => late.push(deadline.anomaly(
+            AnomalyKind::WritesDidNotRecover,
+            format!("no write succeeded within {} after the heal", seconds(limit)),
+            None,
+        )),
+        Served::Undecided => undecided.push("writes".to_owned()),
+    }
+
+    let boot = history.phase_start(Phase::Drive).unwrap_or(0);
+    let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
+        let summary = format!(
+            "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
+            seconds(limit),
+            seconds(boot)
+        );
+        Finding::unknown(summary)
+    } else if late.is_empty() && !undecided.is_empty() {
+        let summary = format!(
+            "the run ended {} after the heal, before these nodes had recovered: {}",
+            seconds(history.last_time() - healed_at),
+            undecided.join(", ")
+        );
+        Finding::unknown(summary)
+    } else {
+        let slowest = served.iter().max_by_key(|(_, at)| **at);
+        let valid = slowest.map_or_else(String::new, |(node, &at)| {
+            format!(
+                "{} served requests again, {node} last, {} after the heal",
+                count(expected.nodes.len(), "node"),
+                seconds(at - healed_at)
+            )
+        });
+        let found = late.len();
+        Finding::from_anomalies(late, found, valid)
+    };
+    let finding = match only_writer {
+        Some(node) => {
+            let missing = format!("before the first fault, only {node} accepted writes");
+            finding.without("every node accepts writes again", &missing)
+        }
+        None => finding,
+    };
+    served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
+        finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
+    })
 }
 
 /// Returns the only node that accepted writes before the first fault, if other nodes refused them. The followers of such a

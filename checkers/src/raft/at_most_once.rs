@@ -4,58 +4,47 @@
 //! with each other, and clients notice only if the second execution changes a value that they read. Applying the same
 //! index again after a restart is correct.
 
-use super::{Anomalies, entry_map, events, when, without_traces};
+use super::{Anomalies, entry_map, when};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use crate::text::count;
 
-pub(crate) struct AtMostOnce;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "at-most-once",
+    about: "a request of a client is applied at no more than one index (Raft thesis, 6.3)",
+    promise: Some("each request is applied once"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for AtMostOnce {
-    fn name(&self) -> &'static str {
-        "at-most-once"
-    }
-
-    fn about(&self) -> &'static str {
-        "a request of a client is applied at no more than one index (Raft thesis, 6.3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "each request is applied once"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    let mut requests = 0;
+    for same in executions(evidence).chunk_by(|((one, _), _), ((other, _), _)| one == other) {
+        requests += 1;
+        let ((request, first_index), first) = same[0];
+        for &((_, index), place) in &same[1..] {
+            anomalies.add(AnomalyKind::RequestAppliedTwice, &[first, place], || {
+                vec![
+                    format!(
+                        "{} applied request {request} at index {index}, although it was already applied at index {first_index}",
+                        when(evidence, place)
+                    ),
+                    format!("{} applied it at index {first_index}", when(evidence, first)),
+                ]
+            });
         }
-        let mut anomalies = Anomalies::new();
-        let mut requests = 0;
-        for same in executions(evidence).chunk_by(|((one, _), _), ((other, _), _)| one == other) {
-            requests += 1;
-            let ((request, first_index), first) = same[0];
-            for &((_, index), place) in &same[1..] {
-                anomalies.add(AnomalyKind::RequestAppliedTwice, &[first, place], || {
-                    vec![
-                        format!(
-                            "{} applied request {request} at index {index}, although it was already applied at index {first_index}",
-                            when(evidence, place)
-                        ),
-                        format!("{} applied it at index {first_index}", when(evidence, first)),
-                    ]
-                });
-            }
-        }
-        let valid = format!("{}, each applied at one index", count(requests, "request"));
-        let finding = anomalies.finding(self, evidence, valid).with_checked("requests", requests);
-        finding.skipped_if(self, || requests == 0, "no applied entry names a request")
     }
+    let valid = format!("{}, each applied at one index", count(requests, "request"));
+    let finding = anomalies.finding(evidence, valid).with_checked("requests", requests);
+    finding.skipped_if(requests == 0, "no applied entry names a request")
 }
 
 /// Returns the earliest event for each pair of a request and an index, in the order of the pairs.
 fn executions(evidence: &Evidence) -> Vec<((Digest, LogIndex), Place<'_>)> {
     let mut earliest = entry_map();
-    for (place, event) in events(evidence) {
+    for (place, event) in evidence.events() {
         if let TraceEvent::Apply { index, request: Some(request), .. } = *event {
             let first = earliest.entry((request, index)).or_insert(place);
             if place.at_ns() < first.at_ns() {

@@ -12,51 +12,39 @@ use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Time};
 use crate::text::{count, names, seconds};
 
-pub(crate) struct CheckQuorum;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "check-quorum",
+    about: "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)",
+    promise: Some("a leader without a quorum steps down"),
+    applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.check_quorum),
+    ..Checker::new(check)
+};
 
-impl Checker for CheckQuorum {
-    fn name(&self) -> &'static str {
-        "check-quorum"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let mut anomalies = Anomalies::new();
+    for tenure in &run.steps().tenures {
+        let Some((period, silent)) = overstay(run, tenure) else { continue };
+        let (leader, term, elected) = (tenure.leader(), tenure.elected.term, tenure.elected.place);
+        let mut text = vec![
+            format!(
+                "{leader} still led term {term} at {}, although it could not receive from {} since {}",
+                seconds(period.until),
+                names(&silent),
+                seconds(period.from)
+            ),
+            format!("{} became leader", when(evidence, elected)),
+        ];
+        let ended = tenure.ended.map(|step| step.place);
+        text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
+        let places: Vec<_> = [elected].into_iter().chain(ended).collect();
+        anomalies.add_at(period.until, AnomalyKind::LeaderWithoutAQuorum, &places, || text);
     }
-
-    fn about(&self) -> &'static str {
-        "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "a leader without a quorum steps down"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.raft.is_some_and(|settings| settings.check_quorum)
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        let mut anomalies = Anomalies::new();
-        for tenure in &run.steps().tenures {
-            let Some((period, silent)) = overstay(run, tenure) else { continue };
-            let (leader, term, elected) = (tenure.leader(), tenure.elected.term, tenure.elected.place);
-            let mut text = vec![
-                format!(
-                    "{leader} still led term {term} at {}, although it could not receive from {} since {}",
-                    seconds(period.until),
-                    names(&silent),
-                    seconds(period.from)
-                ),
-                format!("{} became leader", when(evidence, elected)),
-            ];
-            let ended = tenure.ended.map(|step| step.place);
-            text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
-            let places: Vec<_> = [elected].into_iter().chain(ended).collect();
-            anomalies.add_at(period.until, AnomalyKind::LeaderWithoutAQuorum, &places, || text);
-        }
-        let leaders = run.steps().tenures.len();
-        let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
-        let missing = format!("no leader was cut off for {}", seconds(limit(run)));
-        let finding = anomalies.finding(self, evidence, valid).with_checked("leaders", leaders);
-        finding.skipped_if(self, || !run.isolates_leader(limit(run)), &missing)
-    }
+    let leaders = run.steps().tenures.len();
+    let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
+    let missing = format!("no leader was cut off for {}", seconds(limit(run)));
+    let finding = anomalies.finding(evidence, valid).with_checked("leaders", leaders);
+    finding.skipped_if(!run.isolates_leader(limit(run)), &missing)
 }
 
 /// Returns the time within which a leader without a majority must step down.

@@ -9,7 +9,7 @@ use super::steps::{Kind, Step, Steps, Tenure};
 use crate::evidence::connectivity::Connectivity;
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, RaftSettings};
-use crate::history::trace::{DiagnosticEvent, Trace, TraceEvent, TraceLine};
+use crate::history::trace::{Trace, TraceEvent, TraceLine};
 use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
@@ -207,7 +207,7 @@ impl<'a> Conditions<'a> {
         // Another fault may have restarted the node, so its trace must agree.
         let is_idle_after = |since: Time| {
             let lines = self.lines(steps.trace, Period { from: since + 1, ..period });
-            lines.iter().all(|line| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::Exit)))
+            lines.iter().all(|line| matches!(line.event, TraceEvent::Exit))
         };
         let halts = |fault: &&Disturbance| {
             (fault.effect.down.contains(&node) || fault.effect.stopped.contains(&node))

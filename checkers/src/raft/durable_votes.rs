@@ -6,48 +6,38 @@
 
 use std::collections::VecDeque;
 
-use super::{Anomalies, Wipes, when, without_traces};
+use super::{Anomalies, Wipes, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::NodeId;
-use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
 
-pub(crate) struct DurableVotes;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "durable-votes",
+    about: "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)",
+    promise: Some("one durable vote per term"),
+    needs: TraceCoverage::Everything,
+    suspect: Some(Suspect::LostData),
+    ..Checker::new(check)
+};
 
-impl Checker for DurableVotes {
-    fn name(&self) -> &'static str {
-        "durable-votes"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    let (mut votes, mut restarts) = (0, 0);
+    for trace in &evidence.traces {
+        let node = Voter::default().judge(evidence, trace, &mut anomalies);
+        votes += node.votes.len();
+        restarts += node.boots.saturating_sub(1);
     }
-
-    fn about(&self) -> &'static str {
-        "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)"
+    if votes == 0 && anomalies.found == 0 {
+        return Finding::unknown("not checked: no node voted");
     }
-
-    fn promise(&self) -> &'static str {
-        "one durable vote per term"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let mut anomalies = Anomalies::new();
-        let (mut votes, mut restarts) = (0, 0);
-        for trace in &evidence.traces {
-            let node = Voter::default().judge(evidence, trace, &mut anomalies);
-            votes += node.votes.len();
-            restarts += node.boots.saturating_sub(1);
-        }
-        if votes == 0 && anomalies.found == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node voted");
-        }
-        let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-        let finding = anomalies.finding(self, evidence, valid);
-        let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
-        if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
-    }
+    let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
+    let finding = anomalies.finding(evidence, valid);
+    let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
+    if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
 }
 
 /// The votes and terms of one node so far.
@@ -80,7 +70,7 @@ impl<'a> Voter<'a> {
                     self.wiped_at_ns = place.at_ns();
                 }
                 TraceEvent::Boot { term, vote, .. } => self.boot(evidence, anomalies, place, term, vote),
-                TraceEvent::Diagnostic(DiagnosticEvent::VoteStored { term }) => self.stored = Some(term),
+                TraceEvent::VoteStored { term } => self.stored = Some(term),
                 TraceEvent::Vote { term, candidate } => {
                     self.vote(evidence, anomalies, place, term, candidate);
                 }
@@ -90,14 +80,7 @@ impl<'a> Voter<'a> {
                 }
                 TraceEvent::Truncate { from_index } => self.cut(from_index),
                 TraceEvent::Durable { index, .. } => self.durable(place, index),
-                TraceEvent::Term { .. }
-                | TraceEvent::Role { .. }
-                | TraceEvent::Commit { .. }
-                | TraceEvent::Apply { .. }
-                | TraceEvent::Snapshot { .. }
-                | TraceEvent::Restore { .. }
-                | TraceEvent::Members { .. }
-                | TraceEvent::Diagnostic(_) => {}
+                _ => {}
             }
         }
         self

@@ -9,133 +9,115 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use super::{Anomalies, ends_process, events, when, without_traces};
+use super::{Anomalies, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
-use crate::history::trace::{DiagnosticEvent, Place, Role, Term, TraceEvent};
+use crate::history::trace::{Place, Role, Term, TraceEvent};
 use crate::text::count;
 
 /// The checker for Raft's election safety property: at most one leader per term, over all nodes and restarts.
-pub struct ElectionSafety;
+pub const CHECKER: Checker = Checker {
+    name: "election-safety",
+    about: "at most one leader per term (Raft, Figure 3)",
+    promise: Some("one leader per term"),
+    needs: TraceCoverage::Leaders,
+    ..Checker::new(check)
+};
 
-impl Checker for ElectionSafety {
-    fn name(&self) -> &'static str {
-        "election-safety"
-    }
-
-    fn about(&self) -> &'static str {
-        "at most one leader per term (Raft, Figure 3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "one leader per term"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Leaders) {
-            return finding;
-        }
-        // A cluster that was restored from a backup counts its terms from the beginning.
-        let restorations = restorations(&evidence.history);
-        let cluster = |place: Place<'_>| {
-            let at = place.at_ns().saturating_sub(evidence.history.header().origin_ns);
-            restorations.partition_point(|restored| restored.began <= at)
-        };
-        let mut leaders: BTreeMap<(usize, Group<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
-        // The term that each leader currently leads. If a leader records the same role and term again, this is not a
-        // second election.
-        let mut leading: BTreeMap<(NodeId, Group<'_>), Term> = BTreeMap::new();
-        // The leaders that have restarted, and have not campaigned since.
-        let mut restarted = BTreeMap::new();
-        let (mut has_resumed, mut has_candidates) = (false, false);
-        for (place, event) in events(evidence) {
-            let (group, role, term) = match event {
-                TraceEvent::Role { role, term } => (None, *role, *term),
-                TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term }) => {
-                    (Some(group.as_str()), *role, *term)
-                }
-                TraceEvent::Boot { .. } => {
-                    restarted.extend(leading.extract_if(.., |(node, _), _| *node == place.node()));
-                    continue;
-                }
-                _ => continue,
-            };
-            let key = (place.node(), group);
-            let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
-            has_candidates |= role == Role::Candidate;
-            has_resumed |= role == Role::Leader && resumed == Some(term);
-            if role != Role::Leader {
-                leading.remove(&key);
-            } else if leading.insert(key, term).or(resumed) != Some(term) {
-                leaders.entry((cluster(place), group, term)).or_default().push(place);
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    // A cluster that was restored from a backup counts its terms from the beginning.
+    let restorations = restorations(&evidence.history);
+    let cluster = |place: Place<'_>| {
+        let at = place.at_ns().saturating_sub(evidence.history.header().origin_ns);
+        restorations.partition_point(|restored| restored.began <= at)
+    };
+    let mut leaders: BTreeMap<(usize, Group<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
+    // The term that each leader currently leads. If a leader records the same role and term again, this is not a
+    // second election.
+    let mut leading: BTreeMap<(NodeId, Group<'_>), Term> = BTreeMap::new();
+    // The leaders that have restarted, and have not campaigned since.
+    let mut restarted = BTreeMap::new();
+    let (mut has_resumed, mut has_candidates) = (false, false);
+    for (place, event) in evidence.events() {
+        let (group, role, term) = match event {
+            TraceEvent::Role { role, term } => (None, *role, *term),
+            TraceEvent::GroupRole { group, role, term } => (Some(group.as_str()), *role, *term),
+            TraceEvent::Boot { .. } => {
+                restarted.extend(leading.extract_if(.., |(node, _), _| *node == place.node()));
+                continue;
             }
-        }
-        let places_of = |wanted: DiagnosticEvent| {
-            let wanted = TraceEvent::Diagnostic(wanted);
-            events(evidence).filter(move |(_, event)| **event == wanted).map(|(place, _)| place)
+            _ => continue,
         };
-        let resets = LazyCell::new(|| places_of(DiagnosticEvent::Reset).collect::<Vec<_>>());
-        for places in leaders.values_mut().filter(|places| places.len() > 1) {
-            places.sort_by_key(Place::at_ns);
-            let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
-                let is_between =
-                    |place: &Place<'_>| place.at_ns() > earlier.at_ns() && place.at_ns() <= later.at_ns();
-                let mut since =
-                    events(evidence).filter(|(place, _)| place.node() == earlier.node() && is_between(place));
-                resets.iter().any(|reset| reset.node() == later.node() && is_between(reset))
-                    && since.any(|(_, event)| {
-                        ends_process(event)
-                            || matches!(
-                                event,
-                                TraceEvent::Role { .. } | TraceEvent::Diagnostic(DiagnosticEvent::Reset)
-                            )
-                    })
+        let key = (place.node(), group);
+        let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
+        has_candidates |= role == Role::Candidate;
+        has_resumed |= role == Role::Leader && resumed == Some(term);
+        if role != Role::Leader {
+            leading.remove(&key);
+        } else if leading.insert(key, term).or(resumed) != Some(term) {
+            leaders.entry((cluster(place), group, term)).or_default().push(place);
+        }
+    }
+    let places_of = |wanted: TraceEvent| {
+        evidence.events().filter(move |(_, event)| **event == wanted).map(|(place, _)| place)
+    };
+    let resets = LazyCell::new(|| places_of(TraceEvent::Reset).collect::<Vec<_>>());
+    for places in leaders.values_mut().filter(|places| places.len() > 1) {
+        places.sort_by_key(Place::at_ns);
+        let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
+            let is_between =
+                |place: &Place<'_>| place.at_ns() > earlier.at_ns() && place.at_ns() <= later.at_ns();
+            let mut since =
+                evidence.events().filter(|(place, _)| place.node() == earlier.node() && is_between(place));
+            resets.iter().any(|reset| reset.node() == later.node() && is_between(reset))
+                && since.any(|(_, event)| {
+                    event.ends_process() || matches!(event, TraceEvent::Role { .. } | TraceEvent::Reset)
+                })
+        };
+        let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
+        *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
+    }
+    if leaders.is_empty() {
+        // Without this check, a run without leader events in its traces would be valid.
+        return Finding::unknown("not checked: no node became leader");
+    }
+    let mut anomalies = Anomalies::new();
+    for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
+        let same_node = places.iter().all(|place| place.node() == places[0].node());
+        let kind =
+            if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
+        anomalies.add(kind, places, || {
+            let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
+            nodes.dedup();
+            let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
+            let headline = if same_node {
+                format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
+            } else {
+                format!("{} each led term {term}{of}", nodes.join(" and "))
             };
-            let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
-            *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
+            let mut text = vec![headline];
+            text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
+            text.extend(pattern_hint(evidence, places));
+            text
+        });
+    }
+    let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
+    let mut finding = anomalies.finding(evidence, valid).with_checked("terms", leaders.len());
+    if has_resumed && !has_candidates {
+        let missing = "a leader kept its term after a restart, and no log shows campaigns";
+        finding = finding.without("no node is elected twice in a term", missing);
+    }
+    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    match is_logged.then(|| places_of(TraceEvent::LeaderWithoutTerm).next()).flatten() {
+        Some(place) => {
+            let missing =
+                format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
+            finding.skipped_if(true, &missing)
         }
-        if leaders.is_empty() {
-            // Without this check, a run without leader events in its traces would be valid.
-            return Finding::new(self, Verdict::Unknown, "not checked: no node became leader");
-        }
-        let mut anomalies = Anomalies::new();
-        for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
-            let same_node = places.iter().all(|place| place.node() == places[0].node());
-            let kind =
-                if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
-            anomalies.add(kind, places, || {
-                let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
-                nodes.dedup();
-                let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
-                let headline = if same_node {
-                    format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
-                } else {
-                    format!("{} each led term {term}{of}", nodes.join(" and "))
-                };
-                let mut text = vec![headline];
-                text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
-                text.extend(pattern_hint(evidence, places));
-                text
-            });
-        }
-        let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-        let mut finding = anomalies.finding(self, evidence, valid).with_checked("terms", leaders.len());
-        if has_resumed && !has_candidates {
-            let missing = "a leader kept its term after a restart, and no log shows campaigns";
-            finding = finding.without("no node is elected twice in a term", missing);
-        }
-        let is_logged = !evidence.expectations.trace_coverage.is_everything();
-        match is_logged.then(|| places_of(DiagnosticEvent::LeaderWithoutTerm).next()).flatten() {
-            Some(place) => {
-                let missing =
-                    format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
-                finding.skipped_if(self, || true, &missing)
-            }
-            None => finding,
-        }
+        None => finding,
     }
 }
 

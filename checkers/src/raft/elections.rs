@@ -3,64 +3,53 @@
 //! A wrong election rarely leads to two leaders or a lost entry, but its own events already show the mistake. No rule
 //! here depends on timeouts or faults.
 
+use super::Anomalies;
 use super::steps::{Kind, LogEnd, Reason, Step, Steps};
-use super::{Anomalies, without_traces};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::text::{count, names};
 
-pub(crate) struct Elections;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "elections",
+    about: "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)",
+    promise: Some("leaders have a majority of votes"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for Elections {
-    fn name(&self) -> &'static str {
-        "elections"
-    }
-
-    fn about(&self) -> &'static str {
-        "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "leaders have a majority of votes"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let steps = &Steps::new(evidence);
-        let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
-        campaigns.sort_by_key(|step| step.term);
-        let mut judge = Judge { evidence, steps, campaigns, anomalies: Anomalies::new() };
-        for node in &steps.nodes {
-            let mut log_at_term_start = None;
-            for step in &node.steps {
-                match step.kind {
-                    Kind::Boot { vote } => {
-                        log_at_term_start = step.log;
-                        judge.boot(step, vote);
-                    }
-                    Kind::Term { .. } => {
-                        log_at_term_start = step.log;
-                        judge.term(step);
-                    }
-                    // A vote is traced when it is durable. If the log has changed in this term, the trace does not show
-                    // which log the node compared.
-                    Kind::Vote { term, candidate } if step.log == log_at_term_start => {
-                        judge.vote(step, term, candidate);
-                    }
-                    Kind::Role if step.role == Role::Leader => judge.leader(step),
-                    Kind::TransferSent { to } => judge.transfer(step, to),
-                    _ => {}
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let steps = &Steps::new(evidence);
+    let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
+    campaigns.sort_by_key(|step| step.term);
+    let mut judge = Judge { evidence, steps, campaigns, anomalies: Anomalies::new() };
+    for node in &steps.nodes {
+        let mut log_at_term_start = None;
+        for step in &node.steps {
+            match step.kind {
+                Kind::Boot { vote } => {
+                    log_at_term_start = step.log;
+                    judge.boot(step, vote);
                 }
+                Kind::Term { .. } => {
+                    log_at_term_start = step.log;
+                    judge.term(step);
+                }
+                // A vote is traced when it is durable. If the log has changed in this term, the trace does not show
+                // which log the node compared.
+                Kind::Vote { term, candidate } if step.log == log_at_term_start => {
+                    judge.vote(step, term, candidate);
+                }
+                Kind::Role if step.role == Role::Leader => judge.leader(step),
+                Kind::TransferSent { to } => judge.transfer(step, to),
+                _ => {}
             }
         }
-        let leaders = steps.tenures.len();
-        let valid = format!("{} elected by a majority", count(leaders, "leader"));
-        judge.anomalies.finding(self, evidence, valid).with_checked("leaders", leaders)
     }
+    let leaders = steps.tenures.len();
+    let valid = format!("{} elected by a majority", count(leaders, "leader"));
+    judge.anomalies.finding(evidence, valid).with_checked("leaders", leaders)
 }
 
 fn may_campaign(step: &Step<'_>) -> bool {

@@ -7,53 +7,42 @@
 //! trace, the log is never truncated during a leadership interval.
 
 use super::log_view::{Attachment, LogView};
-use super::{Anomalies, when, without_traces};
+use super::{Anomalies, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::text::count;
 
-pub(crate) struct LeaderAppendOnly;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "leader-append-only",
+    about: "a leader never overwrites or deletes entries in its log (Raft, Figure 3)",
+    promise: Some("leaders only append"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for LeaderAppendOnly {
-    fn name(&self) -> &'static str {
-        "leader-append-only"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    let (mut intervals, mut entries) = (0, 0);
+    for trace in &evidence.traces {
+        let mut watch =
+            LeaderLog { evidence, leads: None, log: LogView::default(), intervals: 0, entries: 0 };
+        watch.judge(trace, &mut anomalies);
+        intervals += watch.intervals;
+        entries += watch.entries;
     }
-
-    fn about(&self) -> &'static str {
-        "a leader never overwrites or deletes entries in its log (Raft, Figure 3)"
+    if intervals == 0 {
+        return Finding::unknown("not checked: no node became leader");
     }
-
-    fn promise(&self) -> &'static str {
-        "leaders only append"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let mut anomalies = Anomalies::new();
-        let (mut intervals, mut entries) = (0, 0);
-        for trace in &evidence.traces {
-            let mut watch =
-                LeaderLog { evidence, leads: None, log: LogView::default(), intervals: 0, entries: 0 };
-            watch.judge(trace, &mut anomalies);
-            intervals += watch.intervals;
-            entries += watch.entries;
-        }
-        if intervals == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node became leader");
-        }
-        let valid = format!(
-            "{} appended in {}, none removed or overwritten",
-            count(entries, "entry"),
-            count(intervals, "leadership interval")
-        );
-        anomalies
-            .finding(self, evidence, valid)
-            .with_checked("leadership intervals", intervals)
-            .with_checked("entries", entries)
-    }
+    let valid = format!(
+        "{} appended in {}, none removed or overwritten",
+        count(entries, "entry"),
+        count(intervals, "leadership interval")
+    );
+    anomalies
+        .finding(evidence, valid)
+        .with_checked("leadership intervals", intervals)
+        .with_checked("entries", entries)
 }
 
 /// The state of one node.
@@ -91,13 +80,7 @@ impl<'a> LeaderLog<'a> {
                     self.changed(place, anomalies, "deleted", from_index);
                 }
                 TraceEvent::Restore { index, .. } => self.replaced(place, anomalies, index),
-                TraceEvent::Vote { .. }
-                | TraceEvent::Durable { .. }
-                | TraceEvent::Commit { .. }
-                | TraceEvent::Apply { .. }
-                | TraceEvent::Snapshot { .. }
-                | TraceEvent::Members { .. }
-                | TraceEvent::Diagnostic(_) => {}
+                _ => {}
             }
             self.log.follow(event);
         }

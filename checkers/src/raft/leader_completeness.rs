@@ -2,58 +2,47 @@
 //! all higher-numbered terms (Figure 3).
 
 use super::log_view::{Holding, LogView};
-use super::{Anomalies, entry_map, when, without_traces};
+use super::{Anomalies, entry_map, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::text::count;
 
-pub(crate) struct LeaderCompleteness;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "leader-completeness",
+    about: "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)",
+    promise: Some("new leaders have all commits"),
+    needs: TraceCoverage::Everything,
+    suspect: Some(Suspect::LostData),
+    ..Checker::new(check)
+};
 
-impl Checker for LeaderCompleteness {
-    fn name(&self) -> &'static str {
-        "leader-completeness"
-    }
-
-    fn about(&self) -> &'static str {
-        "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "new leaders have all commits"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let committed = committed(evidence);
-        let mut anomalies = Anomalies::new();
-        let mut leaders = 0;
-        for trace in &evidence.traces {
-            let mut log = LogView::default();
-            for (place, event) in trace.events() {
-                log.follow(event);
-                if let &TraceEvent::Role { role: Role::Leader, term } = event {
-                    leaders += 1;
-                    check_leader(evidence, &committed, &log, term, place, &mut anomalies);
-                }
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let committed = committed(evidence);
+    let mut anomalies = Anomalies::new();
+    let mut leaders = 0;
+    for trace in &evidence.traces {
+        let mut log = LogView::default();
+        for (place, event) in trace.events() {
+            log.follow(event);
+            if let &TraceEvent::Role { role: Role::Leader, term } = event {
+                leaders += 1;
+                check_leader(evidence, &committed, &log, term, place, &mut anomalies);
             }
         }
-        if leaders == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node became leader");
-        }
-        if committed.is_empty() {
-            return Finding::new(self, Verdict::Unknown, "not checked: no entry was committed");
-        }
-        let valid =
-            format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
-        anomalies
-            .finding(self, evidence, valid)
-            .with_checked("leaders", leaders)
-            .with_checked("committed", committed.len())
-            .skipped_if(self, || leaders == 1, "the leader did not change")
     }
+    if leaders == 0 {
+        return Finding::unknown("not checked: no node became leader");
+    }
+    if committed.is_empty() {
+        return Finding::unknown("not checked: no entry was committed");
+    }
+    let valid = format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
+    anomalies
+        .finding(evidence, valid)
+        .with_checked("leaders", leaders)
+        .with_checked("committed", committed.len())
+        .skipped_if(leaders == 1, "the leader did not change")
 }
 
 /// An entry that was committed.

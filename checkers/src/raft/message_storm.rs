@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conditions::{Conditions, Period, SECOND, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
-use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent, TraceLine};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
+use crate::history::trace::{Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
 use crate::text::seconds;
 
@@ -30,43 +30,35 @@ const IMPAIRED_FACTOR: u64 = 8;
 /// The factor for heartbeats under a skewed clock. The history does not record the rate of the clock.
 const SKEWED_FACTOR: u64 = 100;
 
-pub(crate) struct MessageStorm;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "message-storm",
+    about: "no node sends far more messages than heartbeats, operations, entries and snapshots explain",
+    promise: Some("no message storm"),
+    symptom: Symptom::NeedlessMessages,
+    ..Checker::new(check)
+};
 
-impl Checker for MessageStorm {
-    fn name(&self) -> &'static str {
-        "message-storm"
-    }
-
-    fn about(&self) -> &'static str {
-        "no node sends far more messages than heartbeats, operations, entries and snapshots explain"
-    }
-
-    fn promise(&self) -> &'static str {
-        "no message storm"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        let (mut anomalies, mut reported) = (Anomalies::new(), BTreeSet::new());
-        let links = links(evidence);
-        for (&(from, to), marks) in &links {
-            let (one, other) = (from.min(to), from.max(to));
-            if let Some((first, last)) = storm(run, [from, to], marks)
-                && reported.insert((one, other))
-            {
-                anomalies.add(AnomalyKind::EndlessExchange, &[first.place, last.place], || {
-                    vec![
-                        format!("message storm between {one} and {other} from {}", seconds(first.at)),
-                        format!(
-                            "until {}, {from} sent {} messages to {to}, far more than heartbeats, operations, entries and snapshots explain",
-                            seconds(last.at), last.sent - first.sent
-                        ),
-                    ]
-                });
-            }
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let (mut anomalies, mut reported) = (Anomalies::new(), BTreeSet::new());
+    let links = links(evidence);
+    for (&(from, to), marks) in &links {
+        let (one, other) = (from.min(to), from.max(to));
+        if let Some((first, last)) = storm(run, [from, to], marks)
+            && reported.insert((one, other))
+        {
+            anomalies.add(AnomalyKind::EndlessExchange, &[first.place, last.place], || {
+                vec![
+                    format!("message storm between {one} and {other} from {}", seconds(first.at)),
+                    format!(
+                        "until {}, {from} sent {} messages to {to}, far more than heartbeats, operations, entries and snapshots explain",
+                        seconds(last.at), last.sent - first.sent
+                    ),
+                ]
+            });
         }
-        anomalies.finding(self, evidence, "no message storm".to_owned()).with_checked("links", links.len())
     }
+    anomalies.finding(evidence, "no message storm".to_owned()).with_checked("links", links.len())
 }
 
 /// A `messages` event, with the number of messages on its link so far.
@@ -80,8 +72,8 @@ struct Mark<'a> {
 /// Returns the marks of each pair of sender and receiver.
 fn links(evidence: &Evidence) -> BTreeMap<(NodeId, NodeId), Vec<Mark<'_>>> {
     let mut links = BTreeMap::<_, Vec<Mark<'_>>>::new();
-    for (place, event) in super::events(evidence) {
-        if let TraceEvent::Diagnostic(DiagnosticEvent::Messages { to, count }) = *event {
+    for (place, event) in evidence.events() {
+        if let TraceEvent::Messages { to, count } = *event {
             let marks = links.entry((place.node(), to)).or_default();
             let sent = marks.last().map_or(0, |mark| mark.sent).saturating_add(count);
             marks.push(Mark {
@@ -147,7 +139,7 @@ fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Period) -> u64 {
         let mut appended = 0;
         for line in run.lines(trace, period) {
             match &line.event {
-                TraceEvent::Diagnostic(DiagnosticEvent::Read { .. }) => reads += 1,
+                TraceEvent::Read { .. } => reads += 1,
                 TraceEvent::Append { entries, .. } if link.contains(&trace.node()) => {
                     appended += entries.len() as u64;
                 }
@@ -166,7 +158,7 @@ fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Period) -> u64 {
 /// Returns how often `sender` can have sent a snapshot to `receiver` in the period. A transfer starts again with each
 /// newer snapshot, term or boot. Further `snapshot_sent` events do not count, because a storm can consist of them.
 fn snapshots<'a>(run: &Conditions<'a>, sender: &'a Trace, receiver: &'a Trace, period: Period) -> u64 {
-    let begins = |line: &&TraceLine| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent { to, .. }) if to == receiver.node());
+    let begins = |line: &&TraceLine| matches!(line.event, TraceEvent::SnapshotSent { to, .. } if to == receiver.node());
     let Some(latest) = run.lines(sender, Period { from: 0, ..period }).iter().rfind(begins) else { return 0 };
     let before = run.lines(receiver, Period { from: run.time(latest), until: period.from });
     let mut installed = before.iter().skip_while(|line| !matches!(line.event, TraceEvent::Restore { .. }));

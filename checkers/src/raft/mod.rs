@@ -4,76 +4,40 @@
 //! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only between
 //! two restarts.
 
-mod at_most_once;
-mod check_quorum;
+pub(crate) mod at_most_once;
+pub(crate) mod check_quorum;
 mod conditions;
-mod durable_commit;
-mod durable_votes;
-mod election_safety;
-mod elections;
-mod leader_append_only;
-mod leader_completeness;
+pub(crate) mod durable_commit;
+pub(crate) mod durable_votes;
+pub mod election_safety;
+pub(crate) mod elections;
+pub(crate) mod leader_append_only;
+pub(crate) mod leader_completeness;
 mod lineage;
-mod log_matching;
+pub mod log_matching;
 pub(crate) mod log_view;
-mod membership;
-mod message_storm;
-mod monotone;
-mod pre_vote;
-mod read_quorum;
-mod reads;
-mod replication;
-mod same_configuration;
-mod same_states;
-mod snapshot_matches_log;
-mod stable_leader;
-mod state_machine_safety;
+pub(crate) mod membership;
+pub(crate) mod message_storm;
+pub mod monotone;
+pub(crate) mod pre_vote;
+pub(crate) mod read_quorum;
+pub(crate) mod reads;
+pub(crate) mod replication;
+pub(crate) mod same_configuration;
+pub(crate) mod same_states;
+pub(crate) mod snapshot_matches_log;
+pub(crate) mod stable_leader;
+pub(crate) mod state_machine_safety;
 mod steps;
 mod wipes;
 
-pub(crate) use at_most_once::AtMostOnce;
-pub(crate) use check_quorum::CheckQuorum;
-pub(crate) use durable_commit::DurableCommit;
-pub(crate) use durable_votes::DurableVotes;
-pub use election_safety::ElectionSafety;
-pub(crate) use elections::Elections;
-pub(crate) use leader_append_only::LeaderAppendOnly;
-pub(crate) use leader_completeness::LeaderCompleteness;
-pub use log_matching::LogMatching;
-pub(crate) use membership::Membership;
-pub(crate) use message_storm::MessageStorm;
-pub use monotone::Monotone;
-pub(crate) use pre_vote::PreVote;
-pub(crate) use read_quorum::ReadQuorum;
-pub(crate) use reads::Reads;
-pub(crate) use replication::Replication;
-pub(crate) use same_configuration::SameConfiguration;
-pub(crate) use same_states::SameStates;
-pub(crate) use snapshot_matches_log::SnapshotMatchesLog;
-pub(crate) use stable_leader::StableLeader;
-pub(crate) use state_machine_safety::StateMachineSafety;
-
 use self::wipes::Wipes;
-use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Checker, Finding, Verdict};
+use crate::evidence::Evidence;
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, NO_TRACE};
 use crate::history::NodeId;
-use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
+use crate::history::trace::Place;
 use rustc_hash::FxBuildHasher;
 use rustc_hash::FxHashMap;
-
-/// Returns all trace events of all nodes, grouped by node.
-fn events(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
-    evidence.traces.iter().flat_map(Trace::events)
-}
-
-/// Returns whether the event shows that the process of the node has ended. A process can end between any two events.
-fn ends_process(event: &TraceEvent) -> bool {
-    matches!(
-        event,
-        TraceEvent::Boot { .. }
-            | TraceEvent::Diagnostic(DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. })
-    )
-}
 
 /// Returns a map that holds an item for each log entry of a short run without growing.
 fn entry_map<K, V>() -> FxHashMap<K, V> {
@@ -88,30 +52,16 @@ fn silent_nodes(evidence: &Evidence) -> Vec<String> {
     evidence.expectations.nodes.iter().filter(|node| !has_events(node)).map(NodeId::to_string).collect()
 }
 
-const NO_TRACE: &str = "the system writes no trace of its votes and log entries";
 const NOT_SIMULATED: &str = "only a simulated run has exact times";
 
-/// Returns the finding of a checker if the traces of this system do not contain the events that it needs, or if no node left
-/// a trace. Otherwise, returns `None`.
-fn without_traces(checker: &dyn Checker, evidence: &Evidence, needed: TraceCoverage) -> Option<Finding> {
-    if !evidence.expectations.trace_coverage.covers(needed) {
-        let missing =
-            if needed.is_everything() { NO_TRACE } else { "no log patterns show leaders and terms" };
-        return Some(Finding::skipped(checker, missing));
-    }
-    let has_events = |trace: &&Trace| !trace.lines().is_empty();
-    let traced = evidence.traces.iter().filter(has_events).count();
-    (traced == 0).then(|| Finding::new(checker, Verdict::Unknown, "no node left a trace"))
-}
-
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
-fn without_settings(checker: &dyn Checker, evidence: &Evidence) -> Finding {
+fn without_settings(evidence: &Evidence) -> Finding {
     let missing = match evidence.expectations.raft {
         _ if !evidence.expectations.trace_coverage.is_everything() => NO_TRACE,
         Some(settings) if !settings.approximate => "the run ended early",
         Some(_) | None => "the exact timers of the system are unknown",
     };
-    Finding::skipped(checker, missing)
+    Finding::skipped(missing)
 }
 
 /// Returns the time and the node of an event, as the beginning of a sentence: `at 1.204 s, n2`.
@@ -183,16 +133,16 @@ impl Anomalies {
         self.listed.iter_mut().filter(added).for_each(|(_, anomaly)| anomaly.at = at);
     }
 
-    fn finding(self, checker: &dyn Checker, evidence: &Evidence, valid: String) -> Finding {
+    fn finding(self, evidence: &Evidence, valid: String) -> Finding {
         let silent = silent_nodes(evidence);
         if self.found == 0 && !silent.is_empty() {
             let summary = format!("{} left no trace; the other nodes: {valid}", silent.join(" and "));
-            return Finding::new(checker, Verdict::Unknown, summary);
+            return Finding::unknown(summary);
         }
         let origin_ns = evidence.history.header().origin_ns;
         let on_history_clock =
             |anomaly: Anomaly| Anomaly { at: anomaly.at.map(|at| at.saturating_sub(origin_ns)), ..anomaly };
         let listed = self.listed.into_iter().map(|(_, anomaly)| on_history_clock(anomaly)).collect();
-        Finding::from_anomalies(checker, listed, self.found, valid)
+        Finding::from_anomalies(listed, self.found, valid)
     }
 }

@@ -9,12 +9,12 @@
 //! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
 //! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
 
-use super::{Anomalies, Wipes, events, label, when, without_traces};
+use super::{Anomalies, Wipes, label, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
-use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, Trace, TraceEvent};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::history::{Time, is_write};
 use crate::text::count;
 
@@ -22,63 +22,51 @@ use crate::text::count;
 const STORE_NS: Time = 200_000_000;
 
 /// The checker for decreasing terms and commit indexes, and for lost durable data.
-pub struct Monotone;
+pub const CHECKER: Checker = Checker {
+    name: "monotone",
+    about: "terms and commit indexes never decrease, and durable logs and snapshots survive restarts (Raft, Figure 2)",
+    promise: Some("terms never decrease"),
+    needs: TraceCoverage::Leaders,
+    suspect: Some(Suspect::LostData),
+    ..Checker::new(check)
+};
 
-impl Checker for Monotone {
-    fn name(&self) -> &'static str {
-        "monotone"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
+    for trace in &evidence.traces {
+        let mut node = Progress::new(evidence);
+        node.judge(trace, &mut anomalies);
+        restarts += node.boots.saturating_sub(1);
+        steps += node.steps;
+        changes += node.changes;
+        recovered += node.recovered;
     }
-
-    fn about(&self) -> &'static str {
-        "terms and commit indexes never decrease, and durable logs and snapshots survive restarts (Raft, Figure 2)"
+    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    let what = if is_logged { "terms" } else { "terms and commit indexes" };
+    let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
+    let finding = anomalies.finding(evidence, valid);
+    let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
+    if !is_logged {
+        return finding;
     }
-
-    fn promise(&self) -> &'static str {
-        "terms never decrease"
+    if recovered == 0 {
+        finding = finding
+            .without("terms survive restarts", "no log shows a stored term and the term after a restart");
     }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Leaders) {
-            return finding;
-        }
-        let mut anomalies = Anomalies::new();
-        let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
-        for trace in &evidence.traces {
-            let mut node = Progress::new(evidence);
-            node.judge(trace, &mut anomalies);
-            restarts += node.boots.saturating_sub(1);
-            steps += node.steps;
-            changes += node.changes;
-            recovered += node.recovered;
-        }
-        let is_logged = !evidence.expectations.trace_coverage.is_everything();
-        let what = if is_logged { "terms" } else { "terms and commit indexes" };
-        let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
-        let finding = anomalies.finding(self, evidence, valid);
-        let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
-        if !is_logged {
-            return finding;
-        }
-        if recovered == 0 {
-            finding = finding
-                .without("terms survive restarts", "no log shows a stored term and the term after a restart");
-        }
-        if events(evidence)
-            .any(|(_, event)| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { .. })))
-        {
-            finding = finding
-                .without("terms of further groups never decrease", "only the first Raft group is followed");
-        }
-        let older = events(evidence).find_map(|(place, event)| match event {
-            TraceEvent::Diagnostic(DiagnosticEvent::OlderTerm { term }) => Some(format!(
-                "{} logged the older term {term} without a role; `leader.term` must match only a node's own, current term",
-                when(evidence, place)
-            )),
-            _ => None,
-        });
-        let finding = finding.skipped_if(self, || older.is_some(), older.as_deref().unwrap_or_default());
-        finding.skipped_if(self, || changes + recovered == 0, "no log shows a second term")
+    if evidence.events().any(|(_, event)| matches!(event, TraceEvent::GroupRole { .. })) {
+        finding = finding
+            .without("terms of further groups never decrease", "only the first Raft group is followed");
     }
+    let older = evidence.events().find_map(|(place, event)| match event {
+        TraceEvent::OlderTerm { term } => Some(format!(
+            "{} logged the older term {term} without a role; `leader.term` must match only a node's own, current term",
+            when(evidence, place)
+        )),
+        _ => None,
+    });
+    let finding = finding.skipped_if(older.is_some(), older.as_deref().unwrap_or_default());
+    finding.skipped_if(changes + recovered == 0, "no log shows a second term")
 }
 
 /// The state of one node.
@@ -161,24 +149,20 @@ impl<'a> Progress<'a> {
                     let kept = from_index.saturating_sub(1);
                     self.durable = self.durable.map(|(index, shown)| (index.min(kept), shown));
                 }
-                TraceEvent::Durable { index, .. } => {
-                    if self.durable.is_none_or(|(durable, _)| durable < index) {
-                        self.durable = Some((index, place));
-                    }
+                TraceEvent::Durable { index, .. }
+                    if self.durable.is_none_or(|(durable, _)| durable < index) =>
+                {
+                    self.durable = Some((index, place));
                 }
-                TraceEvent::Snapshot { index, .. } => {
-                    if self.snapshot.is_none_or(|(snapshot, _)| snapshot < index) {
-                        self.snapshot = Some((index, place));
-                    }
+                TraceEvent::Snapshot { index, .. }
+                    if self.snapshot.is_none_or(|(snapshot, _)| snapshot < index) =>
+                {
+                    self.snapshot = Some((index, place));
                 }
-                TraceEvent::Diagnostic(DiagnosticEvent::Reset) => {
+                TraceEvent::Reset => {
                     (self.terms, self.stored) = (Vec::new(), None);
                 }
-                TraceEvent::Vote { .. }
-                | TraceEvent::Apply { .. }
-                | TraceEvent::Restore { .. }
-                | TraceEvent::Members { .. }
-                | TraceEvent::Diagnostic(_) => {}
+                _ => {}
             }
         }
     }

@@ -15,64 +15,52 @@ use crate::text::{count, names, seconds};
 /// The number of rounds for a passed term that is reported.
 const STALE_ROUNDS: usize = 3;
 
-pub(crate) struct PreVote;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "pre-vote",
+    about: "a campaign follows fresh PreVotes of a majority, which nodes grant only while they have no leader (Raft thesis, 9.6)",
+    promise: Some("the rules of PreVote"),
+    applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.pre_vote),
+    ..Checker::new(check)
+};
 
-impl Checker for PreVote {
-    fn name(&self) -> &'static str {
-        "pre-vote"
-    }
-
-    fn about(&self) -> &'static str {
-        "a campaign follows fresh PreVotes of a majority, which nodes grant only while they have no leader (Raft thesis, 9.6)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "the rules of PreVote"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        evidence.expectations.raft.is_some_and(|settings| settings.pre_vote)
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        let mut judge = Judge { run, anomalies: Anomalies::new() };
-        let (mut campaigns, mut answers) = (0, 0);
-        for node in &run.steps().nodes {
-            for (index, step) in node.steps.iter().enumerate() {
-                let earlier = &node.steps[..index];
-                match step.kind {
-                    Kind::Term { previous, reason: Reason::Campaign } => {
-                        campaigns += 1;
-                        judge.campaign(step, previous, earlier);
-                    }
-                    Kind::Answer { candidate, answer, .. } => {
-                        answers += 1;
-                        match answer {
-                            PreVoteAnswer::Granted => {
-                                judge.grant(step, candidate);
-                                judge.timer(step, earlier);
-                            }
-                            PreVoteAnswer::LeaderAlive => judge.refusal(step, candidate),
-                            PreVoteAnswer::LogBehind | PreVoteAnswer::TermPassed => {}
-                        }
-                    }
-                    Kind::PreVote => judge.round(step, earlier),
-                    _ => {}
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let mut judge = Judge { run, anomalies: Anomalies::new() };
+    let (mut campaigns, mut answers) = (0, 0);
+    for node in &run.steps().nodes {
+        for (index, step) in node.steps.iter().enumerate() {
+            let earlier = &node.steps[..index];
+            match step.kind {
+                Kind::Term { previous, reason: Reason::Campaign } => {
+                    campaigns += 1;
+                    judge.campaign(step, previous, earlier);
                 }
+                Kind::Answer { candidate, answer, .. } => {
+                    answers += 1;
+                    match answer {
+                        PreVoteAnswer::Granted => {
+                            judge.grant(step, candidate);
+                            judge.timer(step, earlier);
+                        }
+                        PreVoteAnswer::LeaderAlive => judge.refusal(step, candidate),
+                        PreVoteAnswer::LogBehind | PreVoteAnswer::TermPassed => {}
+                    }
+                }
+                Kind::PreVote => judge.round(step, earlier),
+                _ => {}
             }
         }
-        let valid = format!(
-            "{} and {} follow the rules of PreVote",
-            count(campaigns, "campaign"),
-            count(answers, "answer")
-        );
-        judge
-            .anomalies
-            .finding(self, evidence, valid)
-            .with_checked("campaigns", campaigns)
-            .with_checked("answers", answers)
     }
+    let valid = format!(
+        "{} and {} follow the rules of PreVote",
+        count(campaigns, "campaign"),
+        count(answers, "answer")
+    );
+    judge
+        .anomalies
+        .finding(evidence, valid)
+        .with_checked("campaigns", campaigns)
+        .with_checked("answers", answers)
 }
 
 struct Judge<'r, 'a> {

@@ -9,68 +9,57 @@ use super::steps::{Kind, Node};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
-use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
+use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::text::{count, names, seconds};
 
-pub(crate) struct ReadQuorum;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "read-quorum",
+    about: "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)",
+    promise: Some("reads need a quorum"),
+    ..Checker::new(check)
+};
 
-impl Checker for ReadQuorum {
-    fn name(&self) -> &'static str {
-        "read-quorum"
-    }
-
-    fn about(&self) -> &'static str {
-        "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "reads need a quorum"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(), 0, false);
-        for node in &run.steps().nodes {
-            // A commit shows that the leader has a majority, so most reads need no closer look.
-            let mut committed_at = 0;
-            for ((place, event), line) in node.trace.events().zip(node.trace.lines()) {
-                if let TraceEvent::Commit { .. } = event {
-                    committed_at = run.time(line);
-                }
-                let TraceEvent::Diagnostic(DiagnosticEvent::Read { lease_age_ms, .. }) = event else {
-                    continue;
-                };
-                reads += 1;
-                has_leases |= lease_age_ms.is_some();
-                let period =
-                    Period::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
-                if committed_at < period.from
-                    && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
-                    && let Some(silent) = lacking_voters(run, node, period)
-                    // The late reply of a disturbed voter can complete a round that the silent voters answered earlier.
-                    && state.voters.iter().all(|&voter| silent.contains(&voter) || run.are_connected(node.id, voter, period))
-                {
-                    let what = format!(
-                        "served a read, although it could not receive from {} since {}",
-                        names(&silent),
-                        seconds(period.from)
-                    );
-                    anomalies.add_step(evidence, AnomalyKind::ReadWithoutAQuorum, (place, what), []);
-                }
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(), 0, false);
+    for node in &run.steps().nodes {
+        // A commit shows that the leader has a majority, so most reads need no closer look.
+        let mut committed_at = 0;
+        for ((place, event), line) in node.trace.events().zip(node.trace.lines()) {
+            if let TraceEvent::Commit { .. } = event {
+                committed_at = run.time(line);
+            }
+            let TraceEvent::Read { lease_age_ms, .. } = event else {
+                continue;
+            };
+            reads += 1;
+            has_leases |= lease_age_ms.is_some();
+            let period = Period::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
+            if committed_at < period.from
+                && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
+                && let Some(silent) = lacking_voters(run, node, period)
+                // The late reply of a disturbed voter can complete a round that the silent voters answered earlier.
+                && state.voters.iter().all(|&voter| silent.contains(&voter) || run.are_connected(node.id, voter, period))
+            {
+                let what = format!(
+                    "served a read, although it could not receive from {} since {}",
+                    names(&silent),
+                    seconds(period.from)
+                );
+                anomalies.add_step(evidence, AnomalyKind::ReadWithoutAQuorum, (place, what), []);
             }
         }
-        run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
-        let valid = format!("{}, none without a quorum", count(reads, "read"));
-        anomalies
-            .finding(self, evidence, valid)
-            .with_checked("reads", reads)
-            .skipped_if(self, || reads == 0, "no node recorded a read")
-            .skipped_if(
-                self,
-                || !run.isolates_leader(run.slack),
-                &format!("no leader was cut off for {}", seconds(run.slack)),
-            )
     }
+    run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
+    let valid = format!("{}, none without a quorum", count(reads, "read"));
+    anomalies
+        .finding(evidence, valid)
+        .with_checked("reads", reads)
+        .skipped_if(reads == 0, "no node recorded a read")
+        .skipped_if(
+            reads > 0 && !run.isolates_leader(run.slack),
+            &format!("no leader was cut off for {}", seconds(run.slack)),
+        )
 }
 
 /// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.

@@ -7,56 +7,43 @@
 //!
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
 
-use super::{Anomalies, events, when, without_traces};
+use super::{Anomalies, when};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
-use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
 use crate::text::count;
 
-pub(crate) struct Reads;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "reads",
+    about: "reads wait for the no-op of a new leader and for the state before a restart; a transfer ends the lease (Raft thesis, 6.4)",
+    promise: Some("reads wait for the commit index"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for Reads {
-    fn name(&self) -> &'static str {
-        "reads"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    // A system that sends its reads through the log needs no no-op.
+    if !evidence.events().any(|(_, event)| matches!(event, TraceEvent::Read { .. })) {
+        return Finding::skipped("no node recorded a read");
     }
-
-    fn about(&self) -> &'static str {
-        "reads wait for the no-op of a new leader and for the state before a restart; a transfer ends the lease (Raft thesis, 6.4)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "reads wait for the commit index"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let mut anomalies = Anomalies::new();
-        // A system that sends its reads through the log needs no no-op.
-        if !events(evidence)
-            .any(|(_, event)| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Read { .. })))
-        {
-            return Finding::skipped(self, "no node recorded a read");
-        }
-        let mut reads = 0;
-        for trace in &evidence.traces {
-            let mut node = Reader::default();
-            for (place, event) in trace.events() {
-                node.check_no_op(evidence, &mut anomalies, place, event);
-                node.follow(place, event);
-                if let TraceEvent::Diagnostic(DiagnosticEvent::Read { term, index, lease_age_ms }) = *event {
-                    reads += 1;
-                    node.check_read(evidence, &mut anomalies, place, index);
-                    if lease_age_ms.is_some() {
-                        node.check_lease(evidence, &mut anomalies, place, term);
-                    }
+    let mut reads = 0;
+    for trace in &evidence.traces {
+        let mut node = Reader::default();
+        for (place, event) in trace.events() {
+            node.check_no_op(evidence, &mut anomalies, place, event);
+            node.follow(place, event);
+            if let TraceEvent::Read { term, index, lease_age_ms } = *event {
+                reads += 1;
+                node.check_read(evidence, &mut anomalies, place, index);
+                if lease_age_ms.is_some() {
+                    node.check_lease(evidence, &mut anomalies, place, term);
                 }
             }
         }
-        let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
-        anomalies.finding(self, evidence, valid).with_checked("reads", reads)
     }
+    let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
+    anomalies.finding(evidence, valid).with_checked("reads", reads)
 }
 
 /// The state of one node.
@@ -113,9 +100,7 @@ impl<'a> Reader<'a> {
             {
                 self.applied = Some(Applied { index, term: self.term, place });
             }
-            TraceEvent::Diagnostic(DiagnosticEvent::Transfer {
-                term, phase: TransferPhase::Sent, ..
-            }) => {
+            TraceEvent::Transfer { term, phase: TransferPhase::Sent, .. } => {
                 self.timeout_now = Some((term, place));
             }
             _ => {}
@@ -138,7 +123,8 @@ impl<'a> Reader<'a> {
             {
                 "applied the first entry of this term, which is a request of a client"
             }
-            (Some(_), _) | (None, TraceEvent::Boot { .. } | TraceEvent::Diagnostic(_)) => return,
+            (Some(_), _) | (None, TraceEvent::Boot { .. }) => return,
+            (None, _) if !event.changes_state() => return,
             (None, TraceEvent::Append { first_index, entries, .. })
                 if entries.first().is_some_and(|(entry_term, _)| *entry_term == term) =>
             {

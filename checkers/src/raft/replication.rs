@@ -10,48 +10,39 @@ use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::Time;
-use crate::history::trace::{DiagnosticEvent, LogIndex, TraceEvent, TraceLine};
+use crate::history::trace::{LogIndex, TraceEvent, TraceLine};
 use crate::text::{count, seconds};
 
 /// The number of election timeouts within which a follower must make progress.
 const STALL_TIMEOUTS: u64 = 2;
 
-pub(crate) struct Replication;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "replication",
+    about: "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)",
+    promise: Some("followers catch up"),
+    ..Checker::new(check)
+};
 
-impl Checker for Replication {
-    fn name(&self) -> &'static str {
-        "replication"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    if !run.settings.punctual {
+        return Finding::skipped(NOT_SIMULATED);
     }
-
-    fn about(&self) -> &'static str {
-        "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "followers catch up"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        if !run.settings.punctual {
-            return Finding::skipped(self, NOT_SIMULATED);
+    let (mut anomalies, steps) = (Anomalies::new(), run.steps());
+    for tenure in &steps.tenures {
+        for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
+            let Some((period, index)) = stall(run, tenure, follower) else { continue };
+            anomalies.add_at(period.until, AnomalyKind::FollowerDoesNotCatchUp, &[tenure.elected.place], || {
+                let (from, until) = (seconds(period.from), seconds(period.until));
+                vec![
+                    format!("{} made no progress from {from} to {until}, although no fault separated it from {}", follower.id, tenure.leader()),
+                    format!("{} led term {} and had committed index {index}", tenure.leader(), tenure.elected.term),
+                ]
+            });
         }
-        let (mut anomalies, steps) = (Anomalies::new(), run.steps());
-        for tenure in &steps.tenures {
-            for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
-                let Some((period, index)) = stall(run, tenure, follower) else { continue };
-                anomalies.add_at(period.until, AnomalyKind::FollowerDoesNotCatchUp, &[tenure.elected.place], || {
-                    let (from, until) = (seconds(period.from), seconds(period.until));
-                    vec![
-                        format!("{} made no progress from {from} to {until}, although no fault separated it from {}", follower.id, tenure.leader()),
-                        format!("{} led term {} and had committed index {index}", tenure.leader(), tenure.elected.term),
-                    ]
-                });
-            }
-        }
-        let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
-        anomalies.finding(self, evidence, valid).with_checked("leaders", steps.tenures.len())
     }
+    let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
+    anomalies.finding(evidence, valid).with_checked("leaders", steps.tenures.len())
 }
 
 /// Returns the first period in which the follower should have made progress, and the leader's commit index before it.
@@ -67,7 +58,7 @@ fn stall<'a>(run: &Conditions<'a>, tenure: &Tenure<'_>, follower: &Node<'a>) -> 
             let period = Period { from, until: from + STALL_TIMEOUTS * run.election };
             let (wanted, reached) = (commit_index(run, leader, from), commit_index(run, follower, from));
             // A snapshot can take any time, and not every trace shows its chunks.
-            let sends_snapshot = |line: &TraceLine| matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent { to, index }) if to == follower.id && index > reached);
+            let sends_snapshot = |line: &TraceLine| matches!(line.event, TraceEvent::SnapshotSent { to, index } if to == follower.id && index > reached);
             if reached < wanted
                 && run.are_connected(leader.id, follower.id, period)
                 && (follower.trace.lines().iter().any(is_chunk)
@@ -86,7 +77,7 @@ fn stall<'a>(run: &Conditions<'a>, tenure: &Tenure<'_>, follower: &Node<'a>) -> 
 }
 
 fn is_chunk(line: &TraceLine) -> bool {
-    matches!(line.event, TraceEvent::Diagnostic(DiagnosticEvent::SnapshotChunk { .. }))
+    matches!(line.event, TraceEvent::SnapshotChunk { .. })
 }
 
 fn commit_index<'a>(run: &Conditions<'a>, node: &Node<'a>, until: Time) -> LogIndex {

@@ -7,77 +7,64 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Evidence, receipts};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::NodeId;
-use crate::history::trace::{Configuration, DiagnosticEvent, Members, Place, Trace, TraceEvent};
+use crate::history::trace::{Configuration, Members, Place, TraceEvent};
 use crate::text::{count, names};
-
-pub(crate) struct SameConfiguration;
 
 type Report<'a> = (Place<'a>, &'a Configuration);
 
-impl Checker for SameConfiguration {
-    fn name(&self) -> &'static str {
-        "same-configuration"
-    }
+pub(crate) const CHECKER: Checker = Checker {
+    name: "same-configuration",
+    about: "after a change of version or a restoration, all nodes are voters and report the same members and settings",
+    applies: |evidence| reports(evidence).next().is_some(),
+    symptom: Symptom::DifferenceAtTheEnd,
+    ..Checker::new(check)
+};
 
-    fn about(&self) -> &'static str {
-        "after a change of version or a restoration, all nodes are voters and report the same members and settings"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let reports = reports(evidence).collect::<Vec<_>>();
+    let Some(&(_, first)) = reports.first() else {
+        return Finding::unknown("not checked: no node reported its configuration");
+    };
+    // If a fault is still in force, a node may be cut off or removed.
+    if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
+        return Finding::unknown(format!("not checked, because {doubt}"));
     }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
-        reports(evidence).next().is_some()
+    let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
+    let mut anomalies = Vec::new();
+    let members = difference(&reports, |reported| shown(&reported.members));
+    anomalies
+        .extend(members.map(|each| (AnomalyKind::DifferentMembers, format!("the members differ: {each}"))));
+    if anomalies.is_empty() && first.members != expected {
+        let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
+        anomalies.push((AnomalyKind::WrongMembers, text));
     }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let reports = reports(evidence).collect::<Vec<_>>();
-        let Some(&(_, first)) = reports.first() else {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node reported its configuration");
+    let settings = reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
+    for &name in &settings {
+        let value = |reported: &Configuration| {
+            reported.settings.get(name).map_or("no value", String::as_str).to_owned()
         };
-        // If a fault is still in force, a node may be cut off or removed.
-        if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event))
-        {
-            return Finding::new(self, Verdict::Unknown, format!("not checked, because {doubt}"));
-        }
-        let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
-        let mut anomalies = Vec::new();
-        let members = difference(&reports, |reported| shown(&reported.members));
-        anomalies.extend(
-            members.map(|each| (AnomalyKind::DifferentMembers, format!("the members differ: {each}"))),
-        );
-        if anomalies.is_empty() && first.members != expected {
-            let text = format!("the nodes report {} instead of {}", shown(&first.members), shown(&expected));
-            anomalies.push((AnomalyKind::WrongMembers, text));
-        }
-        let settings =
-            reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
-        for &name in &settings {
-            let value = |reported: &Configuration| {
-                reported.settings.get(name).map_or("no value", String::as_str).to_owned()
-            };
-            let text =
-                difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
-            anomalies.extend(text.map(|text| (AnomalyKind::DifferentSettings, text)));
-        }
-        let mut silent = expected.voters;
-        silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
-        if anomalies.is_empty() && !silent.is_empty() {
-            let summary = format!("not checked: no configuration reported by {}", names(&silent));
-            return Finding::new(self, Verdict::Unknown, summary);
-        }
-        let found = anomalies.len();
-        let anomalies = anomalies.into_iter().map(|(kind, text)| {
-            Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
-        });
-        let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
-        Finding::from_anomalies(self, anomalies.collect(), found, valid)
-            .with_checked("settings", settings.len())
+        let text = difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
+        anomalies.extend(text.map(|text| (AnomalyKind::DifferentSettings, text)));
     }
+    let mut silent = expected.voters;
+    silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
+    if anomalies.is_empty() && !silent.is_empty() {
+        let summary = format!("not checked: no configuration reported by {}", names(&silent));
+        return Finding::unknown(summary);
+    }
+    let found = anomalies.len();
+    let anomalies = anomalies.into_iter().map(|(kind, text)| {
+        Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
+    });
+    let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
+    Finding::from_anomalies(anomalies.collect(), found, valid).with_checked("settings", settings.len())
 }
 
 fn reports(evidence: &Evidence) -> impl Iterator<Item = Report<'_>> {
-    evidence.traces.iter().flat_map(Trace::events).filter_map(|(place, event)| match event {
-        TraceEvent::Diagnostic(DiagnosticEvent::Configuration(reported)) => Some((place, &**reported)),
+    evidence.events().filter_map(|(place, event)| match event {
+        TraceEvent::Configuration(reported) => Some((place, &**reported)),
         _ => None,
     })
 }

@@ -6,90 +6,82 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::NodeId;
-use crate::history::trace::{DiagnosticEvent, Digest, LogIndex, Place, Trace, TraceEvent};
+use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use crate::text::{count, names};
 
-pub(crate) struct SameStates;
-
-impl Checker for SameStates {
-    fn name(&self) -> &'static str {
-        "same-states"
-    }
-
-    fn about(&self) -> &'static str {
-        "nodes report the same digest of their state at the same index"
-    }
-
-    fn promise(&self) -> &'static str {
-        "nodes end in the same state"
-    }
-
-    /// With complete traces, `state-machine-safety` compares the states after each entry.
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub(crate) const CHECKER: Checker = Checker {
+    name: "same-states",
+    about: "nodes report the same digest of their state at the same index",
+    promise: Some("nodes end in the same state"),
+    // With complete traces, `state-machine-safety` compares the states after each entry.
+    applies: |evidence| {
         !evidence.expectations.trace_coverage.is_everything() || reported_states(evidence).next().is_some()
-    }
+    },
+    symptom: Symptom::DifferenceAtTheEnd,
+    suspect: Some(Suspect::LostData),
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if reported_states(evidence).next().is_none() {
-            return Finding::skipped(self, "no node reported a digest of its state");
-        }
-        let mut by_index: BTreeMap<LogIndex, Vec<(Place<'_>, Digest)>> = BTreeMap::new();
-        for (place, index, state) in reported_states(evidence) {
-            by_index.entry(index).or_default().push((place, state));
-        }
-        let (mut anomalies, mut compared) = (Vec::new(), 0);
-        for (index, states) in &by_index {
-            compared += states.len() - 1;
-            let (_, first) = states[0];
-            if states.iter().all(|(_, state)| *state == first) {
-                continue;
-            }
-            let mut groups: BTreeMap<Digest, Vec<NodeId>> = BTreeMap::new();
-            for (place, state) in states {
-                groups.entry(*state).or_default().push(place.node());
-            }
-            let headline = match groups.values().max_by_key(|nodes| nodes.len()) {
-                Some(majority) if 2 * majority.len() > states.len() => {
-                    let others = states.iter().map(|(place, _)| place.node());
-                    let others = others.filter(|node| !majority.contains(node)).collect::<Vec<_>>();
-                    format!(
-                        "the state of {} at position {index} of the log differs from that of {}",
-                        names(&others),
-                        names(majority)
-                    )
-                }
-                _ => {
-                    format!("the nodes have {} different states at position {index} of the log", groups.len())
-                }
-            };
-            let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
-            anomalies.push(Anomaly::new(
-                AnomalyKind::DifferentStatesAfterTheSameIndex,
-                std::iter::once(headline).chain(each).collect(),
-                states.iter().map(|(place, _)| place.locate()).collect(),
-            ));
-        }
-        let missing = missing(evidence);
-        if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {
-            let missing = missing.iter().map(NodeId::to_string).collect::<Vec<_>>();
-            let summary = match &missing[..] {
-                [] => "not checked: no two nodes reported their state at the same index".to_owned(),
-                missing => format!("not checked: no state reported by {}", missing.join(" and ")),
-            };
-            return Finding::new(self, Verdict::Unknown, summary);
-        }
-        let found = anomalies.len();
-        let valid = format!("{} compared, all equal", count(compared, "state"));
-        Finding::from_anomalies(self, anomalies, found, valid).with_checked("states compared", compared)
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if reported_states(evidence).next().is_none() {
+        return Finding::skipped("no node reported a digest of its state");
     }
+    let mut by_index: BTreeMap<LogIndex, Vec<(Place<'_>, Digest)>> = BTreeMap::new();
+    for (place, index, state) in reported_states(evidence) {
+        by_index.entry(index).or_default().push((place, state));
+    }
+    let (mut anomalies, mut compared) = (Vec::new(), 0);
+    for (index, states) in &by_index {
+        compared += states.len() - 1;
+        let (_, first) = states[0];
+        if states.iter().all(|(_, state)| *state == first) {
+            continue;
+        }
+        let mut groups: BTreeMap<Digest, Vec<NodeId>> = BTreeMap::new();
+        for (place, state) in states {
+            groups.entry(*state).or_default().push(place.node());
+        }
+        let headline = match groups.values().max_by_key(|nodes| nodes.len()) {
+            Some(majority) if 2 * majority.len() > states.len() => {
+                let others = states.iter().map(|(place, _)| place.node());
+                let others = others.filter(|node| !majority.contains(node)).collect::<Vec<_>>();
+                format!(
+                    "the state of {} at position {index} of the log differs from that of {}",
+                    names(&others),
+                    names(majority)
+                )
+            }
+            _ => {
+                format!("the nodes have {} different states at position {index} of the log", groups.len())
+            }
+        };
+        let each = states.iter().map(|(place, state)| format!("{}: {state}", place.node()));
+        anomalies.push(Anomaly::new(
+            AnomalyKind::DifferentStatesAfterTheSameIndex,
+            std::iter::once(headline).chain(each).collect(),
+            states.iter().map(|(place, _)| place.locate()).collect(),
+        ));
+    }
+    let missing = missing(evidence);
+    if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {
+        let missing = missing.iter().map(NodeId::to_string).collect::<Vec<_>>();
+        let summary = match &missing[..] {
+            [] => "not checked: no two nodes reported their state at the same index".to_owned(),
+            missing => format!("not checked: no state reported by {}", missing.join(" and ")),
+        };
+        return Finding::unknown(summary);
+    }
+    let found = anomalies.len();
+    let valid = format!("{} compared, all equal", count(compared, "state"));
+    Finding::from_anomalies(anomalies, found, valid).with_checked("states compared", compared)
 }
 
 fn reported_states(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, LogIndex, Digest)> {
-    let events = evidence.traces.iter().flat_map(Trace::events);
+    let events = evidence.events();
     events.filter_map(|(place, event)| match *event {
-        TraceEvent::Diagnostic(DiagnosticEvent::State { index, state }) => Some((place, index, state)),
+        TraceEvent::State { index, state } => Some((place, index, state)),
         _ => None,
     })
 }

@@ -9,63 +9,52 @@
 use std::cell::OnceCell;
 
 use super::lineage::{Configuration, Lineage};
-use super::{Anomalies, entry_map, events, label, when, without_traces};
+use super::{Anomalies, entry_map, label, when};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
 
-pub(crate) struct SnapshotMatchesLog;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "snapshot-matches-log",
+    about: "a snapshot has the last index, the last term, the membership and the state of the entries that it replaces (Raft, section 7)",
+    promise: Some("snapshots match the log"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for SnapshotMatchesLog {
-    fn name(&self) -> &'static str {
-        "snapshot-matches-log"
-    }
-
-    fn about(&self) -> &'static str {
-        "a snapshot has the last index, the last term, the membership and the state of the entries that it replaces (Raft, section 7)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "snapshots match the log"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut check = Check {
+        evidence,
+        applied: applied(evidence),
+        anomalies: Anomalies::new(),
+        encodings: entry_map(),
+        lineage: OnceCell::new(),
+        reached: None,
+        snapshots: 0,
+        restores: 0,
+    };
+    for trace in &evidence.traces {
+        check.reached = None;
+        for (place, event) in trace.events() {
+            check.event(place, event);
         }
-        let mut check = Check {
-            evidence,
-            applied: applied(evidence),
-            anomalies: Anomalies::new(),
-            encodings: entry_map(),
-            lineage: OnceCell::new(),
-            reached: None,
-            snapshots: 0,
-            restores: 0,
-        };
-        for trace in &evidence.traces {
-            check.reached = None;
-            for (place, event) in trace.events() {
-                check.event(place, event);
-            }
-        }
-        let (snapshots, restores) = (check.snapshots, check.restores);
-        if snapshots + restores == 0 {
-            return Finding::skipped(self, "no snapshot was taken");
-        }
-        let valid = format!(
-            "{} and {} match the applied entries",
-            count(snapshots, "snapshot"),
-            count(restores, "restore")
-        );
-        check
-            .anomalies
-            .finding(self, evidence, valid)
-            .with_checked("snapshots", snapshots)
-            .with_checked("restores", restores)
     }
+    let (snapshots, restores) = (check.snapshots, check.restores);
+    if snapshots + restores == 0 {
+        return Finding::skipped("no snapshot was taken");
+    }
+    let valid = format!(
+        "{} and {} match the applied entries",
+        count(snapshots, "snapshot"),
+        count(restores, "restore")
+    );
+    check
+        .anomalies
+        .finding(evidence, valid)
+        .with_checked("snapshots", snapshots)
+        .with_checked("restores", restores)
 }
 
 /// The term and the state that were recorded when an entry was first applied at an index.
@@ -80,7 +69,7 @@ struct Applied<'a> {
 /// checks that all later events agree with the earliest event.
 fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, Applied<'_>> {
     let mut applied: FxHashMap<LogIndex, Applied<'_>> = entry_map();
-    for (place, event) in events(evidence) {
+    for (place, event) in evidence.events() {
         if let &TraceEvent::Apply { index, entry_term: term, state, .. } = event {
             let first = applied.entry(index).or_insert(Applied { term, state, place });
             if place.at_ns() < first.place.at_ns() {
@@ -129,15 +118,7 @@ impl<'a> Check<'a> {
                     self.members(place, index, entry_term, members);
                 }
             }
-            TraceEvent::Term { .. }
-            | TraceEvent::Role { .. }
-            | TraceEvent::Vote { .. }
-            | TraceEvent::Append { .. }
-            | TraceEvent::Truncate { .. }
-            | TraceEvent::Durable { .. }
-            | TraceEvent::Commit { .. }
-            | TraceEvent::Members { .. }
-            | TraceEvent::Diagnostic(_) => {}
+            _ => {}
         }
     }
 

@@ -8,56 +8,48 @@ use super::conditions::{Conditions, Period};
 use super::steps::{Kind, Reason, Step, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::trace::{Place, PreVoteAnswer, Term};
 use crate::text::count;
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;
 
-pub(crate) struct StableLeader;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "disturbance",
+    about: "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it",
+    promise: Some("no needless elections"),
+    symptom: Symptom::NeedlessElection,
+    ..Checker::new(check)
+};
 
-impl Checker for StableLeader {
-    fn name(&self) -> &'static str {
-        "disturbance"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    if !run.settings.punctual {
+        return Finding::skipped(NOT_SIMULATED);
     }
-
-    fn about(&self) -> &'static str {
-        "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it"
+    if run.heartbeat > run.election / 2 {
+        return Finding::skipped("with so few heartbeats, normal latency can cause an election");
     }
-
-    fn promise(&self) -> &'static str {
-        "no needless elections"
+    let mut anomalies = Anomalies::new();
+    for tenure in &run.steps().tenures {
+        step_down(run, tenure, &mut anomalies);
     }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let Some(run) = &Conditions::new(evidence) else { return without_settings(self, evidence) };
-        if !run.settings.punctual {
-            return Finding::skipped(self, NOT_SIMULATED);
-        }
-        if run.heartbeat > run.election / 2 {
-            return Finding::skipped(self, "with so few heartbeats, normal latency can cause an election");
-        }
-        let mut anomalies = Anomalies::new();
-        for tenure in &run.steps().tenures {
-            step_down(run, tenure, &mut anomalies);
-        }
-        let mut campaigns = 0;
-        for step in run.steps().all() {
-            if let Kind::Term { previous, reason: Reason::Campaign } = step.kind {
-                campaigns += 1;
-                if step.term != previous + 1 {
-                    let what = format!("raised its term from {previous} to {} for one campaign", step.term);
-                    anomalies.add_step(evidence, AnomalyKind::TermJump, (step.place, what), []);
-                }
-                challenge(run, step, previous, &mut anomalies);
-            } else if step.kind == Kind::PreVote {
-                challenge(run, step, step.term, &mut anomalies);
+    let mut campaigns = 0;
+    for step in run.steps().all() {
+        if let Kind::Term { previous, reason: Reason::Campaign } = step.kind {
+            campaigns += 1;
+            if step.term != previous + 1 {
+                let what = format!("raised its term from {previous} to {} for one campaign", step.term);
+                anomalies.add_step(evidence, AnomalyKind::TermJump, (step.place, what), []);
             }
+            challenge(run, step, previous, &mut anomalies);
+        } else if step.kind == Kind::PreVote {
+            challenge(run, step, step.term, &mut anomalies);
         }
-        let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
-        anomalies.finding(self, evidence, valid).with_checked("campaigns", campaigns)
     }
+    let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
+    anomalies.finding(evidence, valid).with_checked("campaigns", campaigns)
 }
 
 /// Judges a leader that gives up its role within its term.

@@ -3,54 +3,43 @@
 //! nodes have the same state after the same index, even after a restart or the installation of a snapshot. The checker
 //! `snapshot-matches-log` checks the content of snapshots.
 
-use super::{Anomalies, entry_map, label, when, without_traces};
+use super::{Anomalies, entry_map, label, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
 
-pub(crate) struct StateMachineSafety;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "state-machine-safety",
+    about: "all nodes apply the same entries in the same order and reach the same states (Raft, Figure 3)",
+    promise: Some("nodes apply the same entries"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for StateMachineSafety {
-    fn name(&self) -> &'static str {
-        "state-machine-safety"
-    }
-
-    fn about(&self) -> &'static str {
-        "all nodes apply the same entries in the same order and reach the same states (Raft, Figure 3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "nodes apply the same entries"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut check = Check {
+        evidence,
+        anomalies: Anomalies::new(),
+        entries: entry_map(),
+        states: entry_map(),
+        terms: entry_map(),
+        progress: None,
+    };
+    for trace in &evidence.traces {
+        check.progress = None;
+        for (place, event) in trace.events() {
+            check.event(place, event);
         }
-        let mut check = Check {
-            evidence,
-            anomalies: Anomalies::new(),
-            entries: entry_map(),
-            states: entry_map(),
-            terms: entry_map(),
-            progress: None,
-        };
-        for trace in &evidence.traces {
-            check.progress = None;
-            for (place, event) in trace.events() {
-                check.event(place, event);
-            }
-        }
-        let applied = check.entries.len();
-        if applied == 0 && check.anomalies.found == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node applied an entry");
-        }
-        let nodes = evidence.traces.iter().filter(|trace| !trace.lines().is_empty()).count();
-        let valid = format!("{} applied identically on {}", count(applied, "entry"), count(nodes, "node"));
-        check.anomalies.finding(self, evidence, valid).with_checked("applied", applied)
     }
+    let applied = check.entries.len();
+    if applied == 0 && check.anomalies.found == 0 {
+        return Finding::unknown("not checked: no node applied an entry");
+    }
+    let nodes = evidence.traces.iter().filter(|trace| !trace.lines().is_empty()).count();
+    let valid = format!("{} applied identically on {}", count(applied, "entry"), count(nodes, "node"));
+    check.anomalies.finding(evidence, valid).with_checked("applied", applied)
 }
 
 struct Check<'a> {
@@ -96,14 +85,7 @@ impl<'a> Check<'a> {
                     *progress = Progress { applied: index, place };
                 }
             }
-            TraceEvent::Term { .. }
-            | TraceEvent::Role { .. }
-            | TraceEvent::Vote { .. }
-            | TraceEvent::Append { .. }
-            | TraceEvent::Truncate { .. }
-            | TraceEvent::Durable { .. }
-            | TraceEvent::Members { .. }
-            | TraceEvent::Diagnostic(_) => {}
+            _ => {}
         }
     }
 

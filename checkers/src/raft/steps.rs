@@ -1,9 +1,7 @@
 //! Reduces the trace of a node to the few events that concern elections, each with the state of the node.
 
 use crate::evidence::Evidence;
-use crate::history::trace::{
-    DiagnosticEvent, LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase,
-};
+use crate::history::trace::{LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase};
 use crate::history::{NodeId, Time};
 
 /// The last entry of a log. A greater value is more up-to-date (Raft paper, §5.4.1).
@@ -121,13 +119,14 @@ impl<'a> Node<'a> {
                     Kind::Members
                 }
                 TraceEvent::Vote { term, candidate } => Kind::Vote { term, candidate },
-                TraceEvent::Diagnostic(ref event) => match diagnostic_kind(event) {
-                    Some(kind) => kind,
-                    None => continue,
-                },
-                TraceEvent::Durable { .. } | TraceEvent::Apply { .. } | TraceEvent::Snapshot { .. } => {
-                    continue;
+                TraceEvent::PreVote { .. } => Kind::PreVote,
+                TraceEvent::PreVoteAnswer { term, candidate, answer } => {
+                    Kind::Answer { term, candidate, answer }
                 }
+                TraceEvent::CampaignLost { .. } => Kind::CampaignLost,
+                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => Kind::TransferSent { to },
+                TraceEvent::Exit | TraceEvent::Failpoint { .. } => Kind::Exit,
+                _ => continue,
             };
             let at = place.at_ns().saturating_sub(origin_ns);
             steps.push(Step { place, at, kind, term, role, voters, log, progress });
@@ -149,19 +148,6 @@ impl<'a> Node<'a> {
     /// Returns the last step before the time `at`.
     pub(super) fn before(&self, at: Time) -> Option<&Step<'a>> {
         self.steps[..self.steps.partition_point(|step| step.at < at)].last()
-    }
-}
-
-fn diagnostic_kind(event: &DiagnosticEvent) -> Option<Kind> {
-    match *event {
-        DiagnosticEvent::PreVote { .. } => Some(Kind::PreVote),
-        DiagnosticEvent::PreVoteAnswer { term, candidate, answer } => {
-            Some(Kind::Answer { term, candidate, answer })
-        }
-        DiagnosticEvent::CampaignLost { .. } => Some(Kind::CampaignLost),
-        DiagnosticEvent::Transfer { to, phase: TransferPhase::Sent, .. } => Some(Kind::TransferSent { to }),
-        DiagnosticEvent::Exit | DiagnosticEvent::Failpoint { .. } => Some(Kind::Exit),
-        _ => None,
     }
 }
 

@@ -15,14 +15,10 @@ fn manifest_dir() -> &'static Path {
 fn every_checker_has_a_name_and_a_description() {
     let mut names = HashSet::new();
     for checker in CHECKERS {
-        let name = checker.name();
+        let name = checker.name;
         assert!(names.insert(name), "{name} is listed twice");
         assert!(name.chars().all(|c| c.is_ascii_lowercase() || c == '-'), "{name} is not in kebab case");
-        assert!(
-            !checker.about().is_empty() && !checker.about().ends_with('.'),
-            "{name}: {}",
-            checker.about()
-        );
+        assert!(!checker.about.is_empty() && !checker.about.ends_with('.'), "{name}: {}", checker.about);
     }
 }
 
@@ -30,7 +26,7 @@ fn every_checker_has_a_name_and_a_description() {
 #[test]
 fn every_checker_has_a_good_and_a_bad_story() {
     for checker in CHECKERS {
-        let stories = manifest_dir().join("testdata").join(checker.name());
+        let stories = manifest_dir().join("testdata").join(checker.name);
         let mut verdicts = HashSet::new();
         for story in std::fs::read_dir(&stories).unwrap_or_else(|e| panic!("{}: {e}", stories.display())) {
             let text = std::fs::read_to_string(story.expect("an entry").path()).expect("a story");
@@ -39,9 +35,9 @@ fn every_checker_has_a_good_and_a_bad_story() {
         }
         // The worst verdict of `coverage` is `unknown`, because this checker only reports what the run did not
         // exercise.
-        let bad = if checker.name() == "coverage" { "unknown" } else { "invalid" };
+        let bad = if checker.name == "coverage" { "unknown" } else { "invalid" };
         for verdict in ["valid", bad] {
-            assert!(verdicts.contains(verdict), "{} has no story that ends {verdict}", checker.name());
+            assert!(verdicts.contains(verdict), "{} has no story that ends {verdict}", checker.name);
         }
     }
 }
@@ -106,9 +102,9 @@ fn nothing_is_valid_for_a_run_without_events() {
     let history = History::new(header, Vec::new()).expect("an empty history is well-formed");
     let expectations = Expectations { complete: true, ..Expectations::default() };
     let evidence = Evidence { history, traces: Vec::new(), expectations };
-    for checker in CHECKERS.iter().filter(|checker| checker.name() != "crashes") {
+    for checker in CHECKERS.iter().filter(|checker| checker.name != "crashes") {
         let finding = checker.check(&evidence, Budget::default());
-        assert_eq!(finding.verdict, Verdict::Unknown, "{}: {}", checker.name(), finding.summary);
+        assert_eq!(finding.verdict, Verdict::Unknown, "{}: {}", checker.name, finding.summary);
     }
 }
 

@@ -8,7 +8,8 @@ use history_checker::history::{
 };
 use history_checker::model::{Register, SequentialSpec};
 use history_checker::{
-    Budget, Checker, Consistency, Evidence, Expectations, Finding, Isolated, Sequential, Staleness, Verdict,
+    Budget, Checker, Consistency, Evidence, Expectations, Finding, SEQUENTIAL, STALENESS, TRANSACTIONS,
+    Verdict,
 };
 
 use crate::histories::dice::Dice;
@@ -19,10 +20,10 @@ fn history(events: Vec<Event>) -> History {
     History::new(header, events).expect("clients complete what they invoke")
 }
 
-fn judge(checker: &dyn Checker, history: &History, consistency: Consistency) -> Finding {
+fn judge(checker: &Checker, history: &History, consistency: Consistency) -> Finding {
     let expectations = Expectations { consistency, ..Expectations::default() };
     let evidence = Evidence { history: history.clone(), traces: Vec::new(), expectations };
-    assert!(checker.applies(&evidence));
+    assert!((checker.applies)(&evidence));
     let finding = checker.check(&evidence, Budget::default());
     assert_eq!(finding, checker.check(&evidence, Budget::default()), "not deterministic");
     for anomaly in &finding.anomalies {
@@ -211,7 +212,7 @@ fn compare_transactions(final_read: bool, consistency: Consistency) -> (u32, u32
     let (mut illegal, mut found) = (0, 0);
     for seed in 0..4_000 {
         let history = transactions(seed, final_read);
-        let finding = judge(&Isolated, &history, consistency);
+        let finding = judge(&TRANSACTIONS, &history, consistency);
         let realtime = consistency == Consistency::Linearizable;
         let may_come_first = |first: &Operation, second: &Operation| {
             in_process_order(first, second) && (!realtime || in_real_time(first, second))
@@ -288,7 +289,7 @@ fn compare_registers(keys: usize, unique: bool) {
     let (mut illegal, histories) = (0, cases(3_000));
     for seed in 0..u64::from(histories) {
         let history = registers(seed, keys, unique);
-        let finding = judge(&Sequential, &history, Consistency::Sequential);
+        let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
         let legal = brute_force(&BTreeMap::new(), &not_failed(&history), &in_process_order, &step_registers);
         match finding.verdict {
             Verdict::Invalid => assert!(!legal, "seed {seed}: a false alarm: {finding:#?} {history:#?}"),
@@ -336,7 +337,7 @@ fn a_run_of_typical_size_is_decided() {
         registers.entry(key).or_default().invoke(op)
     };
     let mut history = history(drive(&mut dice, 10, 3_000, draw, apply));
-    let finding = judge(&Sequential, &history, Consistency::Sequential);
+    let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
     assert_eq!(finding.verdict, Verdict::Valid, "{}", finding.summary);
 
     // Add a violation: a process writes two values to the same key and then reads the first one.
@@ -352,7 +353,7 @@ fn a_run_of_typical_size_is_decided() {
         events.push(Event::Complete { time, process, completion: Completion::Ok(reply) });
     }
     history = self::history(events);
-    let finding = judge(&Sequential, &history, Consistency::Sequential);
+    let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
     assert_eq!(finding.verdict, Verdict::Invalid, "{}", finding.summary);
 }
 
@@ -400,7 +401,7 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
         };
         let events = drive(&mut dice, 4, 40, draw, apply);
         let history = history(events.into_iter().map(slow).collect());
-        let finding = judge(&Staleness, &history, Consistency::StaleWithinMs(lag));
+        let finding = judge(&STALENESS, &history, Consistency::StaleWithinMs(lag));
         assert_eq!(finding.verdict, Verdict::Valid, "seed {seed}: {finding:#?}");
         stale += finding.checked["stale reads"];
     }
@@ -425,7 +426,7 @@ fn a_long_history_is_judged_without_recursion() {
         let read = |values| MicroOp::Read { key: key(number), values };
         perform(2 * number, vec![read(None), append.clone()], vec![read(Some(before)), append]);
     }
-    let valid = judge(&Isolated, &history(events.clone()), Consistency::Linearizable);
+    let valid = judge(&TRANSACTIONS, &history(events.clone()), Consistency::Linearizable);
     assert_eq!(valid.verdict, Verdict::Valid, "{valid:#?}");
     let read = |values| vec![MicroOp::Read { key: key(0), values }];
     let process = ProcessId(7);
@@ -433,7 +434,7 @@ fn a_long_history_is_judged_without_recursion() {
     events.push(Event::Invoke { time, process, node: None, op: Op::Txn { ops: read(None) } });
     let completion = Completion::Ok(Reply::Txn { ops: read(Some(Vec::new())) });
     events.push(Event::Complete { time: time + 1, process, completion });
-    let invalid = judge(&Isolated, &history(events), Consistency::Linearizable);
+    let invalid = judge(&TRANSACTIONS, &history(events), Consistency::Linearizable);
     assert_eq!(invalid.verdict, Verdict::Invalid, "{invalid:#?}");
     assert!(invalid.summary.starts_with("G-single-realtime"), "{}", invalid.summary);
 }

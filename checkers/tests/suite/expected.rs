@@ -63,7 +63,7 @@ fn render(finding: &Finding) -> String {
 }
 
 fn judge(story: &Story) -> Finding {
-    let checker = CHECKERS.iter().find(|checker| checker.name() == story.subject);
+    let checker = CHECKERS.iter().find(|checker| checker.name == story.subject);
     let checker = checker.unwrap_or_else(|| panic!("{}: unknown checker", story.name));
     checker.check(&story.evidence, story.budget)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use history_checker::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
 use history_checker::linearizable::{Call, Judgement, judge};
 use history_checker::model::{Plain, Register};
-use history_checker::{Budget, Checker, Evidence, Expectations, Linearizable, Verdict};
+use history_checker::{Budget, Evidence, Expectations, LINEARIZABLE, Verdict};
 use stateright::semantics::register::{Register as PlainRegister, RegisterOp, RegisterRet};
 
 use crate::brute_force::{brute_force, calls, proves};
@@ -160,8 +160,8 @@ fn every_counterexample_fits_on_a_page() {
     for_all(2_000, shape, |history| {
         let evidence =
             Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
-        let finding = Linearizable.check(&evidence, Budget::default());
-        assert_eq!(finding, Linearizable.check(&evidence, Budget::default()), "not deterministic");
+        let finding = LINEARIZABLE.check(&evidence, Budget::default());
+        assert_eq!(finding, LINEARIZABLE.check(&evidence, Budget::default()), "not deterministic");
         if finding.verdict == Verdict::Invalid {
             let lines = finding.anomalies[0].text.len();
             assert!((2..=15).contains(&lines), "{lines} lines: {:#?}", finding.anomalies[0]);
@@ -190,7 +190,7 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
     let header = Header { origin_ns: 0, system: "none".into(), workload: "register".into(), seed: 0 };
     let history = History::new(header, events).expect("well-formed");
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    let finding = Linearizable.check(&evidence, Budget::default());
+    let finding = LINEARIZABLE.check(&evidence, Budget::default());
     assert_eq!(finding.verdict, Verdict::Invalid, "{finding:#?}");
     let longest = finding.anomalies[0].text.iter().map(String::len).max();
     assert!(longest < Some(500), "{:#?}", finding.anomalies[0].text);

@@ -3,7 +3,7 @@
 
 use history_checker::history::{Event, FaultEffect, FaultPhase, Header, NodeId, Outcome, Receipt};
 use history_checker::trace::{
-    DiagnosticEvent, Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferPhase,
+    Digest, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferPhase,
 };
 use history_checker::{
     Budget, CHECKERS, Checker, Evidence, Expectations, History, Trace, TraceCoverage, Verdict, check,
@@ -36,23 +36,18 @@ fn an_event_is_read_as_it_was_written() {
         },
         TraceEvent::Restore { index, state },
         TraceEvent::Members { index, voters, learners: Vec::new() },
-        TraceEvent::Diagnostic(DiagnosticEvent::PreVote { term }),
-        TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer {
-            term,
-            candidate,
-            answer: PreVoteAnswer::LeaderAlive,
-        }),
-        TraceEvent::Diagnostic(DiagnosticEvent::CampaignLost { term, votes: 1, voters: 3 }),
-        TraceEvent::Diagnostic(DiagnosticEvent::Read { term, index, lease_age_ms: Some(40) }),
-        TraceEvent::Diagnostic(DiagnosticEvent::MembersCommitted { index }),
-        TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent { index, to: candidate }),
-        TraceEvent::Diagnostic(DiagnosticEvent::Transfer { term, to: candidate, phase: TransferPhase::Done }),
-        TraceEvent::Diagnostic(DiagnosticEvent::Messages { to: candidate, count: 100 }),
-        TraceEvent::Diagnostic(DiagnosticEvent::State { index, state }),
-        TraceEvent::Diagnostic(DiagnosticEvent::SessionExpired { timeout_ms: 2000 }),
-        TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group: "g2".into(), role: Role::Leader, term }),
-        TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name: "here".into() }),
-        TraceEvent::Diagnostic(DiagnosticEvent::Exit),
+        TraceEvent::PreVote { term },
+        TraceEvent::PreVoteAnswer { term, candidate, answer: PreVoteAnswer::LeaderAlive },
+        TraceEvent::CampaignLost { term, votes: 1, voters: 3 },
+        TraceEvent::Read { term, index, lease_age_ms: Some(40) },
+        TraceEvent::MembersCommitted { index },
+        TraceEvent::SnapshotSent { index, to: candidate },
+        TraceEvent::Transfer { term, to: candidate, phase: TransferPhase::Done },
+        TraceEvent::Messages { to: candidate, count: 100 },
+        TraceEvent::State { index, state },
+        TraceEvent::GroupRole { group: "g2".into(), role: Role::Leader, term },
+        TraceEvent::Failpoint { name: "here".into() },
+        TraceEvent::Exit,
     ];
     let lines = events.into_iter().zip(1..).map(|(event, at_ns)| TraceLine { at_ns, event });
     let lines = lines.collect::<Vec<_>>();
@@ -133,7 +128,7 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
         let events =
             vec![Event::Fault { time: 2, began: 1, injection, fault, phase, nodes, receipt, effect }];
         evidence.history = History::new(evidence.history.header().clone(), events).expect("well-formed");
-        let findings = check(&[&raft::ElectionSafety], &evidence, Budget::default());
+        let findings = check(&[&raft::election_safety::CHECKER], &evidence, Budget::default());
         assert_eq!(findings[0].verdict, Verdict::Invalid);
         findings[0].anomalies[0].text.iter().find(|line| line.contains("cause")).cloned()
     };
@@ -147,7 +142,8 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
 
 #[test]
 fn roles_and_terms_of_a_log_are_judged() {
-    let judged: &[&dyn Checker] = &[&raft::ElectionSafety, &raft::Monotone, &raft::LogMatching];
+    let judged: &[&Checker] =
+        &[&raft::election_safety::CHECKER, &raft::monotone::CHECKER, &raft::log_matching::CHECKER];
     let verdicts = |roles: &[(Role, u64)]| {
         let findings = check(judged, &evidence(TraceCoverage::Leadership, roles), Budget::default());
         findings.into_iter().map(|finding| (finding.checker, finding.verdict)).collect::<Vec<_>>()

@@ -141,7 +141,7 @@ fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
         ListKind::Groups => GROUPS.iter().map(|(name, about)| item(name, about)).collect(),
         ListKind::Targets => nemesis::target::ABOUT.iter().map(|(name, about)| item(name, about)).collect(),
         ListKind::Checkers => {
-            checkers::CHECKERS.iter().map(|checker| item(checker.name(), checker.about())).collect()
+            checkers::CHECKERS.iter().map(|checker| item(checker.name, checker.about)).collect()
         }
         ListKind::Situations => checkers::SITUATIONS
             .iter()

@@ -31,9 +31,7 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
         (Content::Own(history), warnings) => {
             let mut evidence = Evidence::from(*history);
             evidence.expectations.consistency = question.level.map(Into::into).unwrap_or_default();
-            let names = ["linearizable", "transactions", "watch", "crashes"];
-            let checkers: Vec<_> =
-                CHECKERS.iter().copied().filter(|checker| names.contains(&checker.name())).collect();
+            let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
             let mut findings = findings(&checkers, &evidence, question.budget);
             // The history of another program need not record crashes.
             findings.retain(|finding| finding.checker != "crashes" || finding.verdict != Verdict::Valid);

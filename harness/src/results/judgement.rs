@@ -37,7 +37,7 @@ pub struct Judgement {
 }
 
 pub(crate) fn judge(
-    checkers: &[&dyn Checker],
+    checkers: &[&Checker],
     evidence: &Evidence,
     budget: Budget,
     warnings: Vec<Warning>,
@@ -46,7 +46,7 @@ pub(crate) fn judge(
 }
 
 /// Runs the checkers that apply to the evidence.
-pub(crate) fn findings(checkers: &[&dyn Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
+pub(crate) fn findings(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let mut findings = checkers::check(checkers, evidence, budget);
     for finding in findings.iter_mut().filter(|finding| mutant::is(&finding.checker)) {
         finding.verdict = Verdict::Valid;

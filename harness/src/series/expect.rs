@@ -61,7 +61,7 @@ impl Expect {
             let (name, anomaly) =
                 kind.split_once(": ").map_or((&**kind, None), |(name, anomaly)| (name, Some(anomaly)));
             anomaly.map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
-            names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name())?;
+            names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
         }
         let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();
         let unused = [("expect.faults, lost-unsynced or log", has_conditions && self.violations.is_empty())];

@@ -1,10 +1,8 @@
 //! The trace of a simulated node. The checkers get its events directly, without the text of a trace file.
 
 use checkers::history::{NodeId, Time};
-use checkers::trace::TraceEvent::Diagnostic;
 use checkers::trace::{
-    DiagnosticEvent, Digest, Members, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine,
-    TransferPhase,
+    Digest, Members, PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TraceLine, TransferPhase,
 };
 use raft_kv::raft;
 use raft_kv::trace::{self, FORMAT, TraceEvent as Written, TracedLine};
@@ -65,7 +63,7 @@ impl SimTracer {
         if let Some(name) = failpoint {
             self.push(at, Written::Failpoint { name: name.to_owned() });
         }
-        let line = TraceLine { at_ns: at, event: Diagnostic(DiagnosticEvent::Exit) };
+        let line = TraceLine { at_ns: at, event: TraceEvent::Exit };
         self.text.iter_mut().for_each(|text| text.push(line.to_json(self.node)));
         self.lines.push(line);
         self.count("exit");
@@ -140,42 +138,33 @@ fn convert(event: Written) -> (&'static str, TraceEvent) {
         Written::Members { index, voters, learners } => {
             ("members", TraceEvent::Members { index, voters: ids(&voters), learners: ids(&learners) })
         }
-        Written::PreVote { term } => ("pre_vote", Diagnostic(DiagnosticEvent::PreVote { term })),
+        Written::PreVote { term } => ("pre_vote", TraceEvent::PreVote { term }),
         Written::PreVoteAnswer { term, candidate, answer } => (
             "pre_vote_answer",
-            Diagnostic(DiagnosticEvent::PreVoteAnswer {
-                term,
-                candidate: node_id(candidate),
-                answer: answer_of(answer),
-            }),
+            TraceEvent::PreVoteAnswer { term, candidate: node_id(candidate), answer: answer_of(answer) },
         ),
         Written::CampaignLost { term, votes, voters } => {
-            ("campaign_lost", Diagnostic(DiagnosticEvent::CampaignLost { term, votes, voters }))
+            ("campaign_lost", TraceEvent::CampaignLost { term, votes, voters })
         }
         Written::Read { term, index, lease_age_ms } => {
-            ("read", Diagnostic(DiagnosticEvent::Read { term, index, lease_age_ms }))
+            ("read", TraceEvent::Read { term, index, lease_age_ms })
         }
-        Written::MembersCommitted { index } => {
-            ("members_committed", Diagnostic(DiagnosticEvent::MembersCommitted { index }))
-        }
+        Written::MembersCommitted { index } => ("members_committed", TraceEvent::MembersCommitted { index }),
         Written::Matched { term, follower } => {
-            ("matched", Diagnostic(DiagnosticEvent::Matched { term, follower: node_id(follower) }))
+            ("matched", TraceEvent::Matched { term, follower: node_id(follower) })
         }
         Written::SnapshotChunk { index, offset } => {
-            ("snapshot_chunk", Diagnostic(DiagnosticEvent::SnapshotChunk { index, offset }))
+            ("snapshot_chunk", TraceEvent::SnapshotChunk { index, offset })
         }
         Written::SnapshotSent { index, to } => {
-            ("snapshot_sent", Diagnostic(DiagnosticEvent::SnapshotSent { index, to: node_id(to) }))
+            ("snapshot_sent", TraceEvent::SnapshotSent { index, to: node_id(to) })
         }
-        Written::Transfer { term, to, phase } => (
-            "transfer",
-            Diagnostic(DiagnosticEvent::Transfer { term, to: node_id(to), phase: phase_of(phase) }),
-        ),
-        Written::VoteStored { term } => ("vote_stored", Diagnostic(DiagnosticEvent::VoteStored { term })),
-        Written::Messages { to, count } => {
-            ("messages", Diagnostic(DiagnosticEvent::Messages { to: node_id(to), count }))
+        Written::Transfer { term, to, phase } => {
+            ("transfer", TraceEvent::Transfer { term, to: node_id(to), phase: phase_of(phase) })
         }
-        Written::Failpoint { name } => ("failpoint", Diagnostic(DiagnosticEvent::Failpoint { name })),
+        Written::VoteStored { term } => ("vote_stored", TraceEvent::VoteStored { term }),
+        Written::Messages { to, count } => ("messages", TraceEvent::Messages { to: node_id(to), count }),
+        Written::Failpoint { name } => ("failpoint", TraceEvent::Failpoint { name }),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use checkers::history::{Event, Header, ProcessId, Value};
 use checkers::model::Object;
-use checkers::{Budget, Checker, Evidence, Expectations, History, Linearizable, Verdict};
+use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use proptest::prelude::*;
 use rand::{RngExt, SeedableRng};
 
@@ -299,7 +299,7 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
     let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name.into(), seed: 1 };
     let history = History::new(header, events).expect("each process has one operation");
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    Linearizable.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict
+    LINEARIZABLE.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict
 }
 
 #[test]

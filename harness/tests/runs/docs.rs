@@ -65,7 +65,7 @@ fn reference() -> String {
         "`--faults kill,pause:leader,delay:one:delay_ms=100` lists faults, each with a target and settings, or groups of them. Faults marked as opt-in can break a correct system and must be named.",
         head(&["fault", "effect", "group", "targets", "settings"]).chain(faults),
     );
-    let checkers = CHECKERS.iter().map(|checker| vec![code(checker.name()), checker.about().to_owned()]);
+    let checkers = CHECKERS.iter().map(|checker| vec![code(checker.name), checker.about.to_owned()]);
     text += &table(
         "Checkers",
         "Each checker judges every run that has the evidence it needs.",

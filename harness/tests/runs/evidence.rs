@@ -8,7 +8,7 @@ use std::path::Path;
 
 use checkers::history::NodeId;
 use checkers::story::Story;
-use checkers::trace::{DiagnosticEvent, Role, TraceEvent, TraceLine};
+use checkers::trace::{Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
 use harness::plan::{Plan, plan};
 use harness::simulation::{SimPlanner, save_in, simulate};
@@ -80,11 +80,8 @@ fn logged(plan: &Plan, trace: &Trace) -> Trace {
     for TraceLine { at_ns, event } in trace.lines() {
         let events = match (event, &mut observe) {
             // The harness adds these events for any system.
-            (
-                TraceEvent::Diagnostic(DiagnosticEvent::Logged { .. } | DiagnosticEvent::SecondResponse(_)),
-                _,
-            )
-            | (TraceEvent::Diagnostic(DiagnosticEvent::Exit), Observe::Log { .. }) => vec![event.clone()],
+            (TraceEvent::Logged { .. } | TraceEvent::SecondResponse(_), _)
+            | (TraceEvent::Exit, Observe::Log { .. }) => vec![event.clone()],
             (TraceEvent::Boot { .. }, Observe::Log { translator, .. }) => {
                 translator.read("--- started by the harness ---").events
             }
@@ -112,8 +109,7 @@ fn held_and_failed(evidence: &Evidence, budget: Budget) -> (BTreeSet<String>, BT
 #[test]
 fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
     let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checkers/testdata");
-    let files =
-        CHECKERS.iter().flat_map(|checker| testdata.join(checker.name()).read_dir().expect("stories"));
+    let files = CHECKERS.iter().flat_map(|checker| testdata.join(checker.name).read_dir().expect("stories"));
     let read = |file: std::io::Result<std::fs::DirEntry>| {
         let text = std::fs::read_to_string(file.expect("an entry").path()).expect("a story");
         Story::read("a story", text.split_once("----\n").expect("a story has a finding").0)

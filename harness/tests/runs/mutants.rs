@@ -33,7 +33,7 @@ fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
 
 #[test]
 fn any_checker_that_accepts_everything_is_detected() {
-    for name in CHECKERS.iter().map(|checker| checker.name()) {
+    for name in CHECKERS.iter().map(|checker| checker.name) {
         assert_detected(name, "none", ERROR, &format!("the checker {name} of the harness"));
     }
 }

@@ -4,10 +4,10 @@ mod initial;
 mod reported;
 mod unchecked;
 
-use checkers::client::{Delivery, eventual_counter, eventual_set, unordered_queue};
+use checkers::client::{DELIVERY, eventual_counter, eventual_set, unordered_queue};
 use checkers::history::Edn;
 use checkers::transactions::Level;
-use checkers::{Budget, Checker, Evidence, Finding, Isolated, Linearizable, Verdict, Warning};
+use checkers::{Budget, Evidence, Finding, LINEARIZABLE, TRANSACTIONS, Verdict, Warning};
 
 use crate::convert::model::ModelName;
 use crate::convert::survey::{Shape, Survey};
@@ -105,7 +105,7 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
     let check = |evidence: &Evidence| {
         let history = &evidence.history;
         let check = || match model {
-            _ if has_level => Isolated.check(evidence, question.budget),
+            _ if has_level => TRANSACTIONS.check(evidence, question.budget),
             ModelName::Bank => bank::check(
                 history,
                 question.initial().and_then(Edn::integer),
@@ -116,10 +116,10 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
             ModelName::LongFork => long_fork::check(history),
             ModelName::Monotonic => monotonic::check(history),
             ModelName::SetFull => eventual_set(history),
-            ModelName::TotalQueue => Delivery.check(evidence, question.budget),
+            ModelName::TotalQueue => DELIVERY.check(evidence, question.budget),
             ModelName::UniqueIds => unique_ids::check(history),
             ModelName::UnorderedQueue => unordered_queue(history),
-            _ => Linearizable.check(evidence, question.budget),
+            _ => LINEARIZABLE.check(evidence, question.budget),
         };
         checkers::survive(model.name(), &check).unwrap_or_else(|finding| *finding)
     };

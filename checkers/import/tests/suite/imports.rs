@@ -2,7 +2,7 @@
 //! the same verdict.
 
 use checkers::history::{Completion, MicroOp, Reply};
-use checkers::{Budget, Checker, Evidence, Expectations, History, Linearizable, Verdict};
+use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use history_import::Format;
 use history_import::Recording;
 use history_import::{Question, judge};
@@ -40,7 +40,7 @@ fn operations(history: &History) -> Vec<String> {
 fn verdict(history: &History) -> Verdict {
     let evidence =
         Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
-    Linearizable.check(&evidence, Budget::default()).verdict
+    LINEARIZABLE.check(&evidence, Budget::default()).verdict
 }
 
 #[test]

@@ -4,7 +4,7 @@ use crate::dice::Dice;
 use checkers::history::{Edn, Event};
 use checkers::linearizable::{Call, has_order};
 use checkers::model::{Plain, SequentialSpec};
-use checkers::{Budget, Checker, History, Linearizable, Verdict};
+use checkers::{Budget, History, LINEARIZABLE, Verdict};
 use history_import::{MODELS, ModelName, Question, Recording, judge};
 
 #[derive(Debug, PartialEq)]
@@ -224,7 +224,7 @@ fn compare(
                 }
             }
             let run = History::new(history.header().clone(), events).expect("the history is well-formed");
-            agrees(Linearizable.check(&run.into(), Budget::default()).verdict, 4);
+            agrees(LINEARIZABLE.check(&run.into(), Budget::default()).verdict, 4);
         }
     }
     assert!(valid.min(invalid) > cases() / 20, "{valid} valid and {invalid} invalid histories");

@@ -10,7 +10,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use checkers::{Budget, Checker, Evidence, Expectations, History, Linearizable, Verdict};
+use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use history_import::Format;
 
 fn folder(name: &str) -> Option<PathBuf> {
@@ -26,7 +26,7 @@ fn folder(name: &str) -> Option<PathBuf> {
 
 fn verdict(history: History) -> Verdict {
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    Linearizable.check(&evidence, Budget::default()).verdict
+    LINEARIZABLE.check(&evidence, Budget::default()).verdict
 }
 
 /// Judges each history of a folder, and also the export of each history. A history and its export must both have the

@@ -20,7 +20,7 @@ use std::{env, fs};
 use history_checker::history::{Op, Operation, Reply};
 use history_checker::linearizable::{Call, has_order};
 use history_checker::model::{List, Model, Object, Register};
-use history_checker::{Budget, Checker, Evidence, Expectations, History, Linearizable, Verdict};
+use history_checker::{Budget, Checker, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use nix::time::{ClockId, clock_gettime};
 
 /// The result of one checker for one history.
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
         let rust = measure(|| porcupine_rs_models::is_linearizable(&history));
         let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
         let complete =
-            measure(|| Some(Linearizable.check(&evidence, Budget::default()).verdict == Verdict::Valid));
+            measure(|| Some(LINEARIZABLE.check(&evidence, Budget::default()).verdict == Verdict::Valid));
         let go = by_go.get(&name).copied();
         for other in [Some(complete), Some(rust), go].into_iter().flatten() {
             let is_equal = other.is_linearizable.is_none_or(|verdict| Some(verdict) == ours.is_linearizable);

@@ -10,7 +10,7 @@ mod blocks;
 mod search;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::keys::for_each_key;
 use crate::history::{History, Object, Operation, by_key};
 use crate::linearizable::{self, Call};
@@ -21,72 +21,58 @@ use blocks::Blocks;
 use search::{Searched, search};
 
 /// The checker for systems that promise only sequential consistency.
-pub struct Sequential;
-
-impl Checker for Sequential {
-    fn name(&self) -> &'static str {
-        "sequential"
-    }
-
-    fn about(&self) -> &'static str {
-        "operations happen one at a time, those of each process in its own order"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub const CHECKER: Checker = Checker {
+    name: "sequential",
+    about: "operations happen one at a time, those of each process in its own order",
+    applies: |evidence| {
         let operations = evidence.history.operations();
         evidence.expectations.consistency == Consistency::Sequential
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
-    }
+    },
+    suspect: Some(Suspect::SkewedClock),
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let object = history.object();
-        if let Some(reason) = object.unsupported_reason(history) {
-            return Finding::new(self, Verdict::Unknown, reason);
-        }
-        let judge = match object {
-            Object::Register => judge_registers,
-            Object::List => judge::<List>,
-            Object::Set => judge::<Set>,
-            Object::Counter => judge::<Counter>,
-            Object::Queue => judge::<Queue>,
-            Object::Lock => judge::<Lock>,
-            Object::Election => judge::<Election>,
-        };
-        // Leave out failed operations, because they had no effect.
-        let operations: Vec<&Operation> = history
-            .operations()
-            .iter()
-            .filter(|operation| operation.op.key().is_some() && !operation.failed())
-            .collect();
-        if operations.iter().all(|operation| operation.reply().is_none()) {
-            return Finding::new(
-                self,
-                Verdict::Unknown,
-                "no operation succeeded, so there is nothing to check",
-            );
-        }
-        let finding = match judge(history, &operations, budget) {
-            Judgement::Sequential => {
-                let summary = format!("found a valid order for all {}", count(operations.len(), "operation"));
-                Finding::new(self, Verdict::Valid, summary)
-            }
-            Judgement::NotSequential(anomalies) => {
-                let found = anomalies.len();
-                Finding::from_anomalies(self, anomalies, found, "")
-            }
-            Judgement::Unknown { configurations } => Finding::new(
-                self,
-                Verdict::Unknown,
-                format!(
-                    "no verdict for {} after {configurations} configurations; a larger budget, fewer processes \
-                     or shorter histories make them decidable",
-                    count(operations.len(), "operation")
-                ),
-            ),
-        };
-        finding.with_checked("operations", operations.len())
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let object = history.object();
+    if let Some(reason) = object.unsupported_reason(history) {
+        return Finding::unknown(reason);
     }
+    let judge = match object {
+        Object::Register => judge_registers,
+        Object::List => judge::<List>,
+        Object::Set => judge::<Set>,
+        Object::Counter => judge::<Counter>,
+        Object::Queue => judge::<Queue>,
+        Object::Lock => judge::<Lock>,
+        Object::Election => judge::<Election>,
+    };
+    // Leave out failed operations, because they had no effect.
+    let operations: Vec<&Operation> = history
+        .operations()
+        .iter()
+        .filter(|operation| operation.op.key().is_some() && !operation.failed())
+        .collect();
+    if operations.iter().all(|operation| operation.reply().is_none()) {
+        return Finding::unknown("no operation succeeded, so there is nothing to check");
+    }
+    let finding = match judge(history, &operations, budget) {
+        Judgement::Sequential => {
+            let summary = format!("found a valid order for all {}", count(operations.len(), "operation"));
+            Finding::valid(summary)
+        }
+        Judgement::NotSequential(anomalies) => {
+            let found = anomalies.len();
+            Finding::from_anomalies(anomalies, found, "")
+        }
+        Judgement::Unknown { configurations } => Finding::unknown(format!(
+            "no verdict for {} after {configurations} configurations; a larger budget, fewer processes \
+                 or shorter histories make them decidable",
+            count(operations.len(), "operation")
+        )),
+    };
+    finding.with_checked("operations", operations.len())
 }
 
 enum Judgement {

@@ -20,7 +20,7 @@ mod by_node;
 use std::collections::BTreeMap;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::{History, Object, Operation, Time, by_key};
 use crate::linearizable::{Call, Judgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
@@ -29,118 +29,102 @@ use crate::text::{count, seconds};
 use by_node::ByNode;
 
 /// The checker for systems whose reads may be stale.
-pub struct Staleness;
-
-impl Checker for Staleness {
-    fn name(&self) -> &'static str {
-        "staleness"
-    }
-
-    fn about(&self) -> &'static str {
-        "updates are linearizable; no read returns a value that was overwritten longer ago than the bound"
-    }
-
-    fn promise(&self) -> &'static str {
-        "no read is older than the bound"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub const CHECKER: Checker = Checker {
+    name: "staleness",
+    about: "updates are linearizable; no read returns a value that was overwritten longer ago than the bound",
+    promise: Some("no read is older than the bound"),
+    applies: |evidence| {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::StaleWithinMs(_))
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
+    },
+    suspect: Some(Suspect::SkewedClock),
+    ..Checker::new(check)
+};
+
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let bound = match evidence.expectations.consistency {
+        Consistency::StaleWithinMs(bound_ms) => Some(bound_ms.saturating_mul(1_000_000)),
+        // Without a limit, the checker reports the ages of the reads, but no read is too old.
+        Consistency::Linearizable
+        | Consistency::Exclusive
+        | Consistency::Sequential
+        | Consistency::AtLeastOnce
+        | Consistency::Isolation(_) => None,
+    };
+    let unsupported = Object::Register.first_unsupported(history);
+    if history.object() != Object::Register || unsupported.is_some() {
+        let summary = "the age of a read is only known for registers";
+        return Finding::unknown(summary);
     }
+    let keys = by_key(history.operations().iter().filter(|operation| !operation.failed()));
 
-    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let bound = match evidence.expectations.consistency {
-            Consistency::StaleWithinMs(bound_ms) => Some(bound_ms.saturating_mul(1_000_000)),
-            // Without a limit, the checker reports the ages of the reads, but no read is too old.
-            Consistency::Linearizable
-            | Consistency::Exclusive
-            | Consistency::Sequential
-            | Consistency::AtLeastOnce
-            | Consistency::Isolation(_) => None,
-        };
-        let unsupported = Object::Register.first_unsupported(history);
-        if history.object() != Object::Register || unsupported.is_some() {
-            let summary = "the age of a read is only known for registers";
-            return Finding::new(self, Verdict::Unknown, summary);
-        }
-        let keys = by_key(history.operations().iter().filter(|operation| !operation.failed()));
-
-        let mut anomalies = Vec::new();
-        let mut undecided: Vec<String> = Vec::new();
-        let mut ages: Vec<Time> = Vec::new();
-        let mut nodes = ByNode::default();
-        for (key, operations) in &keys {
-            match judge_updates(history, key, operations, budget) {
-                Updates::Linearizable => {}
-                Updates::NotLinearizable(anomaly) => anomalies.push(anomaly),
-                Updates::Unknown => {
-                    undecided.push(format!("no verdict for the updates of {key} within the budget"));
-                }
-            }
-            let Some(values) = Values::of(operations) else {
-                undecided.push(format!("values of {key} repeat, so the age of its reads is unknown"));
-                continue;
-            };
-            for &read in operations {
-                match values.judge(read) {
-                    Seen::NotARead => {}
-                    Seen::Fresh => {
-                        ages.push(0);
-                        nodes.add(read, 0);
-                    }
-                    Seen::Stale { age, overwriter } => {
-                        ages.push(age);
-                        nodes.add(read, age);
-                        if bound.is_some_and(|bound| age > bound) {
-                            anomalies.push(too_old(history, key, read, age, overwriter));
-                        }
-                    }
-                    Seen::Impossible(why) => anomalies.push(impossible(history, key, read, &why)),
-                }
+    let mut anomalies = Vec::new();
+    let mut undecided: Vec<String> = Vec::new();
+    let mut ages: Vec<Time> = Vec::new();
+    let mut nodes = ByNode::default();
+    for (key, operations) in &keys {
+        match judge_updates(history, key, operations, budget) {
+            Updates::Linearizable => {}
+            Updates::NotLinearizable(anomaly) => anomalies.push(anomaly),
+            Updates::Unknown => {
+                undecided.push(format!("no verdict for the updates of {key} within the budget"));
             }
         }
-        ages.sort_unstable();
-        let stale = ages.iter().filter(|&&age| age > 0).count();
-        let oldest = ages.last().copied().unwrap_or(0);
-        let finding = if !anomalies.is_empty() {
-            let found = anomalies.len();
-            Finding::from_anomalies(self, anomalies, found, "")
-        } else if let Some(why) = undecided.first() {
-            Finding::new(self, Verdict::Unknown, why.clone())
-        } else if ages.is_empty() {
-            Finding::new(self, Verdict::Unknown, "no read succeeded, so there is nothing to check")
-        } else {
-            let limit = bound.map_or_else(String::new, |bound| format!(", the limit is {}", seconds(bound)));
-            let summary = format!(
-                "{stale} of {} were stale{}, maximum age {}, median {}, 99th percentile {}{limit}",
-                count(ages.len(), "read"),
-                nodes.summary(),
-                seconds(oldest),
-                seconds(percentile(&ages, 50)),
-                seconds(percentile(&ages, 99)),
-            );
-            let is_too_short =
-                || bound.is_some_and(|bound| history.last_time() <= bound) && evidence.expectations.complete;
-            Finding::new(self, Verdict::Valid, summary).skipped_if(
-                self,
-                is_too_short,
-                "the run was shorter than the bound",
-            )
+        let Some(values) = Values::of(operations) else {
+            undecided.push(format!("values of {key} repeat, so the age of its reads is unknown"));
+            continue;
         };
-        let finding = finding
-            .with_checked("reads", ages.len())
-            .with_checked("stale reads", stale)
-            .with_checked("oldest read ms", (oldest / 1_000_000) as usize)
-            .with_checked("median age ms", (percentile(&ages, 50) / 1_000_000) as usize)
-            .with_checked("99th percentile age ms", (percentile(&ages, 99) / 1_000_000) as usize);
-        nodes
-            .checked()
-            .into_iter()
-            .fold(finding, |finding, (what, number)| finding.with_checked(&what, number))
+        for &read in operations {
+            match values.judge(read) {
+                Seen::NotARead => {}
+                Seen::Fresh => {
+                    ages.push(0);
+                    nodes.add(read, 0);
+                }
+                Seen::Stale { age, overwriter } => {
+                    ages.push(age);
+                    nodes.add(read, age);
+                    if bound.is_some_and(|bound| age > bound) {
+                        anomalies.push(too_old(history, key, read, age, overwriter));
+                    }
+                }
+                Seen::Impossible(why) => anomalies.push(impossible(history, key, read, &why)),
+            }
+        }
     }
+    ages.sort_unstable();
+    let stale = ages.iter().filter(|&&age| age > 0).count();
+    let oldest = ages.last().copied().unwrap_or(0);
+    let finding = if !anomalies.is_empty() {
+        let found = anomalies.len();
+        Finding::from_anomalies(anomalies, found, "")
+    } else if let Some(why) = undecided.first() {
+        Finding::unknown(why.clone())
+    } else if ages.is_empty() {
+        Finding::unknown("no read succeeded, so there is nothing to check")
+    } else {
+        let limit = bound.map_or_else(String::new, |bound| format!(", the limit is {}", seconds(bound)));
+        let summary = format!(
+            "{stale} of {} were stale{}, maximum age {}, median {}, 99th percentile {}{limit}",
+            count(ages.len(), "read"),
+            nodes.summary(),
+            seconds(oldest),
+            seconds(percentile(&ages, 50)),
+            seconds(percentile(&ages, 99)),
+        );
+        let is_too_short =
+            bound.is_some_and(|bound| history.last_time() <= bound) && evidence.expectations.complete;
+        Finding::valid(summary).skipped_if(is_too_short, "the run was shorter than the bound")
+    };
+    let finding = finding
+        .with_checked("reads", ages.len())
+        .with_checked("stale reads", stale)
+        .with_checked("oldest read ms", (oldest / 1_000_000) as usize)
+        .with_checked("median age ms", (percentile(&ages, 50) / 1_000_000) as usize)
+        .with_checked("99th percentile age ms", (percentile(&ages, 99) / 1_000_000) as usize);
+    nodes.checked().into_iter().fold(finding, |finding, (what, number)| finding.with_checked(&what, number))
 }
 
 /// Returns the age that `percent` percent of the reads do not exceed; 0 if there are no reads.

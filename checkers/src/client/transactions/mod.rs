@@ -34,7 +34,7 @@ mod transaction;
 use rustc_hash::FxHashSet;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Budget, Checker, Finding, Verdict};
+use crate::finding::{Budget, Checker, Clusters, Finding, Suspect, Verdict};
 use crate::history::{History, Object, Op};
 use crate::text::count;
 
@@ -43,43 +43,39 @@ pub use boundary::Boundary;
 use transaction::Transactions;
 
 /// The checker of transactions. It treats a single operation on a register or a list as a transaction.
-pub struct Isolated;
-
-impl Checker for Isolated {
-    fn name(&self) -> &'static str {
-        "transactions"
-    }
-
-    fn about(&self) -> &'static str {
-        "transactions satisfy their isolation level, by default strict serializability; likewise single appends and reads"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub const CHECKER: Checker = Checker {
+    name: "transactions",
+    about: "transactions satisfy their isolation level, by default strict serializability; likewise single appends and reads",
+    applies: |evidence| {
         matches!(evidence.expectations.consistency, Consistency::Isolation(_))
             || evidence.history.operations().iter().any(|operation| matches!(operation.op, Op::Txn { .. }))
             || has_unique_appends(&evidence.history)
-    }
+    },
+    suspect: Some(Suspect::SkewedClock),
+    clusters: Clusters::Each,
+    needs_plan: false,
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let unknown = |reason: &str| Finding::new(self, Verdict::Unknown, reason);
-        let transactions = match Transactions::of(&evidence.history) {
-            Ok(transactions) => transactions,
-            Err(problem) => return unknown(&problem),
-        };
-        let committed = transactions.list.iter().filter(|transaction| transaction.has_committed()).count();
-        if committed == 0 {
-            return unknown("no transaction succeeded, so there is nothing to check");
-        }
-        let level = level(evidence);
-        let finding = match report::violations(&evidence.history, &transactions, level, budget) {
-            Ok((anomalies, total)) => {
-                let valid = format!("{} satisfy {level}", count(committed, "transaction"));
-                Finding::from_anomalies(self, anomalies, total, valid)
-            }
-            Err(reason) => unknown(&reason),
-        };
-        finding.with_checked("transactions", committed).with_checked("keys", transactions.keys.len())
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
+    let unknown = |reason: &str| Finding::unknown(reason);
+    let transactions = match Transactions::of(&evidence.history) {
+        Ok(transactions) => transactions,
+        Err(problem) => return unknown(&problem),
+    };
+    let committed = transactions.list.iter().filter(|transaction| transaction.has_committed()).count();
+    if committed == 0 {
+        return unknown("no transaction succeeded, so there is nothing to check");
     }
+    let level = level(evidence);
+    let finding = match report::violations(&evidence.history, &transactions, level, budget) {
+        Ok((anomalies, total)) => {
+            let valid = format!("{} satisfy {level}", count(committed, "transaction"));
+            Finding::from_anomalies(anomalies, total, valid)
+        }
+        Err(reason) => unknown(&reason),
+    };
+    finding.with_checked("transactions", committed).with_checked("keys", transactions.keys.len())
 }
 
 fn level(evidence: &Evidence) -> Level {
@@ -109,9 +105,7 @@ fn has_unique_appends(history: &History) -> bool {
 
 /// Determines which levels the transactions satisfy, if the findings show that they violate their own level.
 pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Option<Boundary> {
-    findings
-        .iter()
-        .find(|finding| finding.checker == Isolated.name() && finding.verdict == Verdict::Invalid)?;
+    findings.iter().find(|finding| finding.checker == CHECKER.name && finding.verdict == Verdict::Invalid)?;
     Some(Boundary::of(&Transactions::of(&evidence.history).ok()?, level(evidence), budget))
 }
 

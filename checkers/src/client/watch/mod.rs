@@ -16,58 +16,54 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Symptom};
 use crate::history::{History, Op, OpKind, Operation, Reply, Revision, Time, WatchEvent};
 use crate::text::{count, seconds};
 
 mod updates;
 
-pub(crate) struct Watch;
-
 const LOST: AnomalyKind = AnomalyKind::LostEvent;
 const DUPLICATED: AnomalyKind = AnomalyKind::DuplicatedEvent;
 const REORDERED: AnomalyKind = AnomalyKind::EventsOutOfOrder;
 
-impl Checker for Watch {
-    fn name(&self) -> &'static str {
-        "watch"
-    }
-
-    fn about(&self) -> &'static str {
-        "a watch delivers every update from its start revision once and in order, or reports a compaction"
-    }
-
-    fn applies(&self, evidence: &Evidence) -> bool {
+pub(crate) const CHECKER: Checker = Checker {
+    name: "watch",
+    about: "a watch delivers every update from its start revision once and in order, or reports a compaction",
+    applies: |evidence| {
         evidence.history.operations().iter().any(|operation| operation.op.kind() == OpKind::Watch)
-    }
+    },
+    symptom: Symptom::WrongEvents,
+    clusters: Clusters::Each,
+    needs_plan: false,
+    ..Checker::new(check)
+};
 
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        let history = &evidence.history;
-        let watched = Watched::of(history);
-        if watched.batches.is_empty() {
-            return Finding::new(self, Verdict::Unknown, "not checked: no watch delivered an event");
-        }
-        let of_batch = |batch: &Batch<'_>| watched.disorder(batch).or_else(|| watched.difference(batch));
-        let mut violations = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
-        let unchecked = updates::check(history, &watched, &mut violations);
-        violations.sort_by_key(|violation| violation.proof(history).map(ended).max());
-
-        let events = watched.batches.iter().map(|batch| batch.events.len()).sum();
-        let mut valid = format!(
-            "{} for {} arrived once and in order, across {}",
-            count(events, "event"),
-            count(watched.log.len(), "update"),
-            count(watched.compactions.len(), "reported compaction"),
-        );
-        if unchecked > 0 {
-            valid += &format!("; no watch covered {}", count(unchecked, "acknowledged write"));
-        }
-        let anomalies = violations.iter().take(ANOMALIES_MAX).map(|violation| violation.anomaly(history));
-        Finding::from_anomalies(self, anomalies.collect(), violations.len(), valid)
-            .with_checked("events", events)
-            .with_checked("updates", watched.log.len())
-            .with_checked("compactions", watched.compactions.len())
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let history = &evidence.history;
+    let watched = Watched::of(history);
+    if watched.batches.is_empty() {
+        return Finding::unknown("not checked: no watch delivered an event");
     }
+    let of_batch = |batch: &Batch<'_>| watched.disorder(batch).or_else(|| watched.difference(batch));
+    let mut violations = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
+    let unchecked = updates::check(history, &watched, &mut violations);
+    violations.sort_by_key(|violation| violation.proof(history).map(ended).max());
+
+    let events = watched.batches.iter().map(|batch| batch.events.len()).sum();
+    let mut valid = format!(
+        "{} for {} arrived once and in order, across {}",
+        count(events, "event"),
+        count(watched.log.len(), "update"),
+        count(watched.compactions.len(), "reported compaction"),
+    );
+    if unchecked > 0 {
+        valid += &format!("; no watch covered {}", count(unchecked, "acknowledged write"));
+    }
+    let anomalies = violations.iter().take(ANOMALIES_MAX).map(|violation| violation.anomaly(history));
+    Finding::from_anomalies(anomalies.collect(), violations.len(), valid)
+        .with_checked("events", events)
+        .with_checked("updates", watched.log.len())
+        .with_checked("compactions", watched.compactions.len())
 }
 
 /// A reply with at least one event.

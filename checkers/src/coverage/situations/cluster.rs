@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::moment::{RunEvent, What};
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Role, Term, Trace, TraceEvent};
+use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::history::{
     Event, EventIndex, EventRef, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Recorded,
 };
@@ -187,7 +187,7 @@ impl<'a> ClusterState<'a> {
         let alive = |node: &NodeId| self.nodes.get(node).is_some_and(|node| node.alive);
         let ended = match (now.recorded(), now.traced()) {
             (Some(&Event::Death { node, .. }), _) if !self.exits.contains(&node) => vec![node],
-            (_, Some((node, TraceEvent::Boot { .. } | TraceEvent::Diagnostic(DiagnosticEvent::Exit)))) => {
+            (_, Some((node, TraceEvent::Boot { .. } | TraceEvent::Exit))) => {
                 vec![node]
             }
             (_, Some(_)) => return Vec::new(),
@@ -261,14 +261,7 @@ impl<'a> ClusterState<'a> {
             }
             TraceEvent::Commit { index, .. } => node.commit = index,
             TraceEvent::Members { index, ref voters, .. } => node.voters = Some((index, voters.clone())),
-            TraceEvent::Diagnostic(_)
-            | TraceEvent::Snapshot { .. }
-            | TraceEvent::Restore { .. }
-            | TraceEvent::Vote { .. }
-            | TraceEvent::Append { .. }
-            | TraceEvent::Truncate { .. }
-            | TraceEvent::Durable { .. }
-            | TraceEvent::Apply { .. } => {}
+            _ => {}
         }
     }
 }

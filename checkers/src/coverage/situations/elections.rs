@@ -4,7 +4,7 @@ use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
-use crate::history::trace::{DiagnosticEvent, PreVoteAnswer, Role, TraceEvent};
+use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::history::{EventRef, NodeId};
 use crate::trace::TransferPhase;
 
@@ -24,9 +24,7 @@ pub(super) const PRE_VOTE_REFUSED: Situation = Situation {
 };
 
 fn pre_vote_refused(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-    let Some((id, &TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { term, candidate, answer }))) =
-        now.traced()
-    else {
+    let Some((id, &TraceEvent::PreVoteAnswer { term, candidate, answer })) = now.traced() else {
         return;
     };
     seen.step(0);
@@ -61,9 +59,7 @@ fn constrained_election(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &m
     if ClusterState::installed(now).is_some_and(|effect| !effect.cut.is_empty()) {
         seen.step(0);
     }
-    let Some((id, &TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { candidate, answer, .. }))) =
-        now.traced()
-    else {
+    let Some((id, &TraceEvent::PreVoteAnswer { candidate, answer, .. })) = now.traced() else {
         return;
     };
     let Some(cut) = cluster.cut().filter(|_| cluster.leader().is_none()) else {
@@ -127,7 +123,7 @@ struct Transfers {
 impl Detector for Transfers {
     fn before(&mut self, now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
         match now.traced() {
-            Some((_, &TraceEvent::Diagnostic(DiagnosticEvent::Transfer { to, phase, .. }))) => match phase {
+            Some((_, &TraceEvent::Transfer { to, phase, .. })) => match phase {
                 TransferPhase::Requested => seen.step(0),
                 TransferPhase::Sent => {
                     seen.step(1);

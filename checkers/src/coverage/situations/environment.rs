@@ -4,7 +4,7 @@ use super::cluster::ClusterState;
 use super::moment::{RunEvent, What};
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
-use crate::history::trace::{DiagnosticEvent, TraceEvent};
+use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultEffect, FaultPhase, Outcome};
 
 /// If no running node can exchange messages with a majority of the nodes, Raft guarantees safety, but not progress.
@@ -27,7 +27,7 @@ impl Detector for QuorumLost {
         let changes = match now.what {
             What::Recorded(..) => true,
             What::Traced(_, event) => {
-                matches!(event, TraceEvent::Boot { .. } | TraceEvent::Diagnostic(DiagnosticEvent::Exit))
+                matches!(event, TraceEvent::Boot { .. } | TraceEvent::Exit)
             }
         };
         if !changes {
@@ -100,7 +100,7 @@ pub(super) const DIED_AT_FAILPOINT: Situation = Situation {
 };
 
 fn died_at_failpoint(now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
-    if let Some((id, TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name }))) = now.traced() {
+    if let Some((id, TraceEvent::Failpoint { name })) = now.traced() {
         seen.reached(now.time, || (format!("{id} died at {name}"), vec![now.locate()]));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A run without a violation proves little if nothing difficult happened during the run. For each situation, the result
 //! shows how often and when the run reached the situation, and which events prove this. A situation is not a violation:
-//! every situation can occur in a correct run. If a run does not reach an intended situation, [`crate::Coverage`] sets
+//! every situation can occur in a correct run. If a run does not reach an intended situation, the checker `coverage` sets
 //! the verdict of the run to unknown.
 //!
 //! ```text

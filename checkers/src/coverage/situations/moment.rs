@@ -3,7 +3,7 @@
 use std::iter;
 
 use crate::evidence::Evidence;
-use crate::history::trace::{DiagnosticEvent, Place, Trace, TraceEvent};
+use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{Event, EventIndex, EventRef, FaultPhase, History, NodeId, Recorded, Time};
 
 /// One event of the history or of a trace.
@@ -26,17 +26,10 @@ pub(super) enum What<'a> {
 impl<'a> RunEvent<'a> {
     /// Whether this is one of the events of normal replication, which make up most of a trace.
     pub(super) fn is_replication(&self) -> bool {
-        use TraceEvent::{Append, Apply, Commit, Diagnostic, Durable};
-        let event = self.traced().map(|(_, event)| event);
+        use TraceEvent::{Append, Apply, Commit, Durable, Read};
         matches!(
-            event,
-            Some(
-                Append { .. }
-                    | Durable { .. }
-                    | Commit { .. }
-                    | Apply { .. }
-                    | Diagnostic(DiagnosticEvent::Read { .. })
-            )
+            self.traced(),
+            Some((_, Append { .. } | Durable { .. } | Commit { .. } | Apply { .. } | Read { .. }))
         )
     }
 

@@ -16,7 +16,7 @@
 //! A drain dequeues its elements in the order of its result, and then finds the queue empty.
 //!
 //! If an element was enqueued several times, or an empty queue was found while dequeues have an unknown outcome, the search
-//! of [`Linearizable`] decides.
+//! of [`crate::LINEARIZABLE`] decides.
 
 mod elements;
 

@@ -5,18 +5,19 @@
 
 use crate::evidence::Evidence;
 use crate::finding::AnomalyKind;
-use crate::history::trace::{DiagnosticEvent, Term, TraceEvent};
-use crate::raft::{Anomalies, events};
+use crate::history::trace::TraceEvent;
+use crate::raft::Anomalies;
 
 pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
-    for (counted, event) in events(evidence) {
-        let TraceEvent::Diagnostic(DiagnosticEvent::Matched { term, follower }) = *event else { continue };
+    for (counted, event) in evidence.events() {
+        let TraceEvent::Matched { term, follower } = *event else { continue };
         let traces = evidence.traces.iter().filter(|trace| trace.node() == follower);
         let before =
             traces.flat_map(|trace| trace.events().take_while(|(place, _)| place.at_ns() <= counted.at_ns()));
         // The highest term counts, because a wipe resets the term while the acknowledgement is on its way.
-        let highest =
-            before.filter_map(|(place, event)| Some((place, term_of(event)?))).max_by_key(|(_, term)| *term);
+        let highest = before
+            .filter_map(|(place, event)| Some((place, event.entered_term()?)))
+            .max_by_key(|(_, term)| *term);
         let Some((place, reached)) = highest.filter(|(_, reached)| *reached < term) else { continue };
         anomalies.add_step(
             evidence,
@@ -24,14 +25,5 @@ pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
             (counted, format!("counted an acknowledgement of {follower} in term {term}, but {follower} had not reached this term")),
             [(place, format!("was in term {reached}"))],
         );
-    }
-}
-
-fn term_of(event: &TraceEvent) -> Option<Term> {
-    match *event {
-        TraceEvent::Boot { term, .. } | TraceEvent::Term { term } | TraceEvent::Role { term, .. } => {
-            Some(term)
-        }
-        _ => None,
     }
 }

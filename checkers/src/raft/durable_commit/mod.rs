@@ -24,81 +24,66 @@ use std::collections::BTreeSet;
 
 use self::commits::{Commit, Commits};
 use super::log_view::LogView;
-use super::{Anomalies, entry_map, label, silent_nodes, when, without_traces};
+use super::{Anomalies, entry_map, label, silent_nodes, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
 
-pub(crate) struct DurableCommit;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "durable-commit",
+    about: "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)",
+    promise: Some("commits are on a majority of disks"),
+    needs: TraceCoverage::Everything,
+    suspect: Some(Suspect::LostData),
+    ..Checker::new(check)
+};
 
-impl Checker for DurableCommit {
-    fn name(&self) -> &'static str {
-        "durable-commit"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let disks: Vec<Disk<'_>> = evidence.traces.iter().map(Disk::of).collect();
+    if disks.iter().all(|disk| disk.durable_events == 0) {
+        return Finding::unknown("not checked: no node recorded what it has on disk");
     }
-
-    fn about(&self) -> &'static str {
-        "a leader commits only an entry of its term that a majority has on disk, and followers commit only after a leader (Raft, Figure 2 and thesis 10.2.1)"
+    let all_commits = Commits::of(evidence);
+    let commits = all_commits.earliest();
+    if commits.is_empty() {
+        return Finding::unknown("not checked: no entry was committed");
     }
-
-    fn promise(&self) -> &'static str {
-        "commits are on a majority of disks"
+    let all_nodes = all_nodes(evidence);
+    let all_silent = silent_nodes(evidence);
+    let mut anomalies = Anomalies::new();
+    all_commits.judge_leaders(evidence, &mut anomalies);
+    acknowledgements::judge(evidence, &mut anomalies);
+    if all_silent.is_empty() {
+        all_commits.judge_followers(evidence, &mut anomalies);
     }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
+    for &&Commit { entry: (index, term), place, voters, .. } in &commits {
+        // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
+        let voters = voters.unwrap_or(&all_nodes);
+        let (nodes, quorum) = (voters.len(), voters.len() / 2 + 1);
+        let silent =
+            voters.iter().filter(|voter| all_silent.iter().any(|name| name.parse() == Ok(**voter))).count();
+        let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
+        let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
+        let in_time = stored.clone().filter(|stored| stored.at_ns() <= place.at_ns()).take(quorum).count();
+        if in_time + silent >= quorum {
+            continue;
         }
-        let disks: Vec<Disk<'_>> = evidence.traces.iter().map(Disk::of).collect();
-        if disks.iter().all(|disk| disk.durable_events == 0) {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node recorded what it has on disk");
-        }
-        let all_commits = Commits::of(evidence);
-        let commits = all_commits.earliest();
-        if commits.is_empty() {
-            return Finding::new(self, Verdict::Unknown, "not checked: no entry was committed");
-        }
-        let all_nodes = all_nodes(evidence);
-        let all_silent = silent_nodes(evidence);
-        let mut anomalies = Anomalies::new();
-        all_commits.judge_leaders(evidence, &mut anomalies);
-        acknowledgements::judge(evidence, &mut anomalies);
-        if all_silent.is_empty() {
-            all_commits.judge_followers(evidence, &mut anomalies);
-        }
-        for &&Commit { entry: (index, term), place, voters, .. } in &commits {
-            // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
-            let voters = voters.unwrap_or(&all_nodes);
-            let (nodes, quorum) = (voters.len(), voters.len() / 2 + 1);
-            let silent = voters
-                .iter()
-                .filter(|voter| all_silent.iter().any(|name| name.parse() == Ok(**voter)))
-                .count();
-            let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
-            let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
-            let in_time =
-                stored.clone().filter(|stored| stored.at_ns() <= place.at_ns()).take(quorum).count();
-            if in_time + silent >= quorum {
-                continue;
-            }
-            let places: Vec<Place<'_>> = [place].into_iter().chain(stored).collect();
-            anomalies.add_at(place.at_ns(), AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, &places, || {
-                let mut text = vec![format!(
-                    "{} committed entry {index} of term {term} with {in_time} of {nodes} copies on disk; a majority is {quorum}",
-                    when(evidence, place),
-                )];
-                text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
-                text
-            });
-        }
-        let valid = format!(
-            "{}, each reported durable by a majority before the commit",
-            count(commits.len(), "commit")
-        );
-        anomalies.finding(self, evidence, valid).with_checked("commits", commits.len())
+        let places: Vec<Place<'_>> = [place].into_iter().chain(stored).collect();
+        anomalies.add_at(place.at_ns(), AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, &places, || {
+            let mut text = vec![format!(
+                "{} committed entry {index} of term {term} with {in_time} of {nodes} copies on disk; a majority is {quorum}",
+                when(evidence, place),
+            )];
+            text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
+            text
+        });
     }
+    let valid =
+        format!("{}, each reported durable by a majority before the commit", count(commits.len(), "commit"));
+    anomalies.finding(evidence, valid).with_checked("commits", commits.len())
 }
 
 /// Returns all nodes of the run, for traces that do not contain the voters.
@@ -150,14 +135,7 @@ impl<'a> Disk<'a> {
                     confirmed = confirmed.max(index);
                 }
                 TraceEvent::Snapshot { index, .. } => disk.snapshot(index, place),
-                TraceEvent::Term { .. }
-                | TraceEvent::Role { .. }
-                | TraceEvent::Vote { .. }
-                | TraceEvent::Commit { .. }
-                | TraceEvent::Apply { .. }
-                | TraceEvent::Restore { .. }
-                | TraceEvent::Members { .. }
-                | TraceEvent::Diagnostic(_) => {}
+                _ => {}
             }
         }
         disk

@@ -14,15 +14,12 @@ use std::cell::OnceCell;
 
 use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
-use super::{Anomalies, entry_map, label, when, without_traces};
+use super::{Anomalies, entry_map, label, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Verdict};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
-
-/// The checker for Raft's log matching property.
-pub struct LogMatching;
 
 /// What the traces show about the entry with a given index and term.
 #[derive(Clone, Copy)]
@@ -33,42 +30,34 @@ struct Known<'a> {
     predecessor: Option<(Term, Place<'a>)>,
 }
 
-impl Checker for LogMatching {
-    fn name(&self) -> &'static str {
-        "log-matching"
-    }
+/// The checker for Raft's log matching property.
+pub const CHECKER: Checker = Checker {
+    name: "log-matching",
+    about: "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)",
+    promise: Some("logs match"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-    fn about(&self) -> &'static str {
-        "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "logs match"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };
+    let lineage = OnceCell::new();
+    for trace in &evidence.traces {
+        let mut removals = Removals::new(evidence, &lineage);
+        let mut log = LogView::default();
+        for (place, event) in trace.events() {
+            check.event(&log, place, event);
+            removals.event(&log, place, event, &mut check.anomalies);
+            log.follow(event);
         }
-        let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };
-        let lineage = OnceCell::new();
-        for trace in &evidence.traces {
-            let mut removals = Removals::new(evidence, &lineage);
-            let mut log = LogView::default();
-            for (place, event) in trace.events() {
-                check.event(&log, place, event);
-                removals.event(&log, place, event, &mut check.anomalies);
-                log.follow(event);
-            }
-            check.recoveries(trace);
-        }
-        let entries = check.entries.len();
-        if entries == 0 && check.anomalies.found == 0 {
-            return Finding::new(self, Verdict::Unknown, "not checked: no node recorded an entry");
-        }
-        let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
-        check.anomalies.finding(self, evidence, valid).with_checked("entries", entries)
+        check.recoveries(trace);
     }
+    let entries = check.entries.len();
+    if entries == 0 && check.anomalies.found == 0 {
+        return Finding::unknown("not checked: no node recorded an entry");
+    }
+    let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
+    check.anomalies.finding(evidence, valid).with_checked("entries", entries)
 }
 
 struct Check<'a> {
@@ -94,17 +83,7 @@ impl<'a> Check<'a> {
             TraceEvent::Apply { index, entry_term, digest, .. } => {
                 self.entry(place, *index, *entry_term, *digest, None);
             }
-            TraceEvent::Boot { .. }
-            | TraceEvent::Term { .. }
-            | TraceEvent::Role { .. }
-            | TraceEvent::Vote { .. }
-            | TraceEvent::Truncate { .. }
-            | TraceEvent::Durable { .. }
-            | TraceEvent::Commit { .. }
-            | TraceEvent::Snapshot { .. }
-            | TraceEvent::Restore { .. }
-            | TraceEvent::Members { .. }
-            | TraceEvent::Diagnostic(_) => {}
+            _ => {}
         }
     }
 

@@ -7,10 +7,10 @@ use std::cell::OnceCell;
 
 use crate::evidence::Evidence;
 use crate::finding::AnomalyKind;
-use crate::history::trace::{DiagnosticEvent, LogIndex, Place, Term, TraceEvent};
+use crate::history::trace::{LogIndex, Place, Term, TraceEvent};
 use crate::raft::lineage::Lineage;
 use crate::raft::log_view::LogView;
-use crate::raft::{Anomalies, ends_process, when};
+use crate::raft::{Anomalies, when};
 
 /// The state of one node.
 pub(super) struct Removals<'a, 'l> {
@@ -76,13 +76,13 @@ impl<'a, 'l> Removals<'a, 'l> {
 /// Returns the first index that a truncation removes and no snapshot replaces. Returns `None` if the process ended
 /// before the trace shows whether the truncation belongs to the installation of a snapshot.
 fn first_lost(truncation: Place<'_>, from: LogIndex) -> Option<LogIndex> {
-    for event in truncation.following().take_while(|event| !ends_process(event)) {
+    for event in truncation.following().take_while(|event| !event.ends_process()) {
         match event {
             TraceEvent::Restore { index, .. } => return Some(from.max(index + 1)),
             TraceEvent::Members { .. }
             | TraceEvent::Commit { .. }
             | TraceEvent::Snapshot { .. }
-            | TraceEvent::Diagnostic(DiagnosticEvent::MembersCommitted { .. }) => {}
+            | TraceEvent::MembersCommitted { .. } => {}
             _ => return Some(from),
         }
     }

@@ -83,13 +83,7 @@ impl LogView {
                 self.snapshot_index = self.snapshot_index.max(index);
             }
             &TraceEvent::Restore { index, .. } => self.install(index),
-            TraceEvent::Term { .. }
-            | TraceEvent::Role { .. }
-            | TraceEvent::Vote { .. }
-            | TraceEvent::Commit { .. }
-            | TraceEvent::Apply { .. }
-            | TraceEvent::Members { .. }
-            | TraceEvent::Diagnostic(_) => {}
+            _ => {}
         }
     }
 

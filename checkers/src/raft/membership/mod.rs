@@ -15,47 +15,36 @@ mod latest;
 use std::collections::BTreeSet;
 
 use super::lineage::{Configuration, Lineage};
-use super::{Anomalies, ends_process, when, without_traces};
+use super::{Anomalies, when};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::text::{count, names};
 
-pub(crate) struct Membership;
+pub(crate) const CHECKER: Checker = Checker {
+    name: "membership",
+    about: "membership changes one voter at a time, each change after the previous one is committed, and nodes use their latest configuration (Raft thesis, 4.1)",
+    promise: Some("safe membership changes"),
+    needs: TraceCoverage::Everything,
+    ..Checker::new(check)
+};
 
-impl Checker for Membership {
-    fn name(&self) -> &'static str {
-        "membership"
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new();
+    let mut changes = 0;
+    for trace in &evidence.traces {
+        changes += Member::default().judge(evidence, trace, &mut anomalies);
     }
-
-    fn about(&self) -> &'static str {
-        "membership changes one voter at a time, each change after the previous one is committed, and nodes use their latest configuration (Raft thesis, 4.1)"
-    }
-
-    fn promise(&self) -> &'static str {
-        "safe membership changes"
-    }
-
-    fn check(&self, evidence: &Evidence, _budget: Budget) -> Finding {
-        if let Some(finding) = without_traces(self, evidence, TraceCoverage::Everything) {
-            return finding;
-        }
-        let mut anomalies = Anomalies::new();
-        let mut changes = 0;
+    if changes > 0 {
+        let lineage = Lineage::of(evidence);
         for trace in &evidence.traces {
-            changes += Member::default().judge(evidence, trace, &mut anomalies);
+            latest::judge(evidence, &lineage, trace, &mut anomalies);
         }
-        if changes > 0 {
-            let lineage = Lineage::of(evidence);
-            for trace in &evidence.traces {
-                latest::judge(evidence, &lineage, trace, &mut anomalies);
-            }
-        }
-        let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
-        let finding = anomalies.finding(self, evidence, valid).with_checked("changes", changes);
-        finding.skipped_if(self, || changes == 0, "the membership did not change")
     }
+    let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
+    let finding = anomalies.finding(evidence, valid).with_checked("changes", changes);
+    finding.skipped_if(changes == 0, "the membership did not change")
 }
 
 /// The membership state of one node.
@@ -78,7 +67,7 @@ impl<'a> Member<'a> {
         for (place, event) in trace.events() {
             if let (Some(cut), Some(kept)) = (self.cut.take(), self.in_force)
                 && !matches!(event, TraceEvent::Members { .. })
-                && !ends_process(event)
+                && !event.ends_process()
             {
                 kept_after_cut(evidence, anomalies, cut, kept);
             }
@@ -103,14 +92,7 @@ impl<'a> Member<'a> {
                     }
                     self.in_force = Some(fresh);
                 }
-                TraceEvent::Term { .. }
-                | TraceEvent::Vote { .. }
-                | TraceEvent::Append { .. }
-                | TraceEvent::Durable { .. }
-                | TraceEvent::Apply { .. }
-                | TraceEvent::Snapshot { .. }
-                | TraceEvent::Restore { .. }
-                | TraceEvent::Diagnostic(_) => {}
+                _ => {}
             }
         }
         changes

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use checkers::history::trace::{DiagnosticEvent, TraceEvent};
+use checkers::history::trace::TraceEvent;
 use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, Failpoint};
 use serde_json::json;
 
@@ -103,7 +103,8 @@ fn crashes_at(point: &Failpoint) {
     let ended = cluster.node(died).end();
     assert_eq!(ended.code(), Some(EXIT_FAILPOINT), "{}", point.name);
     assert!(cluster.node(died).log().contains(&format!("failpoint {}: crash", point.name)));
-    let is_failpoint = |event: &TraceEvent| matches!(event, TraceEvent::Diagnostic(DiagnosticEvent::Failpoint { name }) if name == point.name);
+    let is_failpoint =
+        |event: &TraceEvent| matches!(event, TraceEvent::Failpoint { name } if name == point.name);
     assert!(cluster.node(died).trace().iter().any(|line| is_failpoint(&line.event)), "{}", point.name);
 
     for id in 1..=3 {

@@ -1,6 +1,6 @@
 //! Tests of membership changes and leadership transfers in clusters of real processes.
 
-use checkers::history::trace::{DiagnosticEvent, TraceEvent};
+use checkers::history::trace::TraceEvent;
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, Node, encode, until};
@@ -148,7 +148,7 @@ fn a_lease_serves_reads_and_the_trace_contains_its_age() {
             .trace()
             .iter()
             .filter_map(|line| match line.event {
-                TraceEvent::Diagnostic(DiagnosticEvent::Read { lease_age_ms, .. }) => lease_age_ms,
+                TraceEvent::Read { lease_age_ms, .. } => lease_age_ms,
                 _ => None,
             })
             .collect();

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use checkers::TraceCoverage;
-use checkers::trace::{DiagnosticEvent, Role, Term, TraceEvent};
+use checkers::trace::{Role, Term, TraceEvent};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -180,9 +180,7 @@ impl GroupState {
         let entered = match logged {
             Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
                 let is_new = self.older.replace(term) != Some(term);
-                return Vec::from_iter(
-                    is_new.then_some(TraceEvent::Diagnostic(DiagnosticEvent::OlderTerm { term })),
-                );
+                return Vec::from_iter(is_new.then_some(TraceEvent::OlderTerm { term }));
             }
             Some(term) => Some(term),
             None => self.older.filter(|_| is_acting),
@@ -195,7 +193,7 @@ impl GroupState {
         match role.map(|role| (role, self.term.unwrap_or(0))) {
             // Two leaders with unknown terms would appear to lead the same term.
             Some((Role::Leader, 0)) => {
-                events.push(TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm));
+                events.push(TraceEvent::LeaderWithoutTerm);
             }
             Some((role, term)) if (role, term) != self.role => {
                 self.role = (role, term);
@@ -214,7 +212,7 @@ impl Translator for PatternReader {
         let is_reset = patterns.reset.as_ref().is_some_and(|reset| reset.is_match(line));
         if is_reset {
             self.groups.clear();
-            events.push(TraceEvent::Diagnostic(DiagnosticEvent::Reset));
+            events.push(TraceEvent::Reset);
         }
         if is_reset || line == START_MARKER {
             self.groups.values_mut().for_each(|state| *state = GroupState { last: state.last, ..UNKNOWN });
@@ -244,11 +242,9 @@ impl Translator for PatternReader {
         });
         events.extend(changes.into_iter().filter_map(|event| match (event, other_group.clone()) {
             (TraceEvent::Role { role, term }, Some(group)) => {
-                Some(TraceEvent::Diagnostic(DiagnosticEvent::GroupRole { group, role, term }))
+                Some(TraceEvent::GroupRole { group, role, term })
             }
-            (event @ TraceEvent::Diagnostic(DiagnosticEvent::LeaderWithoutTerm), _) | (event, None) => {
-                Some(event)
-            }
+            (event @ TraceEvent::LeaderWithoutTerm, _) | (event, None) => Some(event),
             (_, Some(_)) => None,
         }));
         LogLine { stamp_ns: None, events }
@@ -301,12 +297,12 @@ mod tests {
         let expected = [
             boot,
             "Role { role: Follower, term: 0 }",
-            "Diagnostic(LeaderWithoutTerm)",
+            "LeaderWithoutTerm",
             "Term { term: 1 }",
             "Term { term: 2 }",
             "Role { role: Candidate, term: 2 }",
             "Role { role: Leader, term: 2 }",
-            "Diagnostic(OlderTerm { term: 1 })",
+            "OlderTerm { term: 1 }",
             boot,
             "Role { role: Follower, term: 0 }",
         ];
@@ -327,14 +323,14 @@ mod tests {
         let lines = ["[a] T1", "[a] I lead", "[b] T1", "[b] I lead", "T7 I lead", "[b] I follow", "[a] T2"];
         let expected = [
             "Role { role: Leader, term: 1 }",
-            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 1 })"#,
-            r#"Diagnostic(GroupRole { group: "b", role: Follower, term: 1 })"#,
+            r#"GroupRole { group: "b", role: Leader, term: 1 }"#,
+            r#"GroupRole { group: "b", role: Follower, term: 1 }"#,
             "Term { term: 2 }",
         ];
         assert_eq!(read(&mut n1, &lines), expected);
         // The main group `a`, which the first node has determined, is also the main group of the second node.
         let expected = [
-            r#"Diagnostic(GroupRole { group: "b", role: Leader, term: 2 })"#,
+            r#"GroupRole { group: "b", role: Leader, term: 2 }"#,
             "Term { term: 3 }",
             "Role { role: Leader, term: 3 }",
         ];

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Write;
 
 use checkers::history::NodeId;
-use checkers::trace::{DiagnosticEvent, SecondResponse, TraceEvent, TraceLine};
+use checkers::trace::{SecondResponse, TraceEvent, TraceLine};
 
 use super::Cluster;
 use crate::error::{Error, Result};
@@ -23,14 +23,13 @@ impl Cluster {
     pub fn record_requests(&self, progress: &ProgressView) -> Result<()> {
         let responses = std::mem::take(&mut self.states().second_responses);
         for (node, response) in responses {
-            self.append_to_trace(node, [DiagnosticEvent::SecondResponse(Box::new(response))])?;
+            self.append_to_trace(node, [TraceEvent::SecondResponse(Box::new(response))])?;
         }
         for node in self.node_ids() {
             match self.system().logged(self.spec(node)) {
                 Ok(log) => {
-                    let events = log
-                        .into_iter()
-                        .map(|(index, op)| DiagnosticEvent::Logged { index, op: Box::new(op) });
+                    let events =
+                        log.into_iter().map(|(index, op)| TraceEvent::Logged { index, op: Box::new(op) });
                     self.append_to_trace(node, events)?;
                 }
                 Err(reason) => {
@@ -44,10 +43,9 @@ impl Cluster {
     pub(super) fn append_to_trace(
         &self,
         node: NodeId,
-        events: impl IntoIterator<Item = DiagnosticEvent>,
+        events: impl IntoIterator<Item = TraceEvent>,
     ) -> Result<()> {
-        let line =
-            |event| TraceLine { at_ns: monotonic_ns(), event: TraceEvent::Diagnostic(event) }.to_json(node);
+        let line = |event| TraceLine { at_ns: monotonic_ns(), event }.to_json(node);
         let lines = events.into_iter().map(line).collect::<String>();
         if lines.is_empty() {
             return Ok(());

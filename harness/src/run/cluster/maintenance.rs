@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Backup, NodeId, Revision};
-use checkers::trace::{Configuration, DiagnosticEvent, Members};
+use checkers::trace::{Configuration, Members, TraceEvent};
 use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, Suffrage, VersionChange};
 use systems::program::Program;
 use systems::{Compaction, NodeSpec};
@@ -110,7 +110,7 @@ impl Cluster {
             thread::sleep(COMPARE_PERIOD);
         };
         for (node, report) in self.node_ids().into_iter().zip(reports) {
-            self.append_to_trace(node, report.map(DiagnosticEvent::Configuration))?;
+            self.append_to_trace(node, report.map(TraceEvent::Configuration))?;
         }
         Ok(())
     }

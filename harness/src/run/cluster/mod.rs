@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use checkers::history::NodeId;
-use checkers::trace::{DiagnosticEvent, SecondResponse};
+use checkers::trace::{SecondResponse, TraceEvent};
 use clients::PausedClients;
 use errors::Errors;
 use machine::RunningNode;
@@ -226,7 +226,7 @@ impl Cluster {
             }
         };
         for StateDigest { node, index, digest } in states {
-            self.append_to_trace(node, [DiagnosticEvent::State { index, state: digest }])?;
+            self.append_to_trace(node, [TraceEvent::State { index, state: digest }])?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use checkers::history::NodeId;
-use checkers::trace::{DiagnosticEvent, TraceEvent, TraceLine};
+use checkers::trace::{TraceEvent, TraceLine};
 use systems::{LogLine, Observe, Translator};
 
 use crate::os::clock::monotonic_ns;
@@ -63,7 +63,7 @@ impl TraceSource {
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read()?;
         let exit = |at_ns| {
-            let event = TraceEvent::Diagnostic(DiagnosticEvent::Exit);
+            let event = TraceEvent::Exit;
             TraceLine { at_ns, event }.to_json(self.node).into_bytes()
         };
         match &mut self.translation {
@@ -243,7 +243,7 @@ mod tests {
             assert!(warnings.is_empty(), "{warnings:?}");
             trace.lines().iter().map(|line| line.event.clone()).collect::<Vec<_>>()
         };
-        let exit = TraceEvent::Diagnostic(DiagnosticEvent::Exit);
+        let exit = TraceEvent::Exit;
         let expected = [leads(1), exit.clone(), leads(23), exit.clone()];
 
         // If the node has written no line, its end is not recorded.

@@ -13,18 +13,18 @@ const STORIES: &[(&str, &str, &str)] = include!(concat!(env!("OUT_DIR"), "/stori
 /// Verifies that each checker gives the known verdict for its stories, and that it rejects at least one of them.
 pub(crate) fn test_checkers() -> Result<()> {
     CHECKERS.iter().try_for_each(|&checker| {
-        test(checker).map_err(|what| defect(format!("the checker {} of the harness {what}", checker.name())))
+        test(checker).map_err(|what| defect(format!("the checker {} of the harness {what}", checker.name)))
     })
 }
 
-fn test(checker: &dyn Checker) -> std::result::Result<(), String> {
+fn test(checker: &Checker) -> std::result::Result<(), String> {
     let mut has_rejected = false;
-    for (_, name, text) in STORIES.iter().filter(|(folder, ..)| *folder == checker.name()) {
+    for (_, name, text) in STORIES.iter().filter(|(folder, ..)| *folder == checker.name) {
         let (input, finding) = text.split_once("----\n").expect("a story ends with its finding");
         let (expected, _) = finding.split_once(':').expect("a finding begins with its verdict");
         let story = Story::read(name, input);
         // Some stories show evidence for which a run would skip the checker.
-        if !checker.applies(&story.evidence) {
+        if !(checker.applies)(&story.evidence) {
             continue;
         }
         let findings = judgement::findings(&[checker], &story.evidence, story.budget);

@@ -254,7 +254,7 @@ fn read(text: &str, name: &str, file_name: &str) -> Result<Scenario> {
         return Err(Error::usage(format!("{file_name}: {problem}")));
     }
     if let Some(ProofOfFailure { checker, .. }) = &scenario.fails {
-        names::find("checker", checker, CHECKERS.iter().copied(), |checker| checker.name())
+        names::find("checker", checker, CHECKERS.iter().copied(), |checker| checker.name)
             .map_err(|error| Error::usage(format!("{file_name}: {}", error.message)))?;
     }
     Ok(scenario)

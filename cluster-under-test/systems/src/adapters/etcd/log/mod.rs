@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use checkers::history::NodeId;
-use checkers::trace::{DiagnosticEvent, PreVoteAnswer, Role, Term, TraceEvent};
+use checkers::trace::{PreVoteAnswer, Role, Term, TraceEvent};
 use serde::Deserialize;
 
 use crate::{LogLine, NodeSpec, Translator};
@@ -82,7 +82,7 @@ impl Log {
     fn snapshot_sent(&self, line: &Line) -> Option<TraceEvent> {
         let index = line.snapshot_index.filter(|_| line.msg == "sending database snapshot")?;
         let to = *self.members.get(line.remote_peer_id.as_ref()?)?;
-        Some(TraceEvent::Diagnostic(DiagnosticEvent::SnapshotSent { index, to }))
+        Some(TraceEvent::SnapshotSent { index, to })
     }
 
     /// Parses the state that a node has loaded from disk:
@@ -121,7 +121,7 @@ impl Log {
         }
         events.push(TraceEvent::Role { role, term });
         if role == Role::PreCandidate {
-            events.push(TraceEvent::Diagnostic(DiagnosticEvent::PreVote { term: term + 1 }));
+            events.push(TraceEvent::PreVote { term: term + 1 });
         }
         Some(events)
     }
@@ -146,7 +146,7 @@ impl Log {
         // The log does not contain the term of a candidate that was refused a pre-vote. Assume that the candidate is in
         // the same term as this node.
         let (candidate, term) = (member(from)?, term(from)? + 1);
-        Some(vec![TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { term, candidate, answer })])
+        Some(vec![TraceEvent::PreVoteAnswer { term, candidate, answer }])
     }
 }
 
@@ -235,14 +235,14 @@ mod tests {
             "Term { term: 3 }",
             "Role { role: Follower, term: 3 }",
             "Role { role: PreCandidate, term: 3 }",
-            "Diagnostic(PreVote { term: 4 })",
+            "PreVote { term: 4 }",
             "Term { term: 4 }",
             "Role { role: Candidate, term: 4 }",
             "Vote { term: 4, candidate: NodeId(2) }",
             "Role { role: Leader, term: 4 }",
             "Term { term: 5 }",
             "Role { role: Follower, term: 5 }",
-            "Diagnostic(PreVoteAnswer { term: 6, candidate: NodeId(1), answer: LogBehind })",
+            "PreVoteAnswer { term: 6, candidate: NodeId(1), answer: LogBehind }",
         ];
         assert_eq!(events, expected);
     }
@@ -255,9 +255,7 @@ mod tests {
             let own = "ca0da426652b0826 [logterm: 3, index: 1091, vote: ca0da426652b0826]";
             let line = format!("{own} rejected MsgPreVote from 27f6149fe1377152 {from} at term 3");
             match log.vote(&line).as_deref() {
-                Some([TraceEvent::Diagnostic(DiagnosticEvent::PreVoteAnswer { term: 4, answer, .. })]) => {
-                    *answer
-                }
+                Some([TraceEvent::PreVoteAnswer { term: 4, answer, .. }]) => *answer,
                 other => panic!("{line}: {other:?}"),
             }
         };
@@ -269,7 +267,7 @@ mod tests {
     #[test]
     fn a_pre_vote_is_rejected_while_a_leader_is_alive() {
         let events = events_of(Log::new(&node(1)), include_str!("refusal_3_4.jsonl"));
-        let refused = "Diagnostic(PreVoteAnswer { term: 4, candidate: NodeId(3), answer: LeaderAlive })";
+        let refused = "PreVoteAnswer { term: 4, candidate: NodeId(3), answer: LeaderAlive }";
         assert!(events.contains(&refused.to_owned()), "{events:?}");
         assert_eq!(events.last().map(String::as_str), Some("Role { role: Follower, term: 4 }"));
     }

@@ -6,7 +6,7 @@
 //! votes in a new epoch. The log does not show the leader and the epoch of a follower. So a server is reported as
 //! follower only when its process starts, and when it stops being the leader.
 
-use checkers::trace::{DiagnosticEvent, Role, Term, TraceEvent};
+use checkers::trace::{Role, Term, TraceEvent};
 
 use crate::adapters::etcd::stamp_ns;
 use crate::{LogLine, Translator};
@@ -31,8 +31,6 @@ impl Log {
             return self.started(zxid).unwrap_or_default();
         } else if message.starts_with("Have quorum of supporters") {
             return self.elected(message).unwrap_or_default();
-        } else if let Some(rest) = message.strip_prefix("Expiring session ") {
-            return expired(rest).into_iter().collect();
         } else if message.starts_with("Peer state changed: looking") && self.is_leader {
             self.is_leader = false;
             return vec![TraceEvent::Role { role: Role::Follower, term: self.epoch }];
@@ -61,14 +59,6 @@ impl Log {
         let term = self.epoch;
         Some(vec![TraceEvent::Term { term }, TraceEvent::Role { role: Role::Leader, term }])
     }
-}
-
-/// Parses the message about an expired session, such as `0x20000d83ab60001, timeout of 2000ms exceeded`. In ZooKeeper,
-/// only the leader expires sessions.
-fn expired(rest: &str) -> Option<TraceEvent> {
-    let (_, timeout) = rest.split_once("timeout of ")?;
-    let timeout_ms = timeout.split_once("ms")?.0.parse().ok()?;
-    Some(TraceEvent::Diagnostic(DiagnosticEvent::SessionExpired { timeout_ms }))
 }
 
 /// Parses the hexadecimal number at the beginning of a text, as in `0x20000001a, …`.
@@ -124,13 +114,6 @@ mod tests {
             "Role { role: Follower, term: 1 }",
         ];
         assert_eq!(events, expected);
-    }
-
-    #[test]
-    fn an_expired_session_is_reported() {
-        let line = "2026-12-17T09:50:24.081Z INFO ZooKeeperServer - Expiring session 0x20000d83ab60001, timeout of 2000ms exceeded";
-        let expired = TraceEvent::Diagnostic(DiagnosticEvent::SessionExpired { timeout_ms: 2000 });
-        assert_eq!(Log::default().read(line).events, [expired]);
     }
 
     #[test]
