@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn locks_are_not_restored() {
-        let mut config = config("all-lose-power", ["3.5.30"; 2]);
+        let mut config = config("first-node-killed", ["3.5.30"; 2]);
         config.workload = "lock".into();
         let step = &mut config.scenario.as_mut().expect("it has a scenario").steps[0];
         "lose-majority".clone_into(&mut step.fault);

@@ -1,5 +1,8 @@
 //! Parses and formats a [`RunSpec`]: as options of the command line, as a list of settings, and as a table in a file.
 
+use std::sync::OnceLock;
+
+use clap::Arg;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value as Json};
 use systems::{names, shell};
@@ -103,9 +106,10 @@ impl RunSpec {
     }
 
     /// The names of all fields, in the order of the options.
-    fn names() -> Vec<String> {
-        let command = <Self as clap::Args>::augment_args(clap::Command::new("run"));
-        command.get_arguments().filter_map(|argument| argument.get_long().map(str::to_owned)).collect()
+    fn names() -> &'static [String] {
+        static NAMES: OnceLock<Vec<String>> = OnceLock::new();
+        let command = || <Self as clap::Args>::augment_args(clap::Command::new("run"));
+        NAMES.get_or_init(|| command().get_arguments().filter_map(Arg::get_long).map(str::to_owned).collect())
     }
 
     fn from_fields(fields: Map<String, Json>) -> serde_json::Result<Self> {
