@@ -136,3 +136,46 @@ fn an_engine_without_budget_gets_no_further_turn() {
         assert!(!matches!(searched.outcome, Outcome::Linearizable(_)), "{reduction:?}");
     }
 }
+/// Each engine and each reduction must earn its place: without it, some history needs at least twice the work. The reduction
+/// `ShortKeys` saves time and memory for each configuration, and does not change their number.
+#[test]
+fn every_engine_and_reduction_halves_the_work_on_some_history() {
+    use super::reductions::Reduction::{
+        Antichain, DeadStores, EagerPure, Identical, LastWriter, Unobservable,
+    };
+    use super::search::{Engine, search_by};
+    let stale = |operations, clients, info_percent, values| {
+        let mut calls = key_load(1, operations, clients, info_percent, values);
+        plant_stale_read(&mut calls, 95);
+        calls
+    };
+    // Reads that change between two values more often than the writes without a reply allow.
+    let call = |id: usize| {
+        let (key, value, time) = (String::new(), id as u64 % 2, 2 * id as u64);
+        let ret = (id >= 12).then_some(Reply::Read { value: Some(value) });
+        let op = if ret.is_some() { Op::Read { key } } else { Op::Write { key, value } };
+        Call { id, op, returned: ret.is_some().then_some(time + 1), ret, invoked: time }
+    };
+    let (few, many) = (stale(600, 10, 10, None), stale(300, 8, 10, Some(30)));
+    let all = Reductions::ALL;
+    for (calls, engine, reductions) in [
+        (few.clone(), Engine::All, all.without(EagerPure)),
+        (few.clone(), Engine::All, all.without(LastWriter)),
+        (few, Engine::All, all.without(Unobservable)),
+        (many.clone(), Engine::All, all.without(Antichain)),
+        (stale(300, 40, 0, Some(500)), Engine::All, all.without(DeadStores)),
+        ((0..26).map(call).collect(), Engine::All, all.without(Identical)),
+        // Without configuration sets, and without the engine that delays writes.
+        (many, Engine::DepthFirst, all),
+        (key_load(1, 3_000, 50, 1, Some(5)), Engine::DepthFirst, all),
+    ] {
+        let (_, needed) = configurations(&calls);
+        let budget = Budget { configurations: 4 * needed, ..Budget::default() };
+        let searched = search_by(engine, &Register::default(), &calls, budget, reductions);
+        assert!(
+            searched.configurations >= 2 * needed,
+            "{engine:?}, {reductions:?}: {} and {needed}",
+            searched.configurations
+        );
+    }
+}

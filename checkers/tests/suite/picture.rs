@@ -175,7 +175,7 @@ fn findings_contain_the_core_of_an_anomaly() {
             "process": 1, "node": "n1", "f": "read", "key": "x",
             "invoked_ns": 70_000_000, "completed_ns": 71_000_000,
             "completion": {"type": "ok", "reply": "read", "value": 1},
-            "lines": [8, 9],
+            "text": "read → 1", "lines": [8, 9],
         })
     );
 }

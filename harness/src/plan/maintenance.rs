@@ -155,7 +155,7 @@ mod tests {
         let mut config = config("first-node-killed", ["3.5.30"; 2]);
         config.workload = "lock".into();
         let step = &mut config.scenario.as_mut().expect("it has a scenario").steps[0];
-        "lose-majority".clone_into(&mut step.fault);
-        assert!(refusal(&config).contains("contains locks"));
+        (step.fault, step.params) = ("lose-majority".to_owned(), Default::default());
+        assert!(refusal(&config).contains("contains locks"), "{}", refusal(&config));
     }
 }

@@ -205,10 +205,11 @@ fn an_incomplete_last_line_makes_the_verdict_unknown() {
 fn workspace_members_have_only_allowed_dependencies() {
     let members = [
         ("checkers", "checkers", &[][..]),
+        ("history-import", "checkers/import", &["checkers"]),
         ("raft-kv", "cluster-under-test/raft-kv", &[]),
         ("nemesis", "nemesis", &["checkers"]),
         ("systems", "cluster-under-test/systems", &["checkers", "nemesis", "raft-kv"]),
-        ("harness", "harness", &["checkers", "nemesis", "raft-kv", "systems"]),
+        ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),
     ];
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     for (member, directory, allowed) in members {
@@ -220,7 +221,7 @@ fn workspace_members_have_only_allowed_dependencies() {
             let line = |line: &str| {
                 line.starts_with(&format!("{other}.workspace")) || line.starts_with(&format!("{other} = {{"))
             };
-            text.lines().any(line)
+            text.lines().take_while(|line| *line != "[dev-dependencies]").any(line)
         };
         let others = members.map(|(name, ..)| name).into_iter().filter(|other| *other != member);
         for other in others.filter(|other| depends(other)) {

@@ -29,6 +29,7 @@ mod scenarios;
 mod series;
 mod shrink;
 mod simulation;
+mod structure;
 mod verdicts;
 mod workloads;
 mod zookeeper;

@@ -51,7 +51,7 @@ pub(crate) fn convert(
     as_transactions: bool,
 ) -> Converted {
     let mut converter =
-        Converter { model, survey, values: Values::default(), keys: FxHashMap::default(), ambiguous: None };
+        Converter { model, survey, values: Values::default(), keys: FxHashMap::default(), problem: None };
     // If clients write only nil, the tool did not record the values.
     if model == ModelName::Register && survey.requests == (true, true) {
         converter.values.number(&Edn::Nil);
@@ -73,9 +73,9 @@ pub(crate) fn convert(
         misfit = misfit.or_else(|| fit::misfit(model, &operation)).or_else(|| {
             let shown = || operation.reply().unwrap_or(&operation.request).shown();
             let is_unknown = known.is_none() && model.object().is_some() && !operation.failed();
-            let problem = is_unknown
+            let general = is_unknown
                 .then(|| format!("the model {model} cannot interpret the value {} of `{function}`", shown()));
-            Some((invoked.line, converter.ambiguous.take().or(problem)?))
+            Some((invoked.line, converter.problem.take().or(general)?))
         });
         has_versions |= operation.has_version;
         let process = ProcessId(operation.process);
@@ -125,8 +125,8 @@ struct Converter<'a> {
     values: Values,
     /// The type of each key.
     keys: FxHashMap<String, Discriminant<Edn>>,
-    /// Describes two keys that have the same name.
-    ambiguous: Option<String>,
+    /// Says why the current operation does not fit, if there is more to say than its value.
+    problem: Option<String>,
 }
 
 impl Converter<'_> {
@@ -137,7 +137,7 @@ impl Converter<'_> {
             None => drop(self.keys.insert(name.clone(), discriminant(key))),
             Some(other) if *other == discriminant(key) => {}
             Some(_) => {
-                self.ambiguous = Some(format!("the key {key} and an earlier key differ only in their type"));
+                self.problem = Some(format!("the key {key} and an earlier key differ only in their type"));
             }
         }
         name
@@ -287,7 +287,10 @@ impl Converter<'_> {
 
     /// Returns the elements of a list or set. Some systems return nil for an empty one.
     fn elements(&mut self, reply: &Edn) -> Option<Vec<Value>> {
-        let elements = if *reply == Edn::Nil { &[] } else { reply.elements()? };
+        let Some(elements) = reply.elements().or((*reply == Edn::Nil).then_some(&[])) else {
+            self.problem = Some(format!("a read returned {}, which is not a list or a set", reply.shown()));
+            return None;
+        };
         Some(elements.iter().map(|element| self.values.number(element)).collect())
     }
 }

@@ -1,0 +1,97 @@
+//! Rules for the source code of all crates: few modules without cycles, and no decision by a text that is meant for people.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use regex::Regex;
+
+const CRATES: [&str; 6] = [
+    "checkers",
+    "checkers/import",
+    "nemesis",
+    "cluster-under-test/raft-kv",
+    "cluster-under-test/systems",
+    "harness",
+];
+
+fn source(member: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(member).join("src")
+}
+
+/// Returns the files below a path with their code, without comments and tests.
+fn code(path: &Path) -> Vec<(PathBuf, String)> {
+    if path.is_dir() {
+        assert!(!path.with_extension("rs").exists(), "move {}.rs to mod.rs in its folder", path.display());
+        return fs::read_dir(path)
+            .expect("a folder")
+            .flat_map(|entry| code(&entry.expect("an entry").path()))
+            .collect();
+    }
+    let is_test =
+        ["tests.rs", "fuzz.rs", "oracle.rs", "effort.rs", "docs.rs"].iter().any(|name| path.ends_with(name));
+    if is_test || path.extension().is_none_or(|extension| extension != "rs") {
+        return Vec::new();
+    }
+    let text = fs::read_to_string(path).expect("a source file");
+    let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let lines = product.lines().filter(|line| !line.trim_start().starts_with("//"));
+    vec![(path.to_owned(), lines.collect::<Vec<_>>().join("\n"))]
+}
+
+#[test]
+fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
+    let import = Regex::new(r"\bcrate::(\w+|\{[^;]*)").expect("a pattern");
+    for member in CRATES {
+        let root = source(member);
+        let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+        for (path, text) in code(&root) {
+            let top = path.strip_prefix(&root).expect("a file of the crate").iter().next().expect("a name");
+            let top = top.to_string_lossy().trim_end_matches(".rs").to_owned();
+            let paths =
+                import.captures_iter(&text).map(|found| found[1].to_owned()).collect::<Vec<_>>().join(",");
+            let firsts = paths.split([',', '{', '}']).filter_map(|path| path.trim().split("::").next());
+            imports
+                .entry(top.clone())
+                .or_default()
+                .extend(firsts.filter(|name| *name != top).map(str::to_owned));
+        }
+        imports.retain(|name, _| !["lib", "main", "bin"].contains(&name.as_str()));
+        assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
+        // A module that imports none of the remaining ones is in no cycle.
+        while let Some((free, _)) =
+            imports.iter().find(|(_, used)| used.iter().all(|name| !imports.contains_key(name)))
+        {
+            imports.remove(&free.clone());
+        }
+        assert!(imports.is_empty(), "{member} has an import cycle among {:?}", imports.keys());
+    }
+}
+
+/// These fields contain sentences. Code may show them, but must not search or compare them.
+#[test]
+fn no_code_reads_a_message() {
+    let fields = "summary|title|message|help|reason|problem|missing|promise|about|cause|seen|subject|judged_as|headline";
+    let searches =
+        "starts_with|ends_with|contains|strip_prefix|strip_suffix|split_once|split|find|replace|matches";
+    // Lists have such methods too, so the argument must be a text: a literal, a constant, or the result of `format!`.
+    let text = r#"("|'|[A-Z][A-Z_]+\b|&?format!)"#;
+    let owner = format!(r"(\b({fields})|\.text(\[\w+\])?)(\.as_str\(\))?");
+    let reads = Regex::new(&format!(r"{owner}\s*(\.({searches})\(\s*|[=!]= ){text}.*")).expect("a pattern");
+    for mistake in [
+        r#"if finding.summary.starts_with("lost")"#,
+        "anomaly.title == STALE_READ",
+        "fault.text.contains(NOT_DUE)",
+    ] {
+        assert!(reads.is_match(mistake), "{mistake}");
+    }
+    let files = CRATES.into_iter().flat_map(|member| code(&source(member)));
+    let in_file = |(path, code): (PathBuf, String)| {
+        reads
+            .find_iter(&code)
+            .map(|found| format!("{}: {}", path.display(), found.as_str()))
+            .collect::<Vec<_>>()
+    };
+    let found: Vec<String> = files.flat_map(in_file).collect();
+    assert!(found.is_empty(), "give these cases a typed kind: {found:#?}");
+}
