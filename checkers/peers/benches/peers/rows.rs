@@ -60,7 +60,7 @@ pub(crate) struct Row {
 }
 
 enum Source {
-    /// The recorded histories of etcd; see `checkers/tests/suite/recorded.rs`.
+    /// The recorded histories of etcd; see `checkers/import/tests/suite/recorded.rs`.
     Etcd,
     Generated(Load),
 }
@@ -338,10 +338,10 @@ const END: &str = "<!-- end -->";
 
 /// Writes the table into the README, between its markers.
 pub(crate) fn write_readme(table: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
-    let text = fs::read_to_string(&path).expect("checkers/README.md can be read");
-    let (before, rest) = text.split_once(BEGIN).expect("checkers/README.md marks where the table begins");
-    let (_, after) = rest.split_once(END).expect("checkers/README.md marks where the table ends");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results/README.md");
+    let text = fs::read_to_string(&path).expect("results/README.md can be read");
+    let (before, rest) = text.split_once(BEGIN).expect("results/README.md marks where the table begins");
+    let (_, after) = rest.split_once(END).expect("results/README.md marks where the table ends");
     fs::write(&path, format!("{before}{BEGIN}\n{table}\n{END}{after}"))
-        .expect("checkers/README.md can be written");
+        .expect("results/README.md can be written");
 }
