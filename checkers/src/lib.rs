@@ -3,11 +3,22 @@
 //! A checker is a function from [`Evidence`] to a [`Finding`]. A checker reads no clock and does no I/O, so the same
 //! evidence and the same [`Budget`] always give the same finding. `HISTORY.md` specifies the formats of histories and
 //! traces.
-
-/// Tests the examples of the file `README.md`.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
+//!
+//! ```
+//! use history_checker::{Budget, CHECKERS, Evidence, History, Verdict, check, verdict};
+//!
+//! // The write of 7 is acknowledged, and a later read does not see it.
+//! let text = r#"{"format":1,"kind":"history","origin_ns":0,"system":"example","workload":"register","seed":1}
+//! {"time":1,"type":"invoke","process":0,"node":"n1","f":"write","key":"x","value":7}
+//! {"time":2,"type":"ok","process":0,"reply":"write"}
+//! {"time":3,"type":"invoke","process":1,"node":"n2","f":"read","key":"x"}
+//! {"time":4,"type":"ok","process":1,"reply":"read","value":null}
+//! "#;
+//! let (history, _warnings) = History::parse(text, "history.jsonl")?;
+//! let findings = check(CHECKERS, &Evidence::from(history), Budget::default());
+//! assert_eq!(verdict(&findings), Verdict::Invalid);
+//! # Ok::<(), history_checker::Malformed>(())
+//! ```
 
 mod check;
 pub mod client;

@@ -20,7 +20,7 @@ use checkers::model::Object;
 use harness::plan::consent::Admitted;
 use harness::plan::{Plan, RunConfig, plan};
 use harness::results::run_dir::{Purpose, RunDir};
-use harness::run::cluster::Cluster;
+use harness::run::cluster::RunningCluster;
 use nemesis::net::{self, Request, Sandbox};
 use systems::{ClientOptions, NodeSpec, Reads, Settings};
 
@@ -90,7 +90,7 @@ fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Dur
     let run = RunDir::create(directory, &plan, Purpose::Up)?;
     let began = Instant::now();
     let network = harness::run::network(&plan, sandbox, None)?;
-    let cluster = Cluster::new(&plan, &run, network)?;
+    let cluster = RunningCluster::new(&plan, &run, network)?;
     cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
     first_write(cluster.spec(NodeId(1)), began)
 }

@@ -4,7 +4,7 @@
 //! ```text
 //! cargo bench -p nemesis --bench clock
 //! ```
-//! The benchmark starts this binary again as the measured program: without a hook, and with each [`Level`], both with
+//! The benchmark starts this binary again as the measured program: without a hook, and with each [`ClockLevel`], both with
 //! normal and with skewed clocks. The benchmark measures these configurations in turn. The result is the fastest batch
 //! of calls, because other load on the machine has disturbed this batch least.
 
@@ -12,7 +12,7 @@ use std::io::{self, Read};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nemesis::clock::{Change, Child, Clock, Level, NodeClock, probe, test};
+use nemesis::clock::{Child, Clock, ClockChange, ClockLevel, NodeClock, probe, test};
 
 const MEASURED: &str = "measured";
 const TURNS: usize = 5;
@@ -37,16 +37,16 @@ fn main() -> io::Result<()> {
         }
         _ => {}
     }
-    if let Err(reason) = test(Level::Waits) {
+    if let Err(reason) = test(ClockLevel::Waits) {
         println!("skipped: {reason}; {}", reason.help());
         return Ok(());
     }
     let kinds = [
         ("native", None, false),
-        ("hook, not bent", Some(Level::Reads), false),
-        ("hook, bent", Some(Level::Reads), true),
-        ("hook and traced waits, not bent", Some(Level::Waits), false),
-        ("hook and traced waits, bent", Some(Level::Waits), true),
+        ("hook, not bent", Some(ClockLevel::Reads), false),
+        ("hook, bent", Some(ClockLevel::Reads), true),
+        ("hook and traced waits, not bent", Some(ClockLevel::Waits), false),
+        ("hook and traced waits, bent", Some(ClockLevel::Waits), true),
     ];
     let mut best = [[f64::MAX; 3]; 5];
     for _ in 0..TURNS {
@@ -66,15 +66,15 @@ fn main() -> io::Result<()> {
     Ok(())
 }
 
-fn run(level: Option<Level>, is_skewed: bool) -> io::Result<[f64; 3]> {
+fn run(level: Option<ClockLevel>, is_skewed: bool) -> io::Result<[f64; 3]> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg(MEASURED).stdout(Stdio::piped());
     // `clock` exists until this function returns, so it outlives the process whose clocks it skews.
     let clock = level.map(NodeClock::new).transpose()?;
     if let (Some(clock), true) = (&clock, is_skewed) {
-        clock.skew(Clock::Realtime, Change::Rate { percent: 99 })?;
-        if level == Some(Level::Waits) {
-            clock.skew(Clock::Monotonic, Change::Rate { percent: 99 })?;
+        clock.skew(Clock::Realtime, ClockChange::Rate { percent: 99 })?;
+        if level == Some(ClockLevel::Waits) {
+            clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 99 })?;
         }
     }
     let mut child = match &clock {

@@ -92,7 +92,7 @@ fn links(sandbox: &doctor::Report) -> Result<String, TrialError> {
 /// clocks are tested, because the clock to skew is drawn at random. If a clock is skewed but waits are not, even
 /// correct programs fail.
 fn clocks(_sandbox: &doctor::Report) -> Result<String, TrialError> {
-    let tried = clock::test(clock::Level::Waits);
+    let tried = clock::test(clock::ClockLevel::Waits);
     tried.map(|()| "a replaced vDSO, and waits traced with ptrace and seccomp".to_owned())
 }
 

@@ -22,7 +22,7 @@ use crate::read::WORKLOAD;
 /// Returns the history in Jepsen's EDN format. The exported history has the same verdict.
 pub fn to_edn(history: &History) -> String {
     let mut keys = history.operations().iter().filter_map(|operation| operation.op.key());
-    let writer = Writer {
+    let writer = Exporter {
         values: history.values(),
         keyed: keys.next().is_some_and(|first| keys.any(|key| key != first)),
     };
@@ -31,7 +31,7 @@ pub fn to_edn(history: &History) -> String {
     } else {
         format!("{WORKLOAD}{}\n", history.header().workload)
     };
-    for (index, Row { time, process, what }) in ordered(history).into_iter().enumerate() {
+    for (index, ExportedEvent { time, process, what }) in ordered(history).into_iter().enumerate() {
         let (kind, function, value, more) = match &what {
             RowEvent::Invoke(Operation { op, is_final, .. }) => {
                 (":invoke", op.name(), writer.request(op), is_final.then(|| ", :final? true".to_owned()))
@@ -51,7 +51,7 @@ pub fn to_edn(history: &History) -> String {
     text
 }
 
-struct Row<'a> {
+struct ExportedEvent<'a> {
     time: Time,
     process: Option<u32>,
     what: RowEvent<'a>,
@@ -64,19 +64,23 @@ enum RowEvent<'a> {
 }
 
 /// Sorts the events so that their positions express the same real-time order as their timestamps.
-fn ordered(history: &History) -> Vec<Row<'_>> {
+fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
     let mut renamed = Renamed::new(history);
-    let mut rows: Vec<Row<'_>> = Vec::new();
+    let mut rows: Vec<ExportedEvent<'_>> = Vec::new();
     for (_, recorded) in history.recorded() {
         let time = recorded.time();
         match recorded {
             Recorded::Invoke(operation) => {
                 let process = Some(renamed.invoke(operation.process, time));
-                rows.push(Row { time, process, what: RowEvent::Invoke(operation) });
+                rows.push(ExportedEvent { time, process, what: RowEvent::Invoke(operation) });
             }
             Recorded::Complete(operation, completion) => {
                 let process = Some(renamed.complete(operation.process, time));
-                rows.push(Row { time, process, what: RowEvent::Complete(&operation.op, completion) });
+                rows.push(ExportedEvent {
+                    time,
+                    process,
+                    what: RowEvent::Complete(&operation.op, completion),
+                });
             }
             Recorded::Incident(Event::Fault { fault, phase, nodes, .. }) => {
                 let verb = match phase {
@@ -86,7 +90,7 @@ fn ordered(history: &History) -> Vec<Row<'_>> {
                 let nodes = nodes.iter().map(|node| Edn::Text(node.to_string())).collect();
                 let what =
                     RowEvent::Fault { function: format!("{verb}-{fault}"), nodes: Edn::Sequence(nodes) };
-                rows.push(Row { time, process: None, what });
+                rows.push(ExportedEvent { time, process: None, what });
             }
             // Jepsen has no events for deaths and phases.
             Recorded::Incident(_) => {}
@@ -138,13 +142,13 @@ fn key_form(key: &str) -> Edn {
 }
 
 /// Converts operations to the values of events.
-struct Writer<'a> {
+struct Exporter<'a> {
     values: &'a Values,
     /// Whether each value is a pair of key and value.
     keyed: bool,
 }
 
-impl Writer<'_> {
+impl Exporter<'_> {
     fn list(&self, values: &[Value]) -> Edn {
         Edn::Sequence(values.iter().map(|&value| self.values.form(value)).collect())
     }

@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 
 use history_checker::Budget;
-use history_checker::linearizable::{Judgement, judge};
+use history_checker::linearizable::{ObjectJudgement, judge};
 use history_checker::model::Register;
 
 use crate::histories::draw::draw;
@@ -41,13 +41,13 @@ pub fn compare(first_seed: u64, histories: u64) -> Tally {
             continue;
         };
         match judgement {
-            Judgement::Linearizable if !expected => report(differs("checkers", verdict(true))),
-            Judgement::NotLinearizable(_) if expected => report(differs("checkers", verdict(false))),
-            Judgement::NotLinearizable(core) if others::porcupine(&others::returning(&core)) => {
+            ObjectJudgement::Linearizable if !expected => report(differs("checkers", verdict(true))),
+            ObjectJudgement::NotLinearizable(_) if expected => report(differs("checkers", verdict(false))),
+            ObjectJudgement::NotLinearizable(core) if others::porcupine(&others::returning(&core)) => {
                 report(format!("the core is linearizable: {core:?}"));
             }
-            Judgement::Unknown { .. } => report(differs("checkers", "unknown")),
-            Judgement::Linearizable | Judgement::NotLinearizable(_) => {}
+            ObjectJudgement::Unknown { .. } => report(differs("checkers", "unknown")),
+            ObjectJudgement::Linearizable | ObjectJudgement::NotLinearizable(_) => {}
         }
         // Stateright's tester does not remember the states that it has tried, so its time grows exponentially with the
         // number of operations.

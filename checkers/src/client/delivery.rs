@@ -8,7 +8,7 @@
 use crate::evidence::{Consistency, Evidence};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder};
 use crate::history::{History, Op, Operation, Phase, Reply, Time, by_key};
-use crate::linearizable::queue::{Duplicates, Queue};
+use crate::linearizable::queue::{Duplicates, QueueCalls};
 use crate::text::count;
 
 /// The maximum number of lost elements whose enqueues an anomaly lists.
@@ -26,7 +26,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut report = FindingBuilder::new(&evidence.history);
     let (mut delivered, mut repeated) = (0, 0);
     for operations in by_key(evidence.history.operations()).values() {
-        let queue = Queue::of(operations);
+        let queue = QueueCalls::of(operations);
         for element in queue.elements.iter().filter(|element| !element.dequeues.is_empty()) {
             delivered += 1;
             repeated += element.dequeues.len().saturating_sub(element.enqueues.len().max(1));
@@ -61,7 +61,7 @@ fn emptied<'a>(history: &History, operations: &[&'a Operation]) -> Option<&'a Op
     })
 }
 
-fn check_lost(queue: &Queue<'_>, emptied: Option<&Operation>, report: &mut FindingBuilder<'_>) {
+fn check_lost(queue: &QueueCalls<'_>, emptied: Option<&Operation>, report: &mut FindingBuilder<'_>) {
     let until = emptied.map_or(Time::MAX, |emptied| emptied.invoked_at);
     let mut lost = Vec::new();
     for element in &queue.elements {
@@ -92,7 +92,7 @@ pub fn unordered_queue(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
     let mut dequeued = 0;
     for operations in by_key(history.operations()).values() {
-        let queue = Queue::of(operations);
+        let queue = QueueCalls::of(operations);
         dequeued += queue.elements.iter().map(|element| element.dequeues.len()).sum::<usize>();
         queue.check_sources(Duplicates::Forbidden, &mut report);
     }

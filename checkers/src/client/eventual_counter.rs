@@ -6,7 +6,7 @@
 
 use crate::finding::{AnomalyKind, Finding, FindingBuilder};
 use crate::history::{History, by_key};
-use crate::linearizable::counter::Counter;
+use crate::linearizable::counter::CounterCalls;
 /// The maximum number of separate ranges of possible sums. Additions of small amounts need only a few ranges.
 const RANGES_MAX: usize = 1_000;
 
@@ -14,7 +14,7 @@ const RANGES_MAX: usize = 1_000;
 pub fn eventual_counter(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
     for operations in by_key(history.operations()).into_values() {
-        let counter = Counter::of(history, &operations);
+        let counter = CounterCalls::of(history, &operations);
         report.checked("additions", counter.additions.len());
         report.checked("reads", counter.reads.len());
         check(&counter, &mut report);
@@ -22,7 +22,7 @@ pub fn eventual_counter(history: &History) -> Finding {
     report.finish("counter", "all final reads agree with the additions")
 }
 
-fn check(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
+fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let reads = || counter.reads.iter().filter(|read| read.operation.is_final);
     check_bounds(counter, report);
     if let Some(addition) = counter.additions.iter().find(|addition| addition.result.is_some()) {
@@ -60,7 +60,7 @@ fn check(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
 }
 
 /// Reports reads that are beyond every selection of the additions that began before the read returned.
-fn check_bounds(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
+fn check_bounds(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let mut reads: Vec<_> = counter.reads.iter().filter(|read| !read.operation.is_final).collect();
     reads.sort_by_key(|read| read.operation.complete_event);
     let mut additions = counter.additions.iter().peekable();

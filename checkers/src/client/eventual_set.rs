@@ -17,7 +17,7 @@
 
 use crate::finding::{AnomalyKind, Finding, FindingBuilder};
 use crate::history::{History, Time, Value, Values, by_key};
-use crate::linearizable::set::{Elements, Read};
+use crate::linearizable::set::{Elements, SetRead};
 use crate::text::{count, seconds};
 /// Checks that the sets of a history lose no element.
 pub fn eventual_set(history: &History) -> Finding {
@@ -62,7 +62,7 @@ pub fn eventual_set(history: &History) -> Finding {
 
 fn check_lost(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
     let values = report.history.values();
-    let mut decisive: Vec<&Read<'_>> = set.reads.iter().filter(|read| read.operation.is_final).collect();
+    let mut decisive: Vec<&SetRead<'_>> = set.reads.iter().filter(|read| read.operation.is_final).collect();
     let which = if decisive.is_empty() { "last" } else { "final" };
     if decisive.is_empty() {
         decisive.extend(set.reads.last());

@@ -13,7 +13,7 @@
 //! valid order.
 
 use super::dense::{Act, Dense, INITIAL};
-use super::depth_first::Progress;
+use super::depth_first::TurnResult;
 use super::future::Future;
 use super::layer::{Layer, Masks, head, state_of, trail_of};
 use super::reductions::{Reduction, Reductions};
@@ -63,11 +63,11 @@ pub(super) struct Sets<'d, 'a, M: Model> {
     closing: Option<u32>,
     trails: Trails,
     longest: Vec<u32>,
-    scratch: Scratch,
+    scratch: Buffers,
 }
 
 #[derive(Default)]
-struct Scratch {
+struct Buffers {
     row: Vec<u64>,
     next: Vec<u64>,
     candidates: Vec<u32>,
@@ -122,22 +122,22 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             closing: None,
             trails: Trails::default(),
             longest: Vec::new(),
-            scratch: Scratch::default(),
+            scratch: Buffers::default(),
         }
     }
 
     /// Continues the search. `work` is the maximum amount of work: processing one event costs 1, and extending one
     /// configuration costs [`EXPANSION_COST`].
-    pub(super) fn run(&mut self, mut work: u64) -> Progress {
+    pub(super) fn run(&mut self, mut work: u64) -> TurnResult {
         if self.budget.is_stopped() {
             self.remember_longest();
-            return Progress::OutOfBudget;
+            return TurnResult::OutOfBudget;
         }
         if self.event == 0
             && self.reductions.has(Reduction::LastWriter)
             && self.future.has_value_due_before_any_write()
         {
-            return Progress::Refuted;
+            return TurnResult::Refuted;
         }
         let allowance = self.dense.steps.len() as u64 / LONG_STEPS * FREE_CONFIGURATIONS;
         while work > 0 {
@@ -145,7 +145,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 || self.bytes() > self.budget.bytes
             {
                 self.remember_longest();
-                return Progress::OutOfBudget;
+                return TurnResult::OutOfBudget;
             }
             if let Some(slot) = self.closing {
                 work = work.saturating_sub(EXPANSION_COST);
@@ -155,7 +155,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                     }
                 } else if self.complete.alive() == 0 {
                     self.remember_longest();
-                    return Progress::Refuted;
+                    return TurnResult::Refuted;
                 } else {
                     self.closing = None;
                     std::mem::swap(&mut self.current, &mut self.complete);
@@ -166,7 +166,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
             work -= 1;
             let Some(&event) = self.dense.events.get(self.event) else {
                 let row = self.current.iter().next().expect("a set without configurations ends the search");
-                return Progress::Found(self.trails.order(trail_of(row)));
+                return TurnResult::Found(self.trails.order(trail_of(row)));
             };
             self.event += 1;
             if event.is_multiple_of(2) {
@@ -175,7 +175,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
                 self.begin_return(self.slot_of[event as usize / 2]);
             }
         }
-        Progress::Searching
+        TurnResult::Searching
     }
 
     /// Returns the number of configurations that the search has tried.
@@ -385,7 +385,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     }
 
     /// Extends the configuration in `scratch.row` by the steps in the slots `first`, and then by the step in `slot`.
-    fn try_row(&mut self, scratch: &mut Scratch, first: &[u32], slot: u32, target: u32) {
+    fn try_row(&mut self, scratch: &mut Buffers, first: &[u32], slot: u32, target: u32) {
         let step = |slot: u32| self.slots[slot as usize];
         let state = state_of(&scratch.row);
         let Some(after) = self.dense.after(state, step(slot) as usize) else { return };
@@ -432,7 +432,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     /// value and no step can write the value again before the future step returns. Only pure steps can then come next.
     ///
     /// Excluding all other steps is sound, because after an overwrite, no step could restore the value in time.
-    fn is_dead_end(&self, state: u32, scratch: &Scratch) -> bool {
+    fn is_dead_end(&self, state: u32, scratch: &Buffers) -> bool {
         if self.dense.values == 0
             || !self.reductions.has(Reduction::LastWriter)
             || !self.future.is_due_before_next_write(state)
@@ -457,11 +457,11 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     ///
     /// If any failed compare-and-set did not return the current value, no write counts as a dead store. The value of a
     /// dead store might be the reason why the compare-and-set failed.
-    fn split_off_dead_stores(&self, scratch: &mut Scratch) {
+    fn split_off_dead_stores(&self, scratch: &mut Buffers) {
         if self.dense.values == 0 || self.dense.has_differs || !self.reductions.has(Reduction::DeadStores) {
             return;
         }
-        let Scratch { row, candidates, dead_stores, .. } = scratch;
+        let Buffers { row, candidates, dead_stores, .. } = scratch;
         let broken = self.reductions.breaks(Reduction::DeadStores);
         let is_value_needed = |value: u32| {
             let needs_value = |slot: u32| self.act(slot).needs() == Some(value);
@@ -484,7 +484,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     /// Dropping the other candidates is sound. Suppose that step A returns no later than step B, but that a valid order
     /// contains B here and A later. Steps A and B can be exchanged, because they have the same effect. Real time allows
     /// the exchange, because every step that must come after B must also come after A.
-    fn drop_identical(&self, scratch: &mut Scratch) {
+    fn drop_identical(&self, scratch: &mut Buffers) {
         if self.dense.values == 0 || !self.reductions.has(Reduction::Identical) {
             return;
         }
@@ -512,7 +512,7 @@ impl<'d, 'a, M: Model> Sets<'d, 'a, M> {
     /// effect, adds the oldest unused step if this step changes the current state. If a candidate that returns has the
     /// same effect, adds no step of the group. The reason is the same as in [`Self::drop_identical`], because a step
     /// that never returned counts as returning after all other steps.
-    fn add_unreturned_candidates(&self, state: u32, scratch: &mut Scratch) {
+    fn add_unreturned_candidates(&self, state: u32, scratch: &mut Buffers) {
         let merge_identical = self.reductions.has(Reduction::Identical) && self.dense.values > 0;
         let completed = scratch.candidates.len();
         for (act, slots) in &self.unreturned {

@@ -5,37 +5,37 @@
 
 use super::reductions::Reductions;
 use super::replay::replay;
-use super::search::{Engine, Outcome, Searched, search, search_by};
+use super::search::{Engine, SearchOutcome, SearchResult, search, search_by};
 use super::shrink::{shrink, shrink_from};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::model::{Call, Judgement, Model};
+use crate::model::{Call, Model, ObjectJudgement};
 
 /// The maximum size of a core of the fast check that [`judge`] tries to reduce further, in calls. Larger cores are long
 /// chains of compare-and-sets. A chain cannot be reduced, because each compare-and-set depends on the one before it.
 const SHRUNK_MAX: usize = 64;
 
 /// Judges the calls of one object.
-pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Judgement<M> {
+pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> ObjectJudgement<M> {
     if budget.is_stopped() {
-        return Judgement::Unknown { configurations: 0, ordered: Vec::new() };
+        return ObjectJudgement::Unknown { configurations: 0, ordered: Vec::new() };
     }
     let pick =
         |core: Vec<usize>| core.into_iter().map(|position| calls[position].clone()).collect::<Vec<_>>();
     match initial.judge_without_search(calls, Some(budget)) {
-        Some(Judgement::NotLinearizable(core)) => {
+        Some(ObjectJudgement::NotLinearizable(core)) => {
             confirm(initial, &core);
-            return Judgement::NotLinearizable(core);
+            return ObjectJudgement::NotLinearizable(core);
         }
         Some(judgement) => return judgement,
         None => {}
     }
     match zones(initial, calls) {
-        Zones::Linearizable(_) => return Judgement::Linearizable,
+        Zones::Linearizable(_) => return ObjectJudgement::Linearizable,
         Zones::Overwritten(core) => {
             let core = pick(core);
             confirm(initial, &core);
-            return Judgement::NotLinearizable(core);
+            return ObjectJudgement::NotLinearizable(core);
         }
         Zones::NotLinearizable(core) => {
             let mut core = pick(core);
@@ -43,22 +43,23 @@ pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Judgem
                 core = shrink(initial, &core, budget);
                 confirm(initial, &core);
             }
-            return Judgement::NotLinearizable(core);
+            return ObjectJudgement::NotLinearizable(core);
         }
         Zones::NotApplicable => {}
     }
-    let Searched { outcome, configurations, refuted_at } = search(initial, calls, budget, Reductions::ALL);
+    let SearchResult { outcome, configurations, refuted_at } =
+        search(initial, calls, budget, Reductions::ALL);
     match outcome {
-        Outcome::Linearizable(order) => {
+        SearchOutcome::Linearizable(order) => {
             assert!(replay(initial, calls, &order), "the order that the search found can be replayed");
-            Judgement::Linearizable
+            ObjectJudgement::Linearizable
         }
-        Outcome::NotLinearizable(_) => {
+        SearchOutcome::NotLinearizable(_) => {
             let core = shrink_from(initial, calls, refuted_at, budget);
             confirm(initial, &core);
-            Judgement::NotLinearizable(core)
+            ObjectJudgement::NotLinearizable(core)
         }
-        Outcome::OutOfBudget(longest) => Judgement::Unknown {
+        SearchOutcome::OutOfBudget(longest) => ObjectJudgement::Unknown {
             configurations,
             ordered: longest.into_iter().map(|position| calls[position].id).collect(),
         },
@@ -69,15 +70,15 @@ pub fn judge<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Judgem
 /// before it has a result.
 pub fn has_order<M: Model>(initial: &M, calls: &[Call<M>], budget: Budget) -> Option<bool> {
     if let Some(judgement) = initial.judge_without_search(calls, None) {
-        return Some(matches!(judgement, Judgement::Linearizable));
+        return Some(matches!(judgement, ObjectJudgement::Linearizable));
     }
     match zones(initial, calls) {
         Zones::Linearizable(_) => Some(true),
         Zones::NotLinearizable(_) | Zones::Overwritten(_) => Some(false),
         Zones::NotApplicable => match search(initial, calls, budget, Reductions::ALL).outcome {
-            Outcome::Linearizable(_) => Some(true),
-            Outcome::NotLinearizable(_) => Some(false),
-            Outcome::OutOfBudget(_) => None,
+            SearchOutcome::Linearizable(_) => Some(true),
+            SearchOutcome::NotLinearizable(_) => Some(false),
+            SearchOutcome::OutOfBudget(_) => None,
         },
     }
 }
@@ -92,13 +93,17 @@ fn core_budget() -> Budget {
 /// valid order.
 fn confirm<M: Model>(initial: &M, core: &[Call<M>]) {
     let second = search_by(Engine::Sets, initial, core, core_budget(), Reductions::NONE).outcome;
-    assert!(!matches!(second, Outcome::Linearizable(_)), "a search without reductions finds no order either");
+    assert!(
+        !matches!(second, SearchOutcome::Linearizable(_)),
+        "a search without reductions finds no order either"
+    );
 }
 
 /// Returns the longest valid order of a part of a core, as positions in the core, and the state after it.
 pub(super) fn longest_order<M: Model>(mut state: M, core: &[Call<M>]) -> (Vec<usize>, M) {
-    let (Outcome::NotLinearizable(order) | Outcome::OutOfBudget(order) | Outcome::Linearizable(order)) =
-        search(&state, core, core_budget(), Reductions::NONE).outcome;
+    let (SearchOutcome::NotLinearizable(order)
+    | SearchOutcome::OutOfBudget(order)
+    | SearchOutcome::Linearizable(order)) = search(&state, core, core_budget(), Reductions::NONE).outcome;
     for call in order.iter().map(|&position| &core[position]) {
         match &call.ret {
             Some(_) => drop(state.invoke(&call.op)),

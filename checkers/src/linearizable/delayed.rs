@@ -17,8 +17,8 @@ use std::collections::HashSet;
 use std::hash::Hasher;
 
 use super::breadth_first::Trails;
-use super::dense::{Act, Dense, INITIAL, Step};
-use super::depth_first::Progress;
+use super::dense::{Act, Dense, DenseStep, INITIAL};
+use super::depth_first::TurnResult;
 use super::future::Future;
 use crate::finding::Budget;
 use crate::model::Model;
@@ -46,7 +46,7 @@ const PAST: u32 = 1 << 31;
 
 /// A state and the open steps that are already in the order.
 #[derive(Clone)]
-struct Configuration {
+struct DelayedConfiguration {
     state: u32,
     trail: u32,
     /// For each 64 slots, two words with one bit for each slot. The bit in the first word is set if the step is in the
@@ -54,7 +54,7 @@ struct Configuration {
     bits: Vec<u64>,
 }
 
-impl Configuration {
+impl DelayedConfiguration {
     fn has(&self, slot: u32) -> bool {
         self.bits[slot as usize / 64 * 2] >> (slot % 64) & 1 == 1
     }
@@ -77,9 +77,9 @@ pub(super) struct Delayed<'d, 'a, M: Model> {
     configurations: u64,
     slot_of: Vec<u32>,
     trails: Trails,
-    now: Moment,
+    now: Frontier,
     /// Earlier moments, the oldest first.
-    earlier: Vec<Moment>,
+    earlier: Vec<Frontier>,
     /// The index in [`WIDTHS`] of the current maximum number of configurations.
     width: usize,
     /// The position of the latest event at which no configuration was left.
@@ -88,10 +88,10 @@ pub(super) struct Delayed<'d, 'a, M: Model> {
 
 /// The state of the search between two events.
 #[derive(Clone)]
-struct Moment {
+struct Frontier {
     /// The position of the next event.
     event: usize,
-    current: Vec<Configuration>,
+    current: Vec<DelayedConfiguration>,
     /// The open step in each slot.
     slots: Vec<u32>,
     free: Vec<u32>,
@@ -115,9 +115,9 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         if dense.values == 0 || dense.values > VALUES_MAX {
             return None;
         }
-        let now = Moment {
+        let now = Frontier {
             event: 0,
-            current: vec![Configuration { state: INITIAL, trail: NONE, bits: Vec::new() }],
+            current: vec![DelayedConfiguration { state: INITIAL, trail: NONE, bits: Vec::new() }],
             slots: Vec::new(),
             free: Vec::new(),
             writes: vec![Vec::new(); dense.values],
@@ -141,7 +141,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
     }
 
     /// Continues the search until it has tried about `work` more configurations.
-    pub(super) fn run(&mut self, work: u64) -> Progress {
+    pub(super) fn run(&mut self, work: u64) -> TurnResult {
         let end = self.configurations + work;
         while self.configurations < end {
             if self.width == WIDTHS.len()
@@ -149,10 +149,10 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 || self.trails.bytes() > self.budget.bytes
                 || self.budget.is_stopped()
             {
-                return Progress::OutOfBudget;
+                return TurnResult::OutOfBudget;
             }
             let Some(&event) = self.dense.events.get(self.now.event) else {
-                return Progress::Found(self.order(self.now.current[0].trail));
+                return TurnResult::Found(self.order(self.now.current[0].trail));
             };
             if self.now.event.is_multiple_of(MOMENT_EVENTS)
                 && self.earlier.last().is_none_or(|last| last.event < self.now.event)
@@ -169,13 +169,13 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
                 self.complete(self.slot_of[event as usize / 2]);
             }
             if self.now.current.is_empty() && !self.go_back() {
-                return Progress::OutOfBudget;
+                return TurnResult::OutOfBudget;
             }
             if self.now.event > self.failed_at + MOMENT_EVENTS {
                 self.width = 0;
             }
         }
-        Progress::Searching
+        TurnResult::Searching
     }
 
     /// Returns to an earlier moment and increases the maximum number of configurations. Returns false if the maximum
@@ -231,7 +231,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
     fn invoke(&mut self, step: u32) {
         self.now.future.invoke(self.dense, step as usize);
         let dense = self.dense;
-        let Step { act, returned, is_pure, .. } = dense.steps[step as usize];
+        let DenseStep { act, returned, is_pure, .. } = dense.steps[step as usize];
         let is_optional = dense.steps[step as usize].never_returned();
         if is_optional && self.list(act).len() > UNRETURNED_MAX {
             self.forget_used(act);
@@ -319,7 +319,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
             return;
         }
         let moments = self.earlier.iter_mut().chain([&mut self.now]);
-        let configurations: Vec<&mut Configuration> =
+        let configurations: Vec<&mut DelayedConfiguration> =
             moments.flat_map(|moment| &mut moment.current).collect();
         let mut trails: Vec<u32> = configurations.iter().map(|configuration| configuration.trail).collect();
         self.trails.collect(&mut trails);
@@ -330,13 +330,13 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
 
     /// Estimates the remaining work of a configuration: the number of open steps that must be added to the order, and the
     /// number of open writes that can no longer be used.
-    fn remaining(&self, configuration: &Configuration) -> u32 {
+    fn remaining(&self, configuration: &DelayedConfiguration) -> u32 {
         let words = configuration.bits.chunks_exact(2).zip(&self.now.masks);
         words.map(|(bits, masks)| (masks.0 & !bits[0]).count_ones() + (masks.1 & bits[0]).count_ones()).sum()
     }
 
     /// Adds the configurations that result from adding the step in `slot` and a few other steps to the order.
-    fn extend(&mut self, from: &Configuration, slot: u32, next: &mut Vec<Configuration>) {
+    fn extend(&mut self, from: &DelayedConfiguration, slot: u32, next: &mut Vec<DelayedConfiguration>) {
         for past in [true, false] {
             if past && from.is_recent(slot) {
                 continue;
@@ -375,17 +375,17 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
         }
     }
 
-    fn is_usable(&self, from: &Configuration, slot: u32, past: bool) -> bool {
+    fn is_usable(&self, from: &DelayedConfiguration, slot: u32, past: bool) -> bool {
         !(from.has(slot) || past && from.is_recent(slot))
     }
 
     /// Returns the plain write of a value that returns first among the writes that can be added to the order.
-    fn unused_write(&self, from: &Configuration, value: u32, past: bool) -> Option<u32> {
+    fn unused_write(&self, from: &DelayedConfiguration, value: u32, past: bool) -> Option<u32> {
         self.now.writes[value as usize].iter().copied().find(|&slot| self.is_usable(from, slot, past))
     }
 
     /// Returns short sequences of steps after which the register holds the given value.
-    fn paths(&self, from: &Configuration, value: u32, past: bool) -> Vec<Vec<u32>> {
+    fn paths(&self, from: &DelayedConfiguration, value: u32, past: bool) -> Vec<Vec<u32>> {
         let mut paths: Vec<Vec<u32>> =
             self.unused_write(from, value, past).map(|write| vec![write]).into_iter().collect();
         for &swap in self.now.swaps.iter().filter(|&&swap| self.is_usable(from, swap, past)) {
@@ -404,7 +404,12 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
 
     /// Adds a sequence of steps to the order, and all other steps that then cost nothing. Returns `None` if a step is not
     /// possible or would overwrite a value that a future step needs.
-    fn follow(&mut self, from: &Configuration, path: &[u32], past: bool) -> Option<Configuration> {
+    fn follow(
+        &mut self,
+        from: &DelayedConfiguration,
+        path: &[u32],
+        past: bool,
+    ) -> Option<DelayedConfiguration> {
         self.configurations += 1;
         let mut next = from.clone();
         let mut state = from.state;
@@ -434,8 +439,8 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
     }
 
     /// Adds compare-and-sets that will return to the order, as long as one of them is possible.
-    fn add_swaps(&mut self, next: &mut Configuration, mut state: u32, past: bool) {
-        let is_possible = |search: &Self, next: &Configuration, state, slot| {
+    fn add_swaps(&mut self, next: &mut DelayedConfiguration, mut state: u32, past: bool) {
+        let is_possible = |search: &Self, next: &DelayedConfiguration, state, slot| {
             search.act(slot).needs() == Some(state)
                 && search.is_usable(next, slot, past)
                 && !search.dense.steps[search.now.slots[slot as usize] as usize].never_returned()
@@ -447,7 +452,7 @@ impl<'d, 'a, M: Model> Delayed<'d, 'a, M> {
 
     /// Adds a step to the order, and all pure steps that then become possible. Returns the new state; `None` if the step is
     /// not possible.
-    fn add(&mut self, next: &mut Configuration, state: u32, slot: u32, past: bool) -> Option<u32> {
+    fn add(&mut self, next: &mut DelayedConfiguration, state: u32, slot: u32, past: bool) -> Option<u32> {
         let flag = if past { PAST } else { 0 };
         let step = self.now.slots[slot as usize];
         let state = self.dense.after(state, step as usize)?;

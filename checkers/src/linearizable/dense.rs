@@ -41,7 +41,7 @@ impl Act {
 pub(super) const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
+pub(super) struct DenseStep {
     pub(super) act: Act,
     /// The position of the call in the caller's list of calls.
     pub(super) position: u32,
@@ -50,7 +50,7 @@ pub(super) struct Step {
     pub(super) is_pure: bool,
 }
 
-impl Step {
+impl DenseStep {
     pub(super) fn never_returned(&self) -> bool {
         self.returned == NEVER
     }
@@ -61,7 +61,7 @@ pub(super) const INITIAL: u32 = 0;
 
 pub(super) struct Dense<'a, M: Model> {
     /// The calls that can affect the verdict, in the order of their invocations.
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<DenseStep>,
     /// The invocations and returns of all steps, in time order. The number `2 * step` stands for the invocation of a
     /// step, and `2 * step + 1` for its return. If an invocation and a return have equal times, the invocation comes
     /// first, because calls with equal times are concurrent. The list contains no returns of calls that never returned.
@@ -84,17 +84,17 @@ impl<'a, M: Model> Dense<'a, M> {
             .filter(|&position| matters(&calls[position as usize]))
             .collect();
         kept.sort_by_key(|&position| calls[position as usize].invoked);
-        let mut values = Values { ids: HashMap::default() };
+        let mut values = ValueNumbers { ids: HashMap::default() };
         let held = initial.register_value();
         let mut is_register = held.is_some();
         values.id(held.flatten());
-        let mut steps: Vec<Step> = kept
+        let mut steps: Vec<DenseStep> = kept
             .into_iter()
             .map(|position| {
                 let call = &calls[position as usize];
                 let act = values.act(M::register_view(&call.op, call.ret.as_ref()));
                 is_register &= act != Act::Opaque;
-                Step {
+                DenseStep {
                     act,
                     position,
                     returned: call.returned.unwrap_or(NEVER),
@@ -175,7 +175,7 @@ impl<'a, M: Model> Dense<'a, M> {
 
     /// Returns the state after a step; `None` if the model does not allow the step in this state.
     pub(super) fn after(&self, state: u32, step: usize) -> Option<u32> {
-        let Step { act, position, .. } = self.steps[step];
+        let DenseStep { act, position, .. } = self.steps[step];
         match act {
             Act::Read(value) => (state == value).then_some(state),
             Act::Differs(value) => (state != value).then_some(state),
@@ -204,11 +204,11 @@ impl<'a, M: Model> Dense<'a, M> {
     }
 }
 
-struct Values {
+struct ValueNumbers {
     ids: HashMap<Held, u32, FxBuildHasher>,
 }
 
-impl Values {
+impl ValueNumbers {
     fn id(&mut self, held: Held) -> u32 {
         let fresh = u32::try_from(self.ids.len()).expect("the number of values fits in 32 bits");
         *self.ids.entry(held).or_insert(fresh)

@@ -21,7 +21,7 @@ use rustc_hash::FxBuildHasher;
 
 /// The result of a search engine at the end of its turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum TurnResult {
     /// The engine has no result yet.
     Searching,
     /// The engine found this valid order of steps.
@@ -92,20 +92,20 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
     }
 
     /// Continues the search. Processes at most `entries` entries of the linked list.
-    pub(super) fn run(&mut self, entries: u64) -> Progress {
+    pub(super) fn run(&mut self, entries: u64) -> TurnResult {
         if self.budget.is_stopped() {
             self.remember_longest();
-            return Progress::OutOfBudget;
+            return TurnResult::OutOfBudget;
         }
         for _ in 0..entries {
             if self.unordered == 0 {
-                return Progress::Found(self.order());
+                return TurnResult::Found(self.order());
             }
             if self.entry != NONE && self.entry.is_multiple_of(2) {
                 if self.try_step(self.entry / 2) {
                     if self.memo.len() >= self.budget.configurations || self.bytes() > self.budget.bytes {
                         self.remember_longest();
-                        return Progress::OutOfBudget;
+                        return TurnResult::OutOfBudget;
                     }
                     self.order_pure_steps();
                     self.entry = self.first();
@@ -119,11 +119,11 @@ impl<'d, 'a, M: Model> DepthFirst<'d, 'a, M> {
                 self.remember_longest();
                 match self.backtrack() {
                     Some(tried) => self.entry = self.next[2 * tried as usize],
-                    None => return Progress::Refuted,
+                    None => return TurnResult::Refuted,
                 }
             }
         }
-        Progress::Searching
+        TurnResult::Searching
     }
 
     /// Returns the number of configurations that the search has tried.

@@ -4,8 +4,8 @@
 use stateright::semantics::SequentialSpec;
 
 use super::reductions::Reductions;
-use super::search::{Outcome, search};
-use super::{Call, Judgement, judge};
+use super::search::{SearchOutcome, search};
+use super::{Call, ObjectJudgement, judge};
 use crate::finding::Budget;
 use crate::history::{Op, Reply};
 use crate::model::Register;
@@ -83,9 +83,9 @@ fn plant_stale_read(calls: &mut [Call<Register>], percent: usize) {
 fn configurations(calls: &[Call<Register>]) -> (bool, u64) {
     let searched = search(&Register::default(), calls, Budget::default(), Reductions::ALL);
     match searched.outcome {
-        Outcome::Linearizable(_) => (true, searched.configurations),
-        Outcome::NotLinearizable(_) => (false, searched.configurations),
-        Outcome::OutOfBudget(_) => panic!("out of budget"),
+        SearchOutcome::Linearizable(_) => (true, searched.configurations),
+        SearchOutcome::NotLinearizable(_) => (false, searched.configurations),
+        SearchOutcome::OutOfBudget(_) => panic!("out of budget"),
     }
 }
 
@@ -119,7 +119,7 @@ fn a_violation_in_a_hot_key_has_a_small_core() {
         let mut calls = key_load(seed, 2_000, 10, 2, None);
         plant_stale_read(&mut calls, 95);
         match judge(&Register::default(), &calls, Budget::default()) {
-            Judgement::NotLinearizable(core) => assert!(core.len() <= 6, "seed {seed}: {core:#?}"),
+            ObjectJudgement::NotLinearizable(core) => assert!(core.len() <= 6, "seed {seed}: {core:#?}"),
             other => panic!("seed {seed}: {other:?}"),
         }
     }
@@ -133,7 +133,7 @@ fn an_engine_without_budget_gets_no_further_turn() {
     for &reduction in super::reductions::REDUCTIONS {
         let budget = Budget { configurations: 20_000, ..Budget::default() };
         let searched = search(&Register::default(), &calls, budget, Reductions::ALL.without(reduction));
-        assert!(!matches!(searched.outcome, Outcome::Linearizable(_)), "{reduction:?}");
+        assert!(!matches!(searched.outcome, SearchOutcome::Linearizable(_)), "{reduction:?}");
     }
 }
 /// Each engine and each reduction must earn its place: without it, some history needs at least twice the work. The reduction

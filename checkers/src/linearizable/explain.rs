@@ -28,7 +28,7 @@ pub(super) fn explain(
     core: &[Call<Register>],
 ) -> Anomaly {
     let explanation = Explanation { history, key, operations, core, initial: history.initial() };
-    let Argument { kind, headline, reasons } = explanation
+    let CoreReasons { kind, headline, reasons } = explanation
         .unwritten_value()
         .or_else(|| explanation.lost_update())
         .or_else(|| explanation.contradicting_blocks())
@@ -41,7 +41,7 @@ pub(super) fn explain(
 }
 
 /// The reasons why the operations of a core have no valid order.
-struct Argument {
+struct CoreReasons {
     /// The name of this kind of violation in the literature.
     kind: AnomalyKind,
     /// A summary in one line, which can be understood without the other lines.
@@ -66,7 +66,7 @@ fn view(call: &Call<Register>) -> RegisterView {
 
 impl Explanation<'_> {
     /// Finds an operation that observed a value although no write of this value had begun when the operation returned.
-    fn unwritten_value(&self) -> Option<Argument> {
+    fn unwritten_value(&self) -> Option<CoreReasons> {
         let (observer, value) = self.core.iter().find_map(|call| {
             let value = view(call).needs()?.filter(|value| Some(*value) != self.initial)?;
             let returned = call.returned?;
@@ -105,12 +105,17 @@ impl Explanation<'_> {
                 ),
             ),
         };
-        Some(Argument { kind, headline: format!("{on}, {why}"), reasons: Vec::new() })
+        Some(CoreReasons { kind, headline: format!("{on}, {why}"), reasons: Vec::new() })
     }
 
     /// Explains that an operation observed an overwritten value. All writes of the observed value had returned before a
     /// write of another value began. The write of the other value had returned before the observing operation began.
-    fn overwritten(&self, observer: &Call<Register>, value: u64, writers: &[&Operation]) -> Option<Argument> {
+    fn overwritten(
+        &self,
+        observer: &Call<Register>,
+        value: u64,
+        writers: &[&Operation],
+    ) -> Option<CoreReasons> {
         let overwriter = self.core.iter().find(|call| {
             matches!(view(call), RegisterView::Write(_))
                 && call.returned.is_some_and(|at| at < observer.invoked)
@@ -142,11 +147,11 @@ impl Explanation<'_> {
             ),
         ];
         let kind = self.read_kind(view(overwriter).writes(), observer);
-        Some(Argument { kind, headline, reasons })
+        Some(CoreReasons { kind, headline, reasons })
     }
 
     /// Finds two compare-and-sets that both succeeded on a value that was written once.
-    fn lost_update(&self) -> Option<Argument> {
+    fn lost_update(&self) -> Option<CoreReasons> {
         let writers = self.writers()?;
         let mut swaps: BTreeMap<u64, &Call<Register>> = BTreeMap::new();
         for call in self.core.iter().filter(|call| call.returned.is_some()) {
@@ -160,7 +165,7 @@ impl Explanation<'_> {
                     format!("{from} was written once, by {}", self.history.phrase(self.operations[writer.id]))
                 },
             );
-            return Some(Argument {
+            return Some(CoreReasons {
                 kind: AnomalyKind::LostUpdate,
                 headline: format!(
                     "{} and {} on {} both succeeded, but {source}",
@@ -176,7 +181,7 @@ impl Explanation<'_> {
 
     /// Finds two blocks that must each come before the other, or a block in which real time contradicts the order of
     /// the values.
-    fn contradicting_blocks(&self) -> Option<Argument> {
+    fn contradicting_blocks(&self) -> Option<CoreReasons> {
         // The operations form blocks only if every value has one writer and no operation deletes the register.
         let is_plain = |call: &Call<Register>| {
             !matches!(view(call), RegisterView::Differs(_) | RegisterView::Clear | RegisterView::Opaque)
@@ -202,7 +207,7 @@ impl Explanation<'_> {
         None
     }
 
-    fn contradiction(&self, a: &Block<'_>, b: &Block<'_>) -> Argument {
+    fn contradiction(&self, a: &Block<'_>, b: &Block<'_>) -> CoreReasons {
         // The headline names the operation that is out of order: the operation of the two blocks that was invoked last.
         // If one of the two blocks contains the initial value, the headline names the last operation of that block
         // instead.
@@ -241,7 +246,7 @@ impl Explanation<'_> {
             self.label(a),
             self.label(b)
         ));
-        Argument { kind, headline, reasons }
+        CoreReasons { kind, headline, reasons }
     }
 
     /// Explains why the block `before` must come before the block `after`.
@@ -271,7 +276,7 @@ impl Explanation<'_> {
 
     /// Finds a block in which real time contradicts the order of the values. The compare-and-sets determine this order,
     /// because each of them replaces one value by the next.
-    fn broken_chain(&self, block: &Block<'_>) -> Option<Argument> {
+    fn broken_chain(&self, block: &Block<'_>) -> Option<CoreReasons> {
         for (index, earlier) in block.stages.iter().enumerate() {
             for later in &block.stages[index + 1..] {
                 let first_return = first_return(later.calls.iter().copied());
@@ -302,7 +307,7 @@ impl Explanation<'_> {
                     self.through(late),
                     self.history.phrase(self.operations[early.id]),
                 );
-                return Some(Argument { kind, headline, reasons });
+                return Some(CoreReasons { kind, headline, reasons });
             }
         }
         None
@@ -310,7 +315,7 @@ impl Explanation<'_> {
 
     /// Describes the compare-and-sets that connect the values of a block.
     fn links(&self, block: &Block<'_>) -> Vec<String> {
-        let link = |pair: &[Stage<'_>]| {
+        let link = |pair: &[ValueStage<'_>]| {
             let (from, to) =
                 (self.history.values().show(pair[0].value), self.history.values().show(pair[1].value));
             let swap =
@@ -321,7 +326,7 @@ impl Explanation<'_> {
     }
 
     /// Explains the violation by the longest valid order, and by the reasons why this order cannot be continued.
-    fn no_order(&self) -> Argument {
+    fn no_order(&self) -> CoreReasons {
         let initial = Register { value: self.initial };
         let (longest, state) = longest_order(initial, self.core);
         let names: Vec<_> = longest
@@ -353,7 +358,7 @@ impl Explanation<'_> {
         }
         let headline =
             format!("no valid order exists for these {} operations on {}", self.core.len(), self.key);
-        Argument { kind: AnomalyKind::NotLinearizable, headline, reasons }
+        CoreReasons { kind: AnomalyKind::NotLinearizable, headline, reasons }
     }
 
     /// Returns the kind for a read that returned an overwritten value. `newer` is the value that the read should have
@@ -448,14 +453,14 @@ impl Explanation<'_> {
         Some(blocks)
     }
 
-    fn stage<'s>(&'s self, value: Held, writers: &BTreeMap<u64, &'s Call<Register>>) -> Stage<'s> {
+    fn stage<'s>(&'s self, value: Held, writers: &BTreeMap<u64, &'s Call<Register>>) -> ValueStage<'s> {
         let writer = value.and_then(|value| writers.get(&value).copied());
         let belongs = |call: &&Call<Register>| match view(call) {
             RegisterView::Read(held) => held == value,
             RegisterView::Write(written) | RegisterView::Swap { to: written, .. } => Some(written) == value,
             RegisterView::Differs(_) | RegisterView::Clear | RegisterView::Opaque => false,
         };
-        Stage { value, writer, calls: self.core.iter().filter(belongs).collect() }
+        ValueStage { value, writer, calls: self.core.iter().filter(belongs).collect() }
     }
 
     /// Formats the operations of the core as a table, in the order of their invocations.
@@ -483,7 +488,7 @@ impl Explanation<'_> {
 /// All operations on a value and on the values that replaced it by compare-and-set, in the order of the values.
 struct Block<'a> {
     is_initial: bool,
-    stages: Vec<Stage<'a>>,
+    stages: Vec<ValueStage<'a>>,
     /// The operation of the block that returned first.
     first_return: Option<&'a Call<Register>>,
     /// The operation of the block that was invoked last.
@@ -491,7 +496,7 @@ struct Block<'a> {
 }
 
 /// A value, its writer and all operations that observed it.
-struct Stage<'a> {
+struct ValueStage<'a> {
     value: Held,
     writer: Option<&'a Call<Register>>,
     calls: Vec<&'a Call<Register>>,

@@ -6,9 +6,9 @@ use stateright::semantics::SequentialSpec;
 
 use super::reductions::{REDUCTIONS, Reduction, Reductions};
 use super::replay::replay;
-use super::search::{Engine, Outcome, search_by};
+use super::search::{Engine, SearchOutcome, search_by};
 use super::zones::{Zones, zones};
-use super::{Call, Judgement, judge};
+use super::{Call, ObjectJudgement, judge};
 use crate::finding::Budget;
 use crate::linearizable::hash::scatter;
 use crate::model::{Held, Model, RegisterView};
@@ -207,9 +207,9 @@ fn proves(core: &[Call<Cell>], calls: &[Call<Cell>]) -> bool {
 fn judge_by(engine: Engine, calls: &[Call<Cell>], reductions: Reductions) -> bool {
     let searched = search_by(engine, &Cell::default(), calls, Budget::default(), reductions);
     match searched.outcome {
-        Outcome::Linearizable(order) => replay(&Cell::default(), calls, &order),
-        Outcome::NotLinearizable(_) => false,
-        Outcome::OutOfBudget(_) => panic!("small histories are decided: {calls:#?}"),
+        SearchOutcome::Linearizable(order) => replay(&Cell::default(), calls, &order),
+        SearchOutcome::NotLinearizable(_) => false,
+        SearchOutcome::OutOfBudget(_) => panic!("small histories are decided: {calls:#?}"),
     }
 }
 
@@ -239,14 +239,14 @@ fn without_reductions_the_engines_agree_with_brute_force() {
             Zones::NotApplicable => {}
         }
         match judge(&Cell::default(), &calls, Budget::default()) {
-            Judgement::Linearizable => assert!(expected, "{seed}: {calls:#?}"),
-            Judgement::NotLinearizable(core) => {
+            ObjectJudgement::Linearizable => assert!(expected, "{seed}: {calls:#?}"),
+            ObjectJudgement::NotLinearizable(core) => {
                 assert!(
                     !expected && !brute_force(&Cell::default(), &core),
                     "{seed}: {core:#?} of {calls:#?}"
                 );
             }
-            Judgement::Unknown { .. } => panic!("small histories are decided: {calls:#?}"),
+            ObjectJudgement::Unknown { .. } => panic!("small histories are decided: {calls:#?}"),
         }
     }
     assert!((2_000..8_000).contains(&illegal), "{illegal} of 10,000 are illegal: too one-sided");

@@ -5,7 +5,7 @@ use super::decide::{judge, longest_order};
 use super::{KeyResult, undecided};
 use crate::finding::{Anomaly, AnomalyKind, Budget};
 use crate::history::{History, Operation};
-use crate::model::{Call, Judgement, ObjectModel};
+use crate::model::{Call, ObjectJudgement, ObjectModel};
 use crate::text::count;
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
@@ -34,9 +34,9 @@ pub(super) fn judge_from<M: ObjectModel>(
 ) -> KeyResult {
     let key = operations.first()?.op.key()?;
     match judge(initial, &calls(operations), budget) {
-        Judgement::Linearizable => None,
-        Judgement::NotLinearizable(core) => Some(explain(history, key, operations, &core)),
-        Judgement::Unknown { configurations, ordered } => {
+        ObjectJudgement::Linearizable => None,
+        ObjectJudgement::NotLinearizable(core) => Some(explain(history, key, operations, &core)),
+        ObjectJudgement::Unknown { configurations, ordered } => {
             Some(undecided(history, key, operations, configurations, &ordered))
         }
     }

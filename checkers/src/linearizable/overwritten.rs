@@ -38,8 +38,8 @@ fn at(time: u64) -> u64 {
 /// between them.
 pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec<usize>> {
     let mut writes = Vec::new();
-    let mut writers: HashMap<Held, Vec<Writer>, FxBuildHasher> = HashMap::default();
-    writers.insert(held, vec![Writer { invoked: BEGINNING, returned: BEGINNING }]);
+    let mut writers: HashMap<Held, Vec<ValueWriter>, FxBuildHasher> = HashMap::default();
+    writers.insert(held, vec![ValueWriter { invoked: BEGINNING, returned: BEGINNING }]);
     let mut needs = Vec::new();
     for (position, call) in calls.iter().enumerate() {
         if call.returned.is_none() && M::is_pure(&call.op, None) {
@@ -54,13 +54,13 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec
             RegisterView::Read(_) | RegisterView::Differs(_) => None,
         };
         if let Some(value) = written {
-            writers.entry(value).or_default().push(Writer { invoked, returned });
+            writers.entry(value).or_default().push(ValueWriter { invoked, returned });
         }
         if returned == NEVER {
             continue;
         }
         if let RegisterView::Write(_) = view {
-            writes.push(Write { invoked, returned, position });
+            writes.push(PlainWrite { invoked, returned, position });
         }
         if let Some(value) = view.needs() {
             needs.push((returned, invoked, value, position));
@@ -77,8 +77,8 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec
     writes.sort_unstable_by_key(|write| write.invoked);
     for index in (1..writes.len()).rev() {
         if writes[index].returned < writes[index - 1].returned {
-            let Write { returned, position, .. } = writes[index];
-            writes[index - 1] = Write { returned, position, ..writes[index - 1] };
+            let PlainWrite { returned, position, .. } = writes[index];
+            writes[index - 1] = PlainWrite { returned, position, ..writes[index - 1] };
         }
     }
     let refuted = |&(returned, invoked, value, position): &(u64, u64, Held, usize)| {
@@ -95,7 +95,7 @@ pub(super) fn overwritten<M: Model>(held: Held, calls: &[Call<M>]) -> Option<Vec
 
 /// A call that writes a certain value. All writers of the value are sorted by invocation. After sorting, `returned` is
 /// the latest return time of this writer and all earlier writers.
-struct Writer {
+struct ValueWriter {
     invoked: u64,
     returned: u64,
 }
@@ -103,7 +103,7 @@ struct Writer {
 /// A plain write. All plain writes are sorted by invocation. After sorting, `returned` and `position` describe the
 /// write that returned first among this write and all later writes.
 #[derive(Clone, Copy)]
-struct Write {
+struct PlainWrite {
     invoked: u64,
     returned: u64,
     position: usize,

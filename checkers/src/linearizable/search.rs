@@ -8,14 +8,14 @@
 use super::breadth_first::Sets;
 use super::delayed::Delayed;
 use super::dense::Dense;
-use super::depth_first::{DepthFirst, Progress};
+use super::depth_first::{DepthFirst, TurnResult};
 use super::reductions::Reductions;
 use crate::finding::Budget;
 use crate::model::{Call, Model};
 
 /// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum SearchOutcome {
     /// The calls have this valid order, given as positions in the list of calls.
     Linearizable(Vec<usize>),
     /// The calls have no valid order. The variant contains a long valid order of a part of the calls.
@@ -27,9 +27,9 @@ pub(crate) enum Outcome {
 
 /// The outcome of a search and its cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Searched {
+pub(crate) struct SearchResult {
     /// The result of the search.
-    pub outcome: Outcome,
+    pub outcome: SearchOutcome,
     /// The number of configurations that the search tried.
     pub configurations: u64,
     /// The time of the return at which the engine with configuration sets proved that no valid order exists. `None` if
@@ -56,7 +56,7 @@ pub(crate) fn search<M: Model>(
     calls: &[Call<M>],
     budget: Budget,
     reductions: Reductions,
-) -> Searched {
+) -> SearchResult {
     search_by(Engine::All, initial, calls, budget, reductions)
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn search_by<M: Model>(
     calls: &[Call<M>],
     budget: Budget,
     reductions: Reductions,
-) -> Searched {
+) -> SearchResult {
     let dense = Dense::new(initial, calls, reductions);
     let share = match engine {
         Engine::All => {
@@ -89,23 +89,24 @@ pub(crate) fn search_by<M: Model>(
     let mut delayed: Option<Delayed<'_, '_, M>> = None;
     let mut depth_first: Option<DepthFirst<'_, '_, M>> = None;
     // An engine that has used up its budget stops in the middle of a step, and must not get another turn.
-    let start = |is_used| if is_used { Progress::Searching } else { Progress::OutOfBudget };
+    let start = |is_used| if is_used { TurnResult::Searching } else { TurnResult::OutOfBudget };
     let (mut depth_turn, mut sets_turn) =
         (start(engine != Engine::Sets), start(engine != Engine::DepthFirst));
     let mut delayed_turn = start(engine == Engine::All);
     loop {
-        let is_decided = |turn: &Progress| matches!(turn, Progress::Found(_) | Progress::Refuted);
-        if depth_turn == Progress::Searching {
+        let is_decided = |turn: &TurnResult| matches!(turn, TurnResult::Found(_) | TurnResult::Refuted);
+        if depth_turn == TurnResult::Searching {
             let engine = depth_first.get_or_insert_with(|| DepthFirst::new(&dense, share, reductions));
             depth_turn = engine.run(DEPTH_FIRST_TURN);
         }
-        if delayed_turn == Progress::Searching && !is_decided(&depth_turn) {
+        if delayed_turn == TurnResult::Searching && !is_decided(&depth_turn) {
             if delayed.is_none() {
                 delayed = Delayed::new(&dense, share);
             }
-            delayed_turn = delayed.as_mut().map_or(Progress::OutOfBudget, |engine| engine.run(DELAYED_TURN));
+            delayed_turn =
+                delayed.as_mut().map_or(TurnResult::OutOfBudget, |engine| engine.run(DELAYED_TURN));
         }
-        if sets_turn == Progress::Searching && !is_decided(&depth_turn) && !is_decided(&delayed_turn) {
+        if sets_turn == TurnResult::Searching && !is_decided(&depth_turn) && !is_decided(&delayed_turn) {
             let engine = sets.get_or_insert_with(|| Sets::new(&dense, share, reductions));
             sets_turn = engine.run(SETS_TURN);
         }
@@ -119,24 +120,24 @@ pub(crate) fn search_by<M: Model>(
             dense.positions(longer.iter().copied())
         };
         let refuted_at = || {
-            let step = sets.as_ref().filter(|_| sets_turn == Progress::Refuted)?.last_return()?;
+            let step = sets.as_ref().filter(|_| sets_turn == TurnResult::Refuted)?.last_return()?;
             Some(dense.steps[step as usize].returned)
         };
         let turns = [&delayed_turn, &sets_turn, &depth_turn];
         let found = turns.iter().find_map(|turn| match turn {
-            Progress::Found(order) => Some(order),
+            TurnResult::Found(order) => Some(order),
             _ => None,
         });
         let outcome = if let Some(order) = found {
-            Outcome::Linearizable(dense.positions(order.iter().copied()))
-        } else if turns.contains(&&Progress::Refuted) {
-            Outcome::NotLinearizable(longest_partial())
-        } else if turns.contains(&&Progress::Searching) {
+            SearchOutcome::Linearizable(dense.positions(order.iter().copied()))
+        } else if turns.contains(&&TurnResult::Refuted) {
+            SearchOutcome::NotLinearizable(longest_partial())
+        } else if turns.contains(&&TurnResult::Searching) {
             continue;
         } else {
-            Outcome::OutOfBudget(longest_partial())
+            SearchOutcome::OutOfBudget(longest_partial())
         };
-        return Searched { outcome, configurations, refuted_at: refuted_at() };
+        return SearchResult { outcome, configurations, refuted_at: refuted_at() };
     }
 }
 
@@ -201,9 +202,9 @@ mod tests {
         static STOPPED: AtomicBool = AtomicBool::new(false);
         let budget = Budget { stop: Some(Stop(&STOPPED)), ..Budget::default() };
         let verdict = || search(&Register::default(), &calls(), budget, Reductions::ALL).outcome;
-        assert!(matches!(verdict(), Outcome::Linearizable(_)));
+        assert!(matches!(verdict(), SearchOutcome::Linearizable(_)));
         STOPPED.store(true, Ordering::Relaxed);
-        assert!(matches!(verdict(), Outcome::OutOfBudget(_)));
+        assert!(matches!(verdict(), SearchOutcome::OutOfBudget(_)));
     }
 
     #[test]
@@ -214,6 +215,6 @@ mod tests {
             .collect();
         let budget = Budget { bytes: 1_000, ..Budget::default() };
         let searched = search(&Register::default(), &calls, budget, Reductions::ALL);
-        assert!(matches!(searched.outcome, Outcome::OutOfBudget(_)), "{searched:?}");
+        assert!(matches!(searched.outcome, SearchOutcome::OutOfBudget(_)), "{searched:?}");
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use super::reductions::Reductions;
-use super::search::{Outcome, Searched, search};
+use super::search::{SearchOutcome, SearchResult, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::model::{Call, Held, Model, RegisterView};
@@ -32,12 +32,12 @@ pub(super) fn shrink_from<M: Model>(
     earliest: Option<u64>,
     budget: Budget,
 ) -> Vec<Call<M>> {
-    let mut probe = Probe { initial, budget, left: budget.configurations.min(WORK_MAX) };
+    let mut probe = SubsetSearch { initial, budget, left: budget.configurations.min(WORK_MAX) };
     let core = shortest_prefix(&mut probe, calls, earliest);
     drop_all_units(&mut probe, core)
 }
 
-fn drop_all_units<M: Model>(probe: &mut Probe<'_, M>, mut core: Vec<Call<M>>) -> Vec<Call<M>> {
+fn drop_all_units<M: Model>(probe: &mut SubsetSearch<'_, M>, mut core: Vec<Call<M>>) -> Vec<Call<M>> {
     let mut size = core.len().div_ceil(2).max(1);
     loop {
         let before = core.len();
@@ -53,14 +53,14 @@ fn drop_all_units<M: Model>(probe: &mut Probe<'_, M>, mut core: Vec<Call<M>>) ->
     }
 }
 
-struct Probe<'a, M> {
+struct SubsetSearch<'a, M> {
     initial: &'a M,
     budget: Budget,
     /// The remaining work.
     left: u64,
 }
 
-impl<M: Model> Probe<'_, M> {
+impl<M: Model> SubsetSearch<'_, M> {
     /// Returns the calls if they are still not linearizable; `None` if they are linearizable or the budget is used up.
     fn still_illegal(&mut self, calls: Vec<Call<M>>) -> Option<Vec<Call<M>>> {
         self.left = self.left.saturating_sub(1 + calls.len() as u64 / CALLS_PER_CONFIGURATION);
@@ -74,12 +74,12 @@ impl<M: Model> Probe<'_, M> {
         }
         let searched = self.search(&calls);
         match searched.outcome {
-            Outcome::NotLinearizable(_) => Some(calls),
-            Outcome::Linearizable(_) | Outcome::OutOfBudget(_) => None,
+            SearchOutcome::NotLinearizable(_) => Some(calls),
+            SearchOutcome::Linearizable(_) | SearchOutcome::OutOfBudget(_) => None,
         }
     }
 
-    fn search(&mut self, calls: &[Call<M>]) -> Searched {
+    fn search(&mut self, calls: &[Call<M>]) -> SearchResult {
         let budget = Budget { configurations: self.left, ..self.budget };
         let searched = search(self.initial, calls, budget, Reductions::ALL);
         self.left = self.left.saturating_sub(searched.configurations);
@@ -92,7 +92,7 @@ impl<M: Model> Probe<'_, M> {
 /// A prefix without a valid order proves the violation, because every prefix of a linearizable history is linearizable.
 /// Calls that had not returned by the end of the prefix count as never returned.
 fn shortest_prefix<M: Model>(
-    probe: &mut Probe<'_, M>,
+    probe: &mut SubsetSearch<'_, M>,
     calls: &[Call<M>],
     earliest: Option<u64>,
 ) -> Vec<Call<M>> {
@@ -133,7 +133,11 @@ fn prefix<M: Model>(calls: &[Call<M>], end: u64) -> Vec<Call<M>> {
 }
 
 /// Tries to drop `size` units at a time, in one pass over all units.
-fn drop_units<M: Model>(probe: &mut Probe<'_, M>, mut core: Vec<Call<M>>, size: usize) -> Vec<Call<M>> {
+fn drop_units<M: Model>(
+    probe: &mut SubsetSearch<'_, M>,
+    mut core: Vec<Call<M>>,
+    size: usize,
+) -> Vec<Call<M>> {
     for chunk in units(&core).chunks(size) {
         let dropped: HashSet<usize> = chunk.iter().flatten().copied().collect();
         let rest: Vec<Call<M>> = core.iter().filter(|call| !dropped.contains(&call.id)).cloned().collect();

@@ -60,7 +60,7 @@ pub(crate) enum Zones {
 /// [`overwritten`] finds.
 pub(crate) fn zones<M: Model>(initial: &M, calls: &[Call<M>]) -> Zones {
     let Some(held) = initial.register_value() else { return Zones::NotApplicable };
-    let mut blocks = Blocks::new(held, calls);
+    let mut blocks = ZoneBlocks::new(held, calls);
     if blocks.read(u64::MAX).is_none() {
         return overwritten(held, calls).map_or(Zones::NotApplicable, Zones::Overwritten);
     }
@@ -86,7 +86,7 @@ const EARLIER_MAX: usize = 24;
 
 /// Searches for a core that ends as early as possible in the history, because later contradictions often follow from
 /// the first one.
-fn earliest<M: Model>(blocks: &mut Blocks<'_, M>, mut core: Vec<usize>) -> Vec<usize> {
+fn earliest<M: Model>(blocks: &mut ZoneBlocks<'_, M>, mut core: Vec<usize>) -> Vec<usize> {
     for _ in 0..EARLIER_MAX {
         let last = core.iter().filter_map(|&position| blocks.calls[position].returned).max();
         let Some(end) = last.and_then(|last| last.checked_sub(1)) else { break };
@@ -109,7 +109,7 @@ const BEGINNING: u64 = 0;
 /// A time after every return.
 const NEVER: u64 = u64::MAX;
 
-struct Stage {
+struct ZoneStage {
     /// The position of the call that wrote the value. [`NONE`] for the initial value, and as long as only readers of
     /// the value are known.
     writer: u32,
@@ -125,8 +125,8 @@ struct Stage {
     last_invocation: u64,
 }
 
-impl Stage {
-    const EMPTY: Stage = Stage {
+impl ZoneStage {
+    const EMPTY: ZoneStage = ZoneStage {
         writer: NONE,
         returned_first: NONE,
         invoked_last: NONE,
@@ -159,10 +159,10 @@ impl Stage {
     }
 }
 
-struct Blocks<'a, M: Model> {
+struct ZoneBlocks<'a, M: Model> {
     held: Held,
     calls: &'a [Call<M>],
-    stages: Vec<Stage>,
+    stages: Vec<ZoneStage>,
     stage_of: HashMap<u64, u32, BuildNear>,
     /// Reads, and failed compare-and-sets that returned the current value. Each entry is a pair of the stage and the
     /// position of the call.
@@ -194,13 +194,13 @@ fn at(time: u64) -> u64 {
     time.saturating_add(1).min(NEVER - 1)
 }
 
-impl<'a, M: Model> Blocks<'a, M> {
+impl<'a, M: Model> ZoneBlocks<'a, M> {
     /// Allocates memory for the data about the calls, but does not read the calls yet.
     fn new(held: Held, calls: &'a [Call<M>]) -> Self {
         // Usually, about half of the calls are writes. Reserve slightly more memory than for half of the calls, because
         // a table doubles its size when it is full.
         let half = calls.len() / 2 + calls.len() / 16 + 1;
-        Blocks {
+        ZoneBlocks {
             held,
             calls,
             stages: Vec::with_capacity(half),
@@ -222,7 +222,7 @@ impl<'a, M: Model> Blocks<'a, M> {
         self.reads.clear();
         self.failed_swaps.clear();
         self.nil_reads.clear();
-        self.stages.push(Stage { first_return: BEGINNING, ..Stage::EMPTY });
+        self.stages.push(ZoneStage { first_return: BEGINNING, ..ZoneStage::EMPTY });
         if let Some(value) = self.held {
             self.stage_of.insert(value, INITIAL);
         }
@@ -283,7 +283,7 @@ impl<'a, M: Model> Blocks<'a, M> {
         let fresh = u32::try_from(self.stages.len()).ok()?;
         let stage = *self.stage_of.entry(value).or_insert(fresh);
         if stage == fresh {
-            self.stages.push(Stage::EMPTY);
+            self.stages.push(ZoneStage::EMPTY);
         }
         Some(stage)
     }
@@ -348,7 +348,7 @@ impl<'a, M: Model> Blocks<'a, M> {
     fn zones(&self) -> Result<Vec<Zone>, Vec<usize>> {
         let mut zones = Vec::with_capacity(self.stages.len());
         let mut reached = 0;
-        let is_root = |stage: &Stage| stage.took_effect() && stage.from == NONE;
+        let is_root = |stage: &ZoneStage| stage.took_effect() && stage.from == NONE;
         for (root, _) in self.stages.iter().enumerate().filter(|(_, stage)| is_root(stage)) {
             let root = u32::try_from(root).expect("the number of stages fits in 32 bits");
             let mut zone = Zone { first_return: NEVER, last_invocation: BEGINNING, root };
@@ -457,12 +457,12 @@ impl<'a, M: Model> Blocks<'a, M> {
             if witness != NONE && self.stages[stage as usize].first_return == NEVER {
                 core.push(self.stages[witness as usize].returned_first);
             }
-            let writer_returned = |stage: &Stage| stage.writer == stage.returned_first;
+            let writer_returned = |stage: &ZoneStage| stage.writer == stage.returned_first;
             if !writer_returned(&self.stages[current as usize]) {
                 core.push(self.stages[current as usize].returned_first);
             }
             while !std::mem::replace(&mut done[current as usize], true) {
-                let Stage { writer, from, .. } = self.stages[current as usize];
+                let ZoneStage { writer, from, .. } = self.stages[current as usize];
                 core.push(writer);
                 if from == NONE {
                     break;

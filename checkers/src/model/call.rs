@@ -33,7 +33,7 @@ impl<M: Model> Clone for Call<M> {
 
 /// The judgement of one object.
 #[derive(Clone, Debug)]
-pub enum Judgement<M: Model> {
+pub enum ObjectJudgement<M: Model> {
     /// The calls have a valid order, which was replayed against the model.
     Linearizable,
     /// The calls have no valid order. The variant contains the core: a small set of calls that proves this. The replies

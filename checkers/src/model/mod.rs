@@ -20,7 +20,7 @@ use crate::finding::Budget;
 use crate::history::{Op, Operation, Reply, Values};
 
 pub use crate::history::Object;
-pub use call::{Call, Judgement};
+pub use call::{Call, ObjectJudgement};
 pub(crate) use counter::Counter;
 pub(crate) use election::Election;
 pub use list::List;
@@ -51,7 +51,11 @@ pub trait Model:
     /// Judges calls that start in this state, if the model has an exact method that is faster than the general search.
     /// Returns `None` if the method does not apply to these calls. `budget` limits the work to find a small core; `None` if
     /// the caller needs no core.
-    fn judge_without_search(&self, calls: &[Call<Self>], budget: Option<Budget>) -> Option<Judgement<Self>> {
+    fn judge_without_search(
+        &self,
+        calls: &[Call<Self>],
+        budget: Option<Budget>,
+    ) -> Option<ObjectJudgement<Self>> {
         let _ = (calls, budget);
         None
     }

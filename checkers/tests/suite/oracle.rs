@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use history_checker::history::{Completion, Event, Header, History, Op, ProcessId, Reply};
-use history_checker::linearizable::{Call, Judgement, judge};
+use history_checker::linearizable::{Call, ObjectJudgement, judge};
 use history_checker::model::{Plain, Register};
 use history_checker::{Budget, Evidence, Expectations, LINEARIZABLE, Verdict};
 use stateright::semantics::register::{Register as PlainRegister, RegisterOp, RegisterRet};
@@ -17,8 +17,8 @@ use crate::tester::stateright;
 
 fn is_linearizable(calls: &[Call<Register>]) -> bool {
     match judge(&Register::default(), calls, Budget::default()) {
-        Judgement::Linearizable => true,
-        Judgement::NotLinearizable(core) => {
+        ObjectJudgement::Linearizable => true,
+        ObjectJudgement::NotLinearizable(core) => {
             // If a refused compare-and-set did not return the current value, the core may lack the read that shows this
             // value. This is a known gap of the checker. For such a core, check only that the core itself has no valid
             // order.
@@ -27,7 +27,7 @@ fn is_linearizable(calls: &[Call<Register>]) -> bool {
             assert!(is_proof, "the core {core:?} does not prove that {calls:?} has no order");
             false
         }
-        Judgement::Unknown { configurations, .. } => {
+        ObjectJudgement::Unknown { configurations, .. } => {
             panic!("undecided after {configurations} configurations")
         }
     }
@@ -214,9 +214,9 @@ fn any_stateright_specification_works_unchanged() {
         call(2, &read, Some(RegisterRet::ReadOk('B')), 3, Some(4)),
     ];
     let initial = Plain(PlainRegister('A'));
-    assert!(matches!(judge(&initial, &calls, Budget::default()), Judgement::Linearizable));
+    assert!(matches!(judge(&initial, &calls, Budget::default()), ObjectJudgement::Linearizable));
     calls.push(call(3, &read, Some(RegisterRet::ReadOk('A')), 5, Some(6)));
-    assert!(matches!(judge(&initial, &calls, Budget::default()), Judgement::NotLinearizable(_)));
+    assert!(matches!(judge(&initial, &calls, Budget::default()), ObjectJudgement::NotLinearizable(_)));
 }
 
 #[test]

@@ -22,10 +22,10 @@ use tokio::net::TcpListener;
 use crate::bugs::{self, BUGS, Bug};
 use crate::hash::Hasher;
 use crate::node::process::{self, Paths};
-use crate::node::{NodeError, Settings, TICK, Tuning};
+use crate::node::{NodeError, RaftKvSettings, TICK, Tuning};
 use crate::raft::NodeId;
 use crate::storage::{StorageError, describe};
-use crate::transport::Membership;
+use crate::transport::PeerAddresses;
 
 /// The exit status after a disk failure.
 const EXIT_DISK: u8 = 74;
@@ -33,7 +33,7 @@ const EXIT_DISK: u8 = 74;
 /// A node of raft-kv, a replicated key-value store with etcd's v3 JSON API.
 #[derive(Debug, Parser)]
 #[command(name = "raft-kv", version)]
-struct Cli {
+struct NodeCli {
     #[command(flatten)]
     node: NodeArgs,
     /// The initial members of the cluster, if not all of --peers. Other nodes wait until they are added. Use the same
@@ -54,14 +54,14 @@ struct Cli {
     failpoints: Option<PathBuf>,
     /// Ask for support before entering a new term, so that a node that returns does not depose the leader
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
-    pre_vote: Switch,
+    pre_vote: Toggle,
     /// Leaders without a quorum step down, and nodes that receive messages from a leader do not vote
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
-    check_quorum: Switch,
+    check_quorum: Toggle,
     /// Confirm each read with a majority (read-index), or rely on a lease after the last confirmation. Leases give
     /// stale reads if the nodes' clocks run at different speeds. Use the same value for all nodes
     #[arg(long, value_name = "read-index|lease", default_value = "read-index", hide_possible_values = true)]
-    reads: Reads,
+    reads: ReadsOption,
     /// The duration of a lease as a fraction of the election timeout
     #[arg(long, value_name = "SHARE", default_value_t = 0.9)]
     lease_margin: f64,
@@ -103,13 +103,13 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Switch {
+enum Toggle {
     On,
     Off,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Reads {
+enum ReadsOption {
     ReadIndex,
     Lease,
 }
@@ -124,7 +124,7 @@ struct CliError {
 /// Runs a node with the command line `args`, which begins with the program's name. Returns when the node has stopped. A
 /// panic of any thread ends the process.
 pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let cli = Cli::parse_from(args);
+    let cli = NodeCli::parse_from(args);
     let settings = match settings(&cli) {
         Ok(settings) => settings,
         Err(cli_error) => return print_error(&cli_error, 2),
@@ -162,7 +162,7 @@ fn print_error(cli_error: &CliError, status: u8) -> ExitCode {
     ExitCode::from(status)
 }
 
-fn run(settings: Settings, paths: Paths, listen_client: SocketAddr) -> Result<(), (CliError, u8)> {
+fn run(settings: RaftKvSettings, paths: Paths, listen_client: SocketAddr) -> Result<(), (CliError, u8)> {
     let id = settings.membership.id;
     let listen_peers = settings.membership.peers[&id];
     let data_dir = paths.data_dir.display().to_string();
@@ -233,7 +233,7 @@ fn help(error: &NodeError) -> (&'static str, u8) {
     }
 }
 
-fn settings(cli: &Cli) -> Result<Settings, CliError> {
+fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
     let require = |holds: bool, what: String, help: &str| {
         holds.then_some(()).ok_or(CliError { what, help: help.into() })
     };
@@ -255,23 +255,23 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
         [] => peers.keys().copied().collect(),
         founders => founders.iter().copied().collect(),
     };
-    let (tick_ms, Cli { heartbeat_ms, election_ms, lease_margin, .. }) = (TICK.subsec_millis(), cli);
+    let (tick_ms, NodeCli { heartbeat_ms, election_ms, lease_margin, .. }) = (TICK.subsec_millis(), cli);
     let what = format!("--heartbeat-ms {heartbeat_ms}: shorter than a tick of {tick_ms} ms");
     require(*heartbeat_ms >= tick_ms, what, "choose 10 or more")?;
     let what = format!("--election-ms {election_ms}: less than two heartbeats of {heartbeat_ms} ms");
     let help = "otherwise one lost heartbeat starts an election; ten heartbeats are usual";
     require(election_ms / 2 >= *heartbeat_ms, what, help)?;
-    let lease_margin = (cli.reads == Reads::Lease).then_some(*lease_margin);
+    let lease_margin = (cli.reads == ReadsOption::Lease).then_some(*lease_margin);
     if let Some(margin) = lease_margin {
         let what = "--reads lease: leases need CheckQuorum, which prevents votes against a working leader";
-        require(cli.check_quorum == Switch::On, what.into(), "leave --check-quorum on")?;
+        require(cli.check_quorum == Toggle::On, what.into(), "leave --check-quorum on")?;
         let what = format!("--lease-margin {margin}: not a valid fraction");
         require(margin > 0.0 && margin <= 1.0, what, "choose a value above 0 and up to 1")?;
     }
-    Ok(Settings {
+    Ok(RaftKvSettings {
         joins: cli.join,
-        pre_vote: cli.pre_vote == Switch::On,
-        check_quorum: cli.check_quorum == Switch::On,
+        pre_vote: cli.pre_vote == Toggle::On,
+        check_quorum: cli.check_quorum == Toggle::On,
         lease_margin,
         heartbeat_ms: cli.heartbeat_ms,
         election_ms: cli.election_ms,
@@ -279,7 +279,7 @@ fn settings(cli: &Cli) -> Result<Settings, CliError> {
         seed: cli.seed,
         tuning: cli.tuning,
         bug: cli.bug.as_deref().map(find_bug).transpose()?,
-        membership: Membership { id, cluster: cluster_id(&peers, &founders), peers, founders },
+        membership: PeerAddresses { id, cluster: cluster_id(&peers, &founders), peers, founders },
     })
 }
 
@@ -326,9 +326,9 @@ mod tests {
 
     const GOOD: &str = "--id 1 --peers 1=127.0.0.1:1,2=127.0.0.1:2 --listen-client 127.0.0.1:3 --data-dir d";
 
-    fn parse(args: &str) -> Result<Settings, String> {
+    fn parse(args: &str) -> Result<RaftKvSettings, String> {
         let args = std::iter::once("raft-kv").chain(args.split(' '));
-        let cli = Cli::try_parse_from(args).map_err(|error| error.to_string())?;
+        let cli = NodeCli::try_parse_from(args).map_err(|error| error.to_string())?;
         settings(&cli).map_err(|cli_error| cli_error.what)
     }
 

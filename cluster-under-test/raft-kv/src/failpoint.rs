@@ -123,7 +123,7 @@ pub fn find(name: &str) -> Option<&'static Failpoint> {
 /// The armed failpoints of one node, shared by all clones of this value. With the default value, no failpoint can be
 /// armed.
 #[derive(Clone, Debug, Default)]
-pub struct Failpoints(Option<Arc<FailpointFile>>);
+pub struct ArmedFailpoints(Option<Arc<FailpointFile>>);
 
 /// The payload with which a simulated node unwinds when it crashes at this failpoint.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ struct ArmedPoint {
     hits_left: u64,
 }
 
-impl Failpoints {
+impl ArmedFailpoints {
     /// Arms the failpoints that the file at `path` lists. `trace` is a separate handle of the trace file, because the
     /// thread that reaches a failpoint may not own the node's main handle.
     pub fn watch(path: &Path, trace: TraceWriter) -> Self {
@@ -277,8 +277,8 @@ mod tests {
     #[test]
     fn points_that_are_not_armed_are_passed() {
         let path = std::env::temp_dir().join(format!("raft-kv-failpoints-{}", std::process::id()));
-        Failpoints::default().hit(BEFORE_APPLY);
-        let failpoints = Failpoints::watch(&path, TraceWriter::none(1));
+        ArmedFailpoints::default().hit(BEFORE_APPLY);
+        let failpoints = ArmedFailpoints::watch(&path, TraceWriter::none(1));
         failpoints.hit(BEFORE_APPLY);
         std::fs::write(&path, "before-vote-reply=crash\nbefore-apply=crash@2\n").unwrap();
         failpoints.refresh();

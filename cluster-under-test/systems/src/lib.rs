@@ -36,6 +36,6 @@ pub use protocol::etcd::{Posted, simulated_client};
 
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, RequestError, SESSION};
 pub use system::{
-    AskSettings, AskStates, Backups, Change, ClientEndpoint, Compaction, Facts, Members, Points, Removed,
-    System, VersionOf,
+    AskSettings, AskStates, Backups, ClientEndpoint, Compaction, Facts, MemberAdmin, OperatorChange, Points,
+    Removed, System, VersionOf,
 };

@@ -10,7 +10,7 @@ use checkers::transactions::Level;
 use checkers::{Budget, Finding, History, Verdict, plain};
 use history_import::{InitialValue, ModelName, Question};
 
-use crate::cli::limits::{self, Limits};
+use crate::cli::limits::{self, CheckLimits};
 use crate::error::{Error, Result};
 use crate::os::output::write_named;
 use crate::os::stop::StopRequest;
@@ -20,7 +20,7 @@ use crate::report::{self, JudgedRun};
 use crate::results::evidence::read_evidence;
 use crate::results::history_file::{judge_history, unfinished};
 use crate::results::judgement::Judgement;
-use crate::results::recorded::{STDIN, Source};
+use crate::results::recorded::{HistorySource, STDIN};
 use crate::results::run_dir::RunDir;
 use crate::spec::Span;
 
@@ -69,8 +69,8 @@ pub(super) struct Args {
 }
 
 impl Args {
-    fn limits(&self) -> Limits {
-        Limits { time: self.max_time.map(Into::into), memory: self.max_memory }
+    fn limits(&self) -> CheckLimits {
+        CheckLimits { time: self.max_time.map(Into::into), memory: self.max_memory }
     }
 
     /// Returns the options that say how to judge the history of another tool.
@@ -243,7 +243,7 @@ fn judge_within(path: &Path, args: &Args, budget: Budget) -> Result<Judged> {
     let is_history = path.exists() || path == Path::new(STDIN);
     if is_history
         && !is_run
-        && let Some(source) = Source::find(path)
+        && let Some(source) = HistorySource::find(path)
     {
         let question = Question {
             model: args.model,
@@ -284,7 +284,8 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
     let mut size = None;
     let mut latest: Option<Judged> = None;
     loop {
-        let grown = Source::find(path).map(|source| source.bytes()).filter(|bytes| Some(*bytes) != size);
+        let grown =
+            HistorySource::find(path).map(|source| source.bytes()).filter(|bytes| Some(*bytes) != size);
         let started = Instant::now();
         if grown.is_some() {
             size = grown;

@@ -18,7 +18,7 @@ use crate::spec::Span;
 
 /// The limits of a check. `None` means that there is no limit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Limits {
+pub(crate) struct CheckLimits {
     /// The maximum elapsed time.
     pub(crate) time: Option<Duration>,
     /// The maximum memory of this process, in bytes.
@@ -37,7 +37,7 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The memory that one key may use if only the time is limited, in bytes.
 const KEY_BYTES: u64 = 8 << 30;
 
-impl Limits {
+impl CheckLimits {
     /// Returns whether there is a limit.
     pub(crate) fn is_limited(&self) -> bool {
         self.time.is_some() || self.memory.is_some()
@@ -129,11 +129,11 @@ mod tests {
             }
             signal.load(Ordering::Relaxed)
         };
-        let limits = Limits { time: Some(Duration::from_secs(1)), memory: None };
+        let limits = CheckLimits { time: Some(Duration::from_secs(1)), memory: None };
         let (stopped, reached) = limits.run(wait_for_signal, |_| ());
         assert_eq!((stopped, reached.as_deref()), (true, Some("--max-time 1s")));
         assert_eq!(limits.run(|_| 7, |_| ()), (7, None));
-        let limits = Limits { time: None, memory: Some(1 << 20) };
+        let limits = CheckLimits { time: None, memory: Some(1 << 20) };
         let (stopped, reached) = limits.run(wait_for_signal, |_| ());
         assert_eq!((stopped, reached.as_deref()), (true, Some("--max-memory 1M")));
         // This check ignores the signal.

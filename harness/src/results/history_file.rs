@@ -9,11 +9,11 @@ use history_import::{Assessment, Format, Question, Recording};
 
 use super::evidence::{damaged, read_history};
 use super::judgement::{Judgement, findings, judgement};
-use super::recorded::{Input, STDIN, Source};
+use super::recorded::{HistoryInput, HistorySource, STDIN};
 use crate::error::{Error, Result};
 
 /// The content of a file.
-enum Content {
+enum HistoryContent {
     /// A history in the format of the harness.
     Own(Box<History>),
     /// A history that another tool recorded.
@@ -26,9 +26,9 @@ enum Content {
 /// # Errors
 ///
 /// Fails if no file of the source contains a history. The error reports the file, line and field.
-pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement, History)> {
+pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Judgement, History)> {
     match read_first(&source.files)? {
-        (Content::Own(history), warnings) => {
+        (HistoryContent::Own(history), warnings) => {
             let mut evidence = Evidence::from(*history);
             evidence.expectations.consistency = question.level.map(Into::into).unwrap_or_default();
             let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
@@ -46,9 +46,11 @@ pub fn judge_history(source: &Source, question: &Question) -> Result<(Judgement,
             }
             Ok((judgement(&evidence, findings, question.budget, warnings), evidence.history))
         }
-        (Content::Other(mut recording), earlier) => {
-            let results =
-                source.results.as_deref().and_then(|path| io::read_to_string(Input::open(path).ok()?).ok());
+        (HistoryContent::Other(mut recording), earlier) => {
+            let results = source
+                .results
+                .as_deref()
+                .and_then(|path| io::read_to_string(HistoryInput::open(path).ok()?).ok());
             results.inspect(|text| recording.add_results(text));
             let Assessment { evidence, findings, judged_as, open_options, reported, warnings, .. } =
                 history_import::judge(*recording, question).map_err(Error::usage)?;
@@ -69,7 +71,7 @@ pub(crate) fn unfinished(limit: Finding) -> Judgement {
 }
 
 /// Reads the first file that can be read. If there is none, the error about the first file is the most useful.
-fn read_first(files: &[impl AsRef<Path>]) -> Result<(Content, Vec<Warning>)> {
+fn read_first(files: &[impl AsRef<Path>]) -> Result<(HistoryContent, Vec<Warning>)> {
     let first = files[0].as_ref();
     read_file(first).or_else(|error| {
         let Some((next, Ok((content, mut warnings)))) = files[1..]
@@ -85,18 +87,18 @@ fn read_first(files: &[impl AsRef<Path>]) -> Result<(Content, Vec<Warning>)> {
     })
 }
 
-fn read_file(path: &Path) -> Result<(Content, Vec<Warning>)> {
+fn read_file(path: &Path) -> Result<(HistoryContent, Vec<Warning>)> {
     let name =
         if path == Path::new(STDIN) { "standard input".to_owned() } else { path.display().to_string() };
-    let mut input = BufReader::new(Input::open(path)?);
+    let mut input = BufReader::new(HistoryInput::open(path)?);
     let (content, mut warnings) = if Format::of(&String::from_utf8_lossy(&input.get_ref().start))
         == Format::JsonLines
     {
         let (history, warnings) = read_history(&mut input, path, &name)?;
-        (Content::Own(Box::new(history)), warnings)
+        (HistoryContent::Own(Box::new(history)), warnings)
     } else {
         let recording = Recording::read(&mut input, &name).map_err(|malformed| damaged(path, &malformed))?;
-        (Content::Other(Box::new(recording)), Vec::new())
+        (HistoryContent::Other(Box::new(recording)), Vec::new())
     };
     if let Some(error) = input.into_inner().error {
         let text = format!("the compressed file is incomplete ({error}); the end of the history is missing");

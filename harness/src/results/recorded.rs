@@ -15,18 +15,18 @@ pub(crate) const STDIN: &str = "-";
 const OF_JEPSEN: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
 
 /// A history to judge.
-pub struct Source {
+pub struct HistorySource {
     /// The files that contain the history. A later one is used only if the earlier ones cannot be read.
     pub files: Vec<PathBuf>,
     /// The results that Jepsen's own checkers reported.
     pub results: Option<PathBuf>,
 }
 
-impl Source {
+impl HistorySource {
     /// Finds the history in a file or directory. Returns `None` if the directory contains no history of another tool.
-    pub fn find(path: &Path) -> Option<Source> {
+    pub fn find(path: &Path) -> Option<HistorySource> {
         if !path.is_dir() {
-            return Some(Source { files: vec![path.to_owned()], results: None });
+            return Some(HistorySource { files: vec![path.to_owned()], results: None });
         }
         let stored = |name: &str| {
             ["", ".gz", ".zst"]
@@ -36,11 +36,11 @@ impl Source {
         };
         let files: Vec<PathBuf> = OF_JEPSEN.into_iter().filter_map(stored).collect();
         if !files.is_empty() {
-            return Some(Source { files, results: stored("results.edn") });
+            return Some(HistorySource { files, results: stored("results.edn") });
         }
         // The directory of a test contains one directory per run, and a link to the latest.
         let latest = path.join("latest");
-        if latest.is_dir() { Source::find(&latest) } else { None }
+        if latest.is_dir() { HistorySource::find(&latest) } else { None }
     }
 
     /// Returns the size of the first file, in bytes.
@@ -51,7 +51,7 @@ impl Source {
 
 /// The decompressed content of a file or of standard input. A file of a tool that was interrupted ends early, and the part
 /// before the end is still useful. So an error after the first bytes counts as the end.
-pub(super) struct Input {
+pub(super) struct HistoryInput {
     /// The first bytes, which show the format.
     pub(super) start: Vec<u8>,
     content: Box<dyn Read>,
@@ -59,15 +59,15 @@ pub(super) struct Input {
     pub(super) error: Option<io::Error>,
 }
 
-impl Input {
-    pub(super) fn open(path: &Path) -> Result<Input> {
+impl HistoryInput {
+    pub(super) fn open(path: &Path) -> Result<HistoryInput> {
         let fail = |error: io::Error| Error::usage(format!("cannot read {}: {error}", path.display()));
         let file: Box<dyn Read> = if path == Path::new(STDIN) {
             Box::new(io::stdin())
         } else {
             Box::new(File::open(path).map_err(fail)?)
         };
-        let input = Input::of(file).map_err(fail)?;
+        let input = HistoryInput::of(file).map_err(fail)?;
         let content: Box<dyn Read> = match input.start[..] {
             [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(input.content)),
             [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(
@@ -83,14 +83,14 @@ impl Input {
             }
             _ => return Ok(input),
         };
-        Input::of(content).map_err(fail)
+        HistoryInput::of(content).map_err(fail)
     }
 
-    fn of(mut content: Box<dyn Read>) -> io::Result<Input> {
+    fn of(mut content: Box<dyn Read>) -> io::Result<HistoryInput> {
         let mut start = Vec::new();
         match content.by_ref().take(512).read_to_end(&mut start) {
             Err(error) if start.is_empty() => Err(error),
-            read => Ok(Input {
+            read => Ok(HistoryInput {
                 content: Box::new(Cursor::new(start.clone()).chain(content)),
                 start,
                 error: read.err(),
@@ -99,7 +99,7 @@ impl Input {
     }
 }
 
-impl Read for Input {
+impl Read for HistoryInput {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.content.read(buffer).or_else(|error| {
             if error.kind() == io::ErrorKind::Interrupted {

@@ -20,7 +20,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::ProgressView;
 use crate::results::run_dir::RunDir;
-use crate::run::cluster::{Cluster, Death};
+use crate::run::cluster::{Death, RunningCluster};
 use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
@@ -40,8 +40,8 @@ pub async fn boot(
     network: Network,
     progress: &ProgressView,
     stop: &StopRequest,
-) -> Result<Cluster> {
-    let cluster = Cluster::new(plan, run, network)?;
+) -> Result<RunningCluster> {
+    let cluster = RunningCluster::new(plan, run, network)?;
     let workload = workload::find(&plan.workload)?;
     let began = Instant::now();
     let in_order = cluster.system().facts().starts_in_order;
@@ -78,7 +78,7 @@ pub async fn boot(
 
 async fn wait_until_serving(
     plan: &Plan,
-    cluster: &Cluster,
+    cluster: &RunningCluster,
     workload: &Workload,
     node: NodeId,
     began: Instant,

@@ -31,7 +31,7 @@ use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::{OPERATION_TIMEOUT_MS, Plan};
 use crate::report::ProgressView;
-use crate::run::cluster::Cluster;
+use crate::run::cluster::RunningCluster;
 use crate::run::recorder::Recorder;
 use crate::workload::{ClientSlot, Generator, has_written};
 
@@ -49,7 +49,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 /// What all phases and client tasks of a run share.
 pub(super) struct Driver {
     pub(super) plan: Plan,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: RunningCluster,
     pub(super) recorder: Arc<Recorder>,
     pub(super) generator: Mutex<Box<dyn Generator>>,
     pub(super) stop: StopRequest,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Time};
-use raft_kv::api::{Call, Response};
+use raft_kv::api::{PendingReply, Response};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::Value;
@@ -88,7 +88,7 @@ pub(super) struct SimClient {
 struct OpenRequest {
     respond: oneshot::Sender<HttpResult>,
     /// The call at the node, and the time at which the node gives up. `None` if a partition has dropped the request.
-    call: Option<(Call, Time)>,
+    call: Option<(PendingReply, Time)>,
 }
 
 impl SimClient {

@@ -1,7 +1,7 @@
 //! A simulated clock, which faults can step, speed up, slow down and stop.
 
 use checkers::history::Time;
-use nemesis::clock::Change;
+use nemesis::clock::ClockChange;
 
 use super::agenda::{NEVER, nanos};
 
@@ -34,12 +34,12 @@ impl SimClock {
         }
     }
 
-    pub(super) fn change(&mut self, change: Change, now: Time) {
+    pub(super) fn change(&mut self, change: ClockChange, now: Time) {
         self.since = (now, self.read(now));
         match change {
-            Change::Step { offset_ns } => self.since.1 = self.since.1.saturating_add_signed(offset_ns),
-            Change::Rate { percent } => self.rate_percent = percent.unsigned_abs(),
-            Change::Strobe { offset_ns, period } => self.strobe = Some((offset_ns, nanos(period))),
+            ClockChange::Step { offset_ns } => self.since.1 = self.since.1.saturating_add_signed(offset_ns),
+            ClockChange::Rate { percent } => self.rate_percent = percent.unsigned_abs(),
+            ClockChange::Strobe { offset_ns, period } => self.strobe = Some((offset_ns, nanos(period))),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use nemesis::disk::{Action, ArmedRules, Mode, Operation, Pattern, Unsynced};
+use nemesis::disk::{ArmedRules, DiskAction, DiskOperation, Mode, Pattern, Unsynced};
 use nix::errno::Errno;
 use raft_kv::storage::{Directory, OpenFile};
 use rand::RngExt;
@@ -159,13 +159,13 @@ impl SimDiskState {
     }
 
     /// Applies the rules to an operation on a file, or on the directory. Returns the action that affects a sync.
-    fn admit(&mut self, operation: Operation, file: Option<usize>) -> io::Result<Option<Action>> {
+    fn admit(&mut self, operation: DiskOperation, file: Option<usize>) -> io::Result<Option<DiskAction>> {
         if let Some(left) = &mut self.operations_left {
             *left = left.checked_sub(1).ok_or(Errno::EIO)?;
         }
         match self.rules.decide(operation, file.map_or("", |file| &self.files[file].name), false) {
-            Some(Action::Fail(errno)) => Err(errno.into()),
-            Some(Action::Freeze) => {
+            Some(DiskAction::Fail(errno)) => Err(errno.into()),
+            Some(DiskAction::Freeze) => {
                 self.operations_left = Some(0);
                 Err(Errno::EIO.into())
             }
@@ -179,7 +179,7 @@ impl SimDiskState {
 
     fn rename(
         &mut self,
-        operation: Operation,
+        operation: DiskOperation,
         file: usize,
         from: Option<&str>,
         to: Option<&str>,
@@ -205,7 +205,7 @@ impl Directory for SimDisk {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let mut state = self.lock();
         let file = state.find(name)?;
-        state.admit(Operation::Read, Some(file))?;
+        state.admit(DiskOperation::Read, Some(file))?;
         Ok(state.files[file].volatile.clone())
     }
 
@@ -216,7 +216,7 @@ impl Directory for SimDisk {
         let mut state = self.lock();
         let file = state.files.len();
         state.files.push(SimFile { name: name.into(), ..SimFile::default() });
-        state.rename(Operation::Create, file, None, Some(name))?;
+        state.rename(DiskOperation::Create, file, None, Some(name))?;
         Ok(Box::new(Handle { disk: self.clone(), file }))
     }
 
@@ -226,17 +226,17 @@ impl Directory for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let file = self.lock().find(from)?;
-        self.lock().rename(Operation::Rename, file, Some(from), Some(to))
+        self.lock().rename(DiskOperation::Rename, file, Some(from), Some(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let file = self.lock().find(name)?;
-        self.lock().rename(Operation::Unlink, file, Some(name), None)
+        self.lock().rename(DiskOperation::Unlink, file, Some(name), None)
     }
 
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.lock();
-        state.admit(Operation::FsyncDirectory, None)?;
+        state.admit(DiskOperation::FsyncDirectory, None)?;
         state.renames.drain(..).for_each(|rename| rename.apply(&mut state.durable_names));
         state.journaled = 0;
         Ok(())
@@ -244,7 +244,7 @@ impl Directory for SimDisk {
 
     /// The simulated directory itself is never lost.
     fn sync_parent(&self) -> io::Result<()> {
-        self.lock().admit(Operation::FsyncDirectory, None).map(drop)
+        self.lock().admit(DiskOperation::FsyncDirectory, None).map(drop)
     }
 }
 
@@ -256,7 +256,7 @@ struct Handle {
 impl OpenFile for Handle {
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.disk.lock();
-        state.admit(Operation::Write, Some(self.file))?;
+        state.admit(DiskOperation::Write, Some(self.file))?;
         let (file, range) = (&mut state.files[self.file], offset as usize..offset as usize + bytes.len());
         file.volatile.resize(file.volatile.len().max(range.end), 0);
         file.volatile[range.clone()].copy_from_slice(bytes);
@@ -266,18 +266,22 @@ impl OpenFile for Handle {
 
     fn truncate(&self, length: u64) -> io::Result<()> {
         let mut state = self.disk.lock();
-        state.admit(Operation::Truncate, Some(self.file))?;
+        state.admit(DiskOperation::Truncate, Some(self.file))?;
         state.files[self.file].truncate(length as usize);
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
         let state = &mut *self.disk.lock();
-        let action = state.admit(Operation::Fsync, Some(self.file))?;
+        let action = state.admit(DiskOperation::Fsync, Some(self.file))?;
         let file = &mut state.files[self.file];
-        if let Some(Action::FailAndForget(_) | Action::Lie) = action {
+        if let Some(DiskAction::FailAndForget(_) | DiskAction::Lie) = action {
             file.dirty.clear();
-            return if let Some(Action::FailAndForget(errno)) = action { Err(errno.into()) } else { Ok(()) };
+            return if let Some(DiskAction::FailAndForget(errno)) = action {
+                Err(errno.into())
+            } else {
+                Ok(())
+            };
         }
         file.durable.truncate(file.truncated.take().unwrap_or(usize::MAX));
         file.durable.resize(file.volatile.len(), 0);

@@ -1,4 +1,4 @@
-//! Applies the [`Model`] of a fault to the simulated cluster, and heals it.
+//! Applies the [`FaultModel`] of a fault to the simulated cluster, and heals it.
 //!
 //! Faults may overlap. So after each injection and heal, the state of links, processors and clients is computed again
 //! from all faults in force.
@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checkers::history::{FaultEffect, NodeId, Outcome, Time};
-use nemesis::disk::{self, Action, RuleId};
-use nemesis::faults::Model;
+use nemesis::disk::{self, DiskAction, RuleId};
+use nemesis::faults::FaultModel;
 use nemesis::net::{Endpoint, Link, Rule};
 use raft_kv::failpoint::USUAL;
 use rand::seq::IndexedRandom;
@@ -23,7 +23,7 @@ const OPERATION_WITHIN: Time = 3 * SECOND;
 
 /// A fault that is in force, or whose injection is in progress.
 pub(super) struct Active {
-    model: Model,
+    model: FaultModel,
     targets: Vec<NodeId>,
     began: Time,
     /// The time from `began` until the injection was last continued.
@@ -46,9 +46,9 @@ impl Active {
     /// The links that the fault affects, each with its rule.
     fn links(&self) -> impl Iterator<Item = (Link, Rule)> {
         let links = match &self.model {
-            Model::Links(links, rule) => Some((links, *rule)),
-            Model::Ramp(links, rule, ramp) => Some((links, rule.ramped(self.waited, *ramp))),
-            Model::CutInTurn(first, ..) => Some((first, Rule::BLOCK)),
+            FaultModel::Links(links, rule) => Some((links, *rule)),
+            FaultModel::Ramp(links, rule, ramp) => Some((links, rule.ramped(self.waited, *ramp))),
+            FaultModel::CutInTurn(first, ..) => Some((first, Rule::BLOCK)),
             _ => None,
         };
         links.into_iter().flat_map(|(links, rule)| links.iter().map(move |&link| (link, rule)))
@@ -70,7 +70,7 @@ impl Active {
 
 impl World {
     /// Begins an injection, and returns its index in [`World::faults`].
-    pub(super) fn inject(&mut self, model: Model, targets: &[NodeId]) -> usize {
+    pub(super) fn inject(&mut self, model: FaultModel, targets: &[NodeId]) -> usize {
         let (effect, rules, flips, removed) = Default::default();
         let mut active = Active {
             model,
@@ -92,43 +92,46 @@ impl World {
     fn affect(&mut self, node: NodeId, Active { model, effect, rules, flips, .. }: &mut Active) {
         let (machine, shared) = (&mut self.machines[index(node)], &mut self.shared);
         let affected = match &*model {
-            Model::Kill => {
+            FaultModel::Kill => {
                 machine.kill(shared);
                 &mut effect.down
             }
-            Model::Pause => &mut effect.stopped,
-            Model::PauseClients => &mut effect.unreachable,
-            Model::Slow(_) => &mut effect.impaired,
-            Model::Restart => {
+            FaultModel::Pause => &mut effect.stopped,
+            FaultModel::PauseClients => &mut effect.unreachable,
+            FaultModel::Slow(_) => &mut effect.impaired,
+            FaultModel::Restart => {
                 self.restart(node);
                 &mut effect.impaired
             }
-            Model::Clocks(changes) => {
+            FaultModel::Clocks(changes) => {
                 changes.iter().for_each(|&(clock, change)| machine.set_clock(clock, Some(change), shared));
                 &mut effect.skewed
             }
-            Model::Remove | Model::Demote | Model::Wipe => &mut effect.removed,
-            Model::Disk(rule) => {
+            FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => &mut effect.removed,
+            FaultModel::Disk(rule) => {
                 rules.push((node, machine.disk.lock().rules.arm(rule.clone())));
                 effect.sync_delay_ms = rule.delay_ms();
                 &mut effect.faulty_disk
             }
-            Model::BitFlip(pattern) => {
+            FaultModel::BitFlip(pattern) => {
                 machine.kill(shared);
                 flips.extend(machine.disk.lock().flip(pattern, &mut shared.rng).map(|flip| (node, flip)));
                 self.revive(node);
                 &mut effect.faulty_disk
             }
-            Model::CrashAt { point, nth, .. } => {
+            FaultModel::CrashAt { point, nth, .. } => {
                 let usual = USUAL.choose(&mut shared.rng).expect("there are failpoints").name;
                 return machine.failpoints.arm(format!("{}=crash@{nth}", point.as_deref().unwrap_or(usual)));
             }
-            Model::PowerLoss { after, .. } => {
+            FaultModel::PowerLoss { after, .. } => {
                 return rules.extend(
                     after.iter().map(|(rule, _)| (node, machine.disk.lock().rules.arm(rule.clone()))),
                 );
             }
-            Model::Links(..) | Model::Ramp(..) | Model::CutInTurn(..) | Model::Transfer => return,
+            FaultModel::Links(..)
+            | FaultModel::Ramp(..)
+            | FaultModel::CutInTurn(..)
+            | FaultModel::Transfer => return,
         };
         affected.insert(node);
     }
@@ -138,7 +141,7 @@ impl World {
         let mut active = self.faults[fault].take().expect("the fault is not healed yet");
         let progress = self.advance(&mut active, may_wait);
         let has_changed =
-            matches!(progress, InjectionState::Ended(..)) || matches!(active.model, Model::Ramp(..));
+            matches!(progress, InjectionState::Ended(..)) || matches!(active.model, FaultModel::Ramp(..));
         self.faults[fault] = Some(active);
         if has_changed {
             self.update();
@@ -158,15 +161,17 @@ impl World {
         };
         let Active { targets, effect, rules, .. } = active;
         match &active.model {
-            Model::CutInTurn(_, lag, _) | Model::Ramp(_, _, lag) if may_wait && waited < nanos(*lag) => {
+            FaultModel::CutInTurn(_, lag, _) | FaultModel::Ramp(_, _, lag)
+                if may_wait && waited < nanos(*lag) =>
+            {
                 return InjectionState::Waiting;
             }
-            Model::CutInTurn(_, _, then) => {
+            FaultModel::CutInTurn(_, _, then) => {
                 // The effect lists only the links of the second cut. The first cut has delayed messages, so all nodes are impaired.
                 effect.impaired.extend(self.nodes());
-                active.model = Model::Links(then.clone(), Rule::BLOCK);
+                active.model = FaultModel::Links(then.clone(), Rule::BLOCK);
             }
-            Model::CrashAt { wait: limit, .. } => {
+            FaultModel::CrashAt { wait: limit, .. } => {
                 effect.down.extend(
                     targets
                         .iter()
@@ -179,7 +184,7 @@ impl World {
                 // The heal of another fault may have started the node again.
                 effect.down.iter().for_each(|&node| self.machines[index(node)].kill(&mut self.shared));
             }
-            Model::PowerLoss { after, mode, unsynced } => {
+            FaultModel::PowerLoss { after, mode, unsynced } => {
                 let hits = rules
                     .iter()
                     .map(|&(node, rule)| self.machines[index(node)].disk.lock().rules.hits(rule))
@@ -202,13 +207,13 @@ impl World {
                     }
                 }
             }
-            Model::Remove | Model::Demote | Model::Wipe => {
+            FaultModel::Remove | FaultModel::Demote | FaultModel::Wipe => {
                 for &node in &*targets {
                     if !active.removed.contains(&node) && self.remove(node) {
                         active.removed.insert(node);
                     }
                     if !active.removed.contains(&node)
-                        || (matches!(active.model, Model::Demote) && !self.make_learner(node))
+                        || (matches!(active.model, FaultModel::Demote) && !self.make_learner(node))
                     {
                         return wait(
                             Time::MAX,
@@ -217,7 +222,7 @@ impl World {
                         );
                     }
                 }
-                for &node in targets.iter().filter(|_| matches!(active.model, Model::Wipe)) {
+                for &node in targets.iter().filter(|_| matches!(active.model, FaultModel::Wipe)) {
                     let machine = &mut self.machines[index(node)];
                     machine.kill(&mut self.shared);
                     machine.disk.lock().wipe();
@@ -226,7 +231,7 @@ impl World {
                     effect.wiped.insert(node);
                 }
             }
-            Model::Transfer if !self.transfer(targets) => {
+            FaultModel::Transfer if !self.transfer(targets) => {
                 return wait(Time::MAX, Outcome::Indeterminate, "no other node has become the leader");
             }
             _ => {}
@@ -252,7 +257,7 @@ impl World {
         }
         for node in targets {
             let machine = &mut self.machines[index(node)];
-            if let Model::CrashAt { .. } = model {
+            if let FaultModel::CrashAt { .. } = model {
                 machine.failpoints.arm(String::new());
             }
             if effect.skewed.contains(&node)
@@ -294,12 +299,12 @@ impl World {
             let (mut cpu_percent, mut sync_delay, mut access) = (100, 0, ClientAccess::Open);
             for fault in faults.iter().flatten().filter(|fault| fault.targets.contains(&node)) {
                 match fault.model {
-                    Model::Pause => cpu_percent = 0,
-                    Model::Slow(percent) => cpu_percent = percent.min(cpu_percent),
-                    Model::Disk(disk::Rule { action: Action::Delay(delay), .. }) => {
+                    FaultModel::Pause => cpu_percent = 0,
+                    FaultModel::Slow(percent) => cpu_percent = percent.min(cpu_percent),
+                    FaultModel::Disk(disk::DiskRule { action: DiskAction::Delay(delay), .. }) => {
                         sync_delay = nanos(delay).max(sync_delay);
                     }
-                    Model::PauseClients => access = ClientAccess::Paused,
+                    FaultModel::PauseClients => access = ClientAccess::Paused,
                     _ if fault.effect.unreachable.contains(&node) => access = ClientAccess::Cut,
                     _ => {}
                 }

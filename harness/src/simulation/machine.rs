@@ -9,10 +9,10 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 
 use checkers::history::{Event, Time};
-use nemesis::clock::{self, Change};
+use nemesis::clock::{self, ClockChange};
 use raft_kv::api::{ApiRequest, Gateway};
-use raft_kv::failpoint::{Crashed, Failpoints};
-use raft_kv::node::{Host, Node, NodeError, STEP_INPUTS_MAX, Settings, SnapshotJob, TICK};
+use raft_kv::failpoint::{ArmedFailpoints, Crashed};
+use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
 use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
 use raft_kv::storage::{Files, Opened, Storage};
 use raft_kv::trace::TraceEvent;
@@ -31,10 +31,10 @@ const EPOCH: Time = 1_800_000_000 * SECOND;
 const THROTTLE_PERIOD: Time = 100 * MILLISECOND;
 
 pub(super) struct SimMachine {
-    pub(super) settings: Settings,
+    pub(super) settings: RaftKvSettings,
     pub(super) gateway: Gateway,
     pub(super) disk: SimDisk,
-    pub(super) failpoints: Failpoints,
+    pub(super) failpoints: ArmedFailpoints,
     pub(super) devices: Devices,
     process: Option<Box<SimProcess>>,
     /// The percentage of the time for which the node runs: 0 while it is paused.
@@ -74,7 +74,7 @@ struct SimProcess {
 }
 
 impl SimMachine {
-    pub(super) fn new(settings: Settings, tracer: SimTracer) -> Self {
+    pub(super) fn new(settings: RaftKvSettings, tracer: SimTracer) -> Self {
         let devices = Devices {
             tracer,
             monotonic: SimClock::new(SECOND),
@@ -84,7 +84,8 @@ impl SimMachine {
             batch: (NEVER, 0),
             snapshot: (NEVER, None),
         };
-        let (gateway, disk, failpoints) = (settings.gateway(), SimDisk::default(), Failpoints::unwinding());
+        let (gateway, disk, failpoints) =
+            (settings.gateway(), SimDisk::default(), ArmedFailpoints::unwinding());
         Self {
             settings,
             gateway,
@@ -307,12 +308,17 @@ impl SimMachine {
     }
 
     /// Skews a clock, or restores it if `change` is `None`. The monotonic clock never goes back.
-    pub(super) fn set_clock(&mut self, clock: clock::Clock, change: Option<Change>, shared: &mut SimContext) {
+    pub(super) fn set_clock(
+        &mut self,
+        clock: clock::Clock,
+        change: Option<ClockChange>,
+        shared: &mut SimContext,
+    ) {
         self.adjust(shared, |Self { devices, .. }, now| match (clock, change) {
             (clock::Clock::Realtime, Some(change)) => devices.realtime.change(change, now),
             (clock::Clock::Realtime, None) => devices.realtime = SimClock::new(EPOCH),
             (clock::Clock::Monotonic, _) => {
-                devices.monotonic.change(change.unwrap_or(Change::Rate { percent: 100 }), now);
+                devices.monotonic.change(change.unwrap_or(ClockChange::Rate { percent: 100 }), now);
             }
         });
     }

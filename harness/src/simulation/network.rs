@@ -51,7 +51,7 @@ pub(super) struct SimNetwork {
 struct SimLink {
     /// `None` while no fault affects the link.
     rule: Option<Rule>,
-    switch: link::Link,
+    switch: link::LinkMemory,
     /// The sender's end, and whether it is connected.
     encoder: Option<Encoder>,
     is_connected: bool,
@@ -87,7 +87,7 @@ impl SimNetwork {
         let (nodes, mut rng) = (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.streams.packets));
         let link = |_| SimLink {
             rule: None,
-            switch: link::Link::new(Pcg64Mcg::new(rng.random())),
+            switch: link::LinkMemory::new(Pcg64Mcg::new(rng.random())),
             encoder: None,
             is_connected: false,
             connects_at: 0,

@@ -9,9 +9,9 @@ use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_lin
 use checkers::{Evidence, History, Trace};
 use nemesis::actor::{self, FaultRecord};
 use nemesis::schedule::trigger::Condition;
-use raft_kv::node::Settings;
+use raft_kv::node::RaftKvSettings;
 use raft_kv::raft::Role;
-use raft_kv::transport::Membership;
+use raft_kv::transport::PeerAddresses;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
@@ -288,11 +288,11 @@ fn traced_events<'a>(condition: &'a Condition, events: &mut Vec<&'a str>) {
     }
 }
 
-fn settings(plan: &Plan, node: u16) -> Settings {
+fn settings(plan: &Plan, node: u16) -> RaftKvSettings {
     let (ids, settings) = (1..=u64::from(plan.nodes), &plan.settings);
     let peers = ids.clone().map(|id| (id, SocketAddr::from(([10, 77, 0, id as u8], 2380)))).collect();
-    Settings {
-        membership: Membership { id: node.into(), peers, founders: ids.collect(), cluster: CLUSTER },
+    RaftKvSettings {
+        membership: PeerAddresses { id: node.into(), peers, founders: ids.collect(), cluster: CLUSTER },
         joins: false,
         pre_vote: settings.has_pre_vote(),
         check_quorum: settings.has_check_quorum(),

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use nix::unistd::Pid;
 
-use super::{Change, Child, Clock, Level};
+use super::{Child, Clock, ClockChange, ClockLevel};
 
 /// The clocks of a node. On machines other than x86-64, no value of this type can exist.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub struct NodeClock(Infallible);
 
 #[allow(missing_docs, reason = "documented in `node/mod.rs`")]
 impl NodeClock {
-    pub fn new(_level: Level) -> io::Result<Self> {
+    pub fn new(_level: ClockLevel) -> io::Result<Self> {
         Err(io::Error::other(super::probe::UNSUPPORTED))
     }
 
@@ -26,7 +26,7 @@ impl NodeClock {
         match self.0 {}
     }
 
-    pub fn skew(&self, _clock: Clock, _change: Change) -> io::Result<()> {
+    pub fn skew(&self, _clock: Clock, _change: ClockChange) -> io::Result<()> {
         match self.0 {}
     }
 

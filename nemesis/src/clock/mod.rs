@@ -8,7 +8,7 @@
 //!   [`Clock`] of the node.
 //! - [`Probe`](probe::Probe) is a small program that runs with the same clocks as the node and reports their readings.
 //!   The readings of the probe prove whether a clock fault has an effect.
-//! - [`test()`] checks whether this machine supports a [`Level`].
+//! - [`test()`] checks whether this machine supports a [`ClockLevel`].
 //!
 //! # How it works
 //!
@@ -126,7 +126,7 @@ impl fmt::Display for Clock {
 
 /// Which effects a skewed clock has on a process. The level of a process cannot change after its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub enum ClockLevel {
     /// A skew affects only the time that the process reads. REALTIME needs only this level.
     Reads,
     /// A skew also affects the time at which the timeouts of the process end. MONOTONIC needs this level, because
@@ -134,7 +134,7 @@ pub enum Level {
     Waits,
 }
 
-impl Level {
+impl ClockLevel {
     /// The lowest level at which this clock can be skewed.
     pub(crate) fn needed_by(clock: Clock) -> Self {
         match clock {
@@ -144,7 +144,7 @@ impl Level {
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for ClockLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Reads => "clock reads",
@@ -155,7 +155,7 @@ impl fmt::Display for Level {
 
 /// How a clock is skewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum ClockChange {
     /// The clock jumps once and then continues at the normal rate.
     Step {
         /// The size of the jump.

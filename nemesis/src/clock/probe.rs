@@ -18,7 +18,7 @@ use std::process::{ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Change, Child, Clock, Level, NodeClock};
+use super::{Child, Clock, ClockChange, ClockLevel, NodeClock};
 use crate::os::{Defect, MissingCapability, TrialError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
@@ -40,7 +40,7 @@ const ATTEMPTS: usize = 3;
 /// [`test()`] requests.
 pub fn main() -> ExitCode {
     if let Some(argument) = std::env::args().nth(2) {
-        let level = if argument == "waits" { Level::Waits } else { Level::Reads };
+        let level = if argument == "waits" { ClockLevel::Waits } else { ClockLevel::Reads };
         let result = self_test(level).map_err(|error| {
             error.downcast().map_or_else(|error| missing(level, &error), TrialError::Defect)
         });
@@ -82,7 +82,7 @@ fn respond(requests: impl BufRead, mut responses: impl Write) -> io::Result<()> 
 
 /// A running probe.
 #[derive(Debug)]
-pub struct Probe {
+pub struct ProbeProcess {
     child: Child,
     requests: ChildStdin,
     responses: BufReader<ChildStdout>,
@@ -99,7 +99,7 @@ pub struct ClockReading {
     pub before_ns: i64,
 }
 
-impl Probe {
+impl ProbeProcess {
     /// Starts a probe with the clocks of a node.
     ///
     /// # Errors
@@ -177,7 +177,7 @@ impl Probe {
     }
 }
 
-impl Drop for Probe {
+impl Drop for ProbeProcess {
     fn drop(&mut self) {
         // Kill the probe, because it may be in a wait that never ends on its clock.
         let _ = self.child.kill();
@@ -215,28 +215,28 @@ impl ClockReading {
 /// # Errors
 ///
 /// The machine cannot skew the clocks of a process at this level, or the clock hook has a defect.
-pub fn test(level: Level) -> Result<(), TrialError> {
+pub fn test(level: ClockLevel) -> Result<(), TrialError> {
     if !cfg!(target_arch = "x86_64") {
         let help = "use an x86-64 machine, or run without clock faults";
         return Err(MissingCapability::new(&UNSUPPORTED, help).into());
     }
-    let mut command = Probe::command();
-    command.arg(if level == Level::Waits { "waits" } else { "reads" });
+    let mut command = ProbeProcess::command();
+    command.arg(if level == ClockLevel::Waits { "waits" } else { "reads" });
     let output = command.stdin(Stdio::null()).output().map_err(|error| missing(level, &error))?;
     let no_result = format!("the self-test ended without a result: {}", output.status);
     postcard::from_bytes(&output.stdout).map_err(|_| missing(level, &no_result))?
 }
 
-fn missing(level: Level, what: &dyn std::fmt::Display) -> TrialError {
+fn missing(level: ClockLevel, what: &dyn std::fmt::Display) -> TrialError {
     let help = "clock faults need ptrace of child processes and a seccomp filter; a container may forbid either, and \
                 kernel.yama.ptrace_scope must be below 3";
     MissingCapability::new(&format!("failed to skew {level}: {what}"), help).into()
 }
 
-fn self_test(level: Level) -> io::Result<()> {
+fn self_test(level: ClockLevel) -> io::Result<()> {
     let clock = NodeClock::new(level)?;
-    let mut probe = Probe::start(&clock)?;
-    clock.skew(Clock::Realtime, Change::Step { offset_ns: STEP_NS })?;
+    let mut probe = ProbeProcess::start(&clock)?;
+    clock.skew(Clock::Realtime, ClockChange::Step { offset_ns: STEP_NS })?;
     let seen = probe.read(Clock::Realtime)?.offset_ns();
     if !(seen.0..=seen.1).contains(&STEP_NS) {
         let text = format!(
@@ -246,10 +246,10 @@ fn self_test(level: Level) -> io::Result<()> {
         );
         return Err(io::Error::other(Defect(text)));
     }
-    if level == Level::Reads {
+    if level == ClockLevel::Reads {
         return Ok(());
     }
-    clock.skew(Clock::Monotonic, Change::Rate { percent: RATE_PERCENT })?;
+    clock.skew(Clock::Monotonic, ClockChange::Rate { percent: RATE_PERCENT })?;
     let mut took = Duration::MAX;
     for _ in 0..ATTEMPTS {
         took = took.min(probe.wait(WAIT)?);

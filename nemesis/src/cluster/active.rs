@@ -11,7 +11,7 @@ use std::time::Duration;
 use checkers::history::{Backup, FaultEffect, NodeId};
 
 use crate::clock::probe::ClockReading;
-use crate::clock::{Change, Clock};
+use crate::clock::{Clock, ClockChange};
 use crate::cluster::VersionChange;
 use crate::disk::{FileId, Pattern, RuleId};
 use crate::net::{Endpoint, Link, LinkCounters, Rule, Tcp};
@@ -70,7 +70,7 @@ pub struct ActiveFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SkewedClock {
     /// How the clock was changed.
-    pub(crate) change: Change,
+    pub(crate) change: ClockChange,
     /// What a probe read from the clock after the change; `None` if the injection failed before this reading.
     pub(crate) seen: Option<ClockReading>,
 }

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use checkers::history::NodeId;
 use nix::unistd::Pid;
 
-use crate::clock::probe::Probe;
-use crate::clock::{Change, Clock};
+use crate::clock::probe::ProbeProcess;
+use crate::clock::{Clock, ClockChange};
 use crate::disk::FaultyDisk;
 use crate::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
 use crate::os::ListPids;
@@ -184,14 +184,14 @@ pub trait Links {
 pub trait Clocks {
     /// Skews a clock of the node. The change affects the running processes of the node immediately, and also every
     /// process that the node starts later.
-    fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> Result<(), ClusterError>;
+    fn skew(&mut self, node: NodeId, clock: Clock, change: ClockChange) -> Result<(), ClusterError>;
     /// Restores a clock of the node. The clock MONOTONIC must never go backward, so it continues at the correct rate
     /// from its current value.
     fn restore(&mut self, node: NodeId, clock: Clock) -> Result<(), ClusterError>;
     /// Whether the clock is currently skewed.
     fn is_skewed(&self, node: NodeId, clock: Clock) -> bool;
     /// Starts a clock probe: a process of the harness that has the same clocks as the node.
-    fn probe(&self, node: NodeId) -> Result<Probe, ClusterError>;
+    fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError>;
     /// Whether the kernel reports that every process of the node has mapped the page that controls the clocks.
     fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError>;
 }

@@ -191,15 +191,15 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    enum Change {
+    enum ContentChange {
         Write(u64, Vec<u8>),
         Resize(u64),
     }
 
-    fn changes() -> impl Strategy<Value = Vec<Change>> {
+    fn changes() -> impl Strategy<Value = Vec<ContentChange>> {
         let write = (0..20_000u64, prop::collection::vec(any::<u8>(), 1..6_000))
-            .prop_map(|(offset, bytes)| Change::Write(offset, bytes));
-        prop::collection::vec(prop_oneof![write, (0..20_000u64).prop_map(Change::Resize)], 0..12)
+            .prop_map(|(offset, bytes)| ContentChange::Write(offset, bytes));
+        prop::collection::vec(prop_oneof![write, (0..20_000u64).prop_map(ContentChange::Resize)], 0..12)
     }
 
     proptest! {
@@ -212,13 +212,13 @@ mod tests {
             for change in changes {
                 let (copy, before) = (content.clone(), plain.clone());
                 match change {
-                    Change::Write(offset, bytes) => {
+                    ContentChange::Write(offset, bytes) => {
                         let offset_usize = offset as usize;
                         plain.resize(plain.len().max(offset_usize + bytes.len()), 0);
                         plain[offset_usize..offset_usize + bytes.len()].copy_from_slice(&bytes);
                         content.write(offset, &bytes, &account);
                     }
-                    Change::Resize(size) => {
+                    ContentChange::Resize(size) => {
                         plain.resize(size as usize, 0);
                         content.resize(size);
                     }

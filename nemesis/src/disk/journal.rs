@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::rules::Operation;
+use super::rules::DiskOperation;
 
 /// The maximum number of operations whose details are kept. A node that syncs a thousand times per second fills this
 /// list in a few seconds. The operations of the last seconds are sufficient to explain a failure.
@@ -49,9 +49,9 @@ pub struct Counts {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct JournalEntry {
     at: Duration,
-    operation: Operation,
+    operation: DiskOperation,
     path: Arc<str>,
     offset: u64,
     bytes: u64,
@@ -65,7 +65,7 @@ pub(super) struct Journal {
     /// The counts of all files that have no counts of their own, summed up.
     others: Counts,
     total: Counts,
-    recent: VecDeque<Entry>,
+    recent: VecDeque<JournalEntry>,
 }
 
 impl Journal {
@@ -81,7 +81,7 @@ impl Journal {
 
     pub(super) fn record(
         &mut self,
-        operation: Operation,
+        operation: DiskOperation,
         path: &Arc<str>,
         offset: u64,
         bytes: u64,
@@ -96,7 +96,7 @@ impl Journal {
             self.recent.pop_front();
         }
         let at = self.began.elapsed();
-        self.recent.push_back(Entry { at, operation, path: Arc::clone(path), offset, bytes, result });
+        self.recent.push_back(JournalEntry { at, operation, path: Arc::clone(path), offset, bytes, result });
     }
 
     pub(super) fn total(&self) -> Counts {
@@ -116,7 +116,7 @@ impl Journal {
             .expect("writing to a string cannot fail");
         }
         text.push_str("\n# latest operations: ms since the mount, operation, file, offset, bytes, result\n");
-        for Entry { at, operation, path, offset, bytes, result } in &self.recent {
+        for JournalEntry { at, operation, path, offset, bytes, result } in &self.recent {
             let ms = at.as_secs_f64() * 1e3;
             writeln!(text, "{ms:.3} {operation} {path} {offset} {bytes} {result:?}")
                 .expect("writing to a string cannot fail");
@@ -126,19 +126,19 @@ impl Journal {
 }
 
 impl Counts {
-    fn add(&mut self, operation: Operation, bytes: u64, result: OperationResult) {
+    fn add(&mut self, operation: DiskOperation, bytes: u64, result: OperationResult) {
         match result {
             OperationResult::Done | OperationResult::Delayed => match operation {
-                Operation::Write => {
+                DiskOperation::Write => {
                     self.writes += 1;
                     self.written_bytes += bytes;
                 }
-                Operation::Fsync | Operation::FsyncDirectory => self.syncs += 1,
-                Operation::Read
-                | Operation::Truncate
-                | Operation::Create
-                | Operation::Rename
-                | Operation::Unlink => (),
+                DiskOperation::Fsync | DiskOperation::FsyncDirectory => self.syncs += 1,
+                DiskOperation::Read
+                | DiskOperation::Truncate
+                | DiskOperation::Create
+                | DiskOperation::Rename
+                | DiskOperation::Unlink => (),
             },
             OperationResult::Failed => self.failed += 1,
             OperationResult::Lied(pages) => self.dropped_pages += pages as u64,
@@ -158,7 +158,7 @@ mod tests {
         let files = 3 * RECENT_MAX as u64;
         for number in 0..files {
             journal.record(
-                Operation::Write,
+                DiskOperation::Write,
                 &format!("data/snap-{number}").into(),
                 0,
                 2,

@@ -36,8 +36,8 @@ use crate::Rng;
 pub use journal::Counts;
 pub use mount::{CAPACITY_BYTES, Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
-pub use probe::{FileState, Probe};
-pub use rules::{Action, ArmedRules, Operation, Pattern, Rule, RuleId};
+pub use probe::{ProbeResults, FileState};
+pub use rules::{ArmedRules, DiskAction, DiskOperation, DiskRule, Pattern, RuleId};
 pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;
 
@@ -45,7 +45,7 @@ pub use tree::FileId;
 /// `data` in this root contains the node's data, and paths in rules are relative to `data`.
 pub trait FaultyDisk: Send + Sync {
     /// Arms a rule.
-    fn arm(&self, rule: Rule) -> RuleId;
+    fn arm(&self, rule: DiskRule) -> RuleId;
     /// Disarms a rule. Returns the number of operations of the node that the rule has affected. If no other rule delays
     /// operations, the disk completes all delayed operations now.
     fn disarm(&self, id: RuleId) -> u64;
@@ -86,10 +86,10 @@ pub trait FaultyDisk: Send + Sync {
     /// # Errors
     ///
     /// The disk did not respond in time, so the results are unknown.
-    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<Probe>;
-    /// Waits until a rule with [`Action::Freeze`] has stopped an operation, but at most for `limit`. Returns the
+    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<ProbeResults>;
+    /// Waits until a rule with [`DiskAction::Freeze`] has stopped an operation, but at most for `limit`. Returns the
     /// operation and its path.
-    fn wait_until_frozen(&self, limit: Duration) -> Option<(Operation, String)>;
+    fn wait_until_frozen(&self, limit: Duration) -> Option<(DiskOperation, String)>;
     /// Ends a freeze. All operations that waited because of the freeze fail with EIO.
     fn thaw(&self);
     /// Makes all waiting operations fail with EIO. Call this method before a node is killed, because a process that

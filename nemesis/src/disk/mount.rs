@@ -26,8 +26,8 @@ use super::FaultyDisk;
 use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
-use super::probe::{self, FileState, Probe};
-use super::rules::{Operation, Pattern, Rule, RuleId};
+use super::probe::{self, ProbeResults, FileState};
+use super::rules::{DiskOperation, DiskRule, Pattern, RuleId};
 use super::serve::FuseServer;
 use super::state::{DATA, PROBES, SharedDisk, UNPOISONED};
 use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
@@ -176,9 +176,9 @@ fn formatted(capacity_bytes: u64) -> Tree {
 }
 
 impl FaultyDisk for Disk {
-    fn arm(&self, rule: Rule) -> RuleId {
+    fn arm(&self, rule: DiskRule) -> RuleId {
         let rule = if crate::mutant::is("disk-does-nothing") {
-            Rule { operations: Vec::new(), ..rule }
+            DiskRule { operations: Vec::new(), ..rule }
         } else {
             rule
         };
@@ -263,11 +263,11 @@ impl FaultyDisk for Disk {
         probe::byte(&self.root, path, offset)
     }
 
-    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<Probe> {
+    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<ProbeResults> {
         probe::probe(&self.root, &format!("{PROBES}/{}", pattern.example()), delay)
     }
 
-    fn wait_until_frozen(&self, limit: Duration) -> Option<(Operation, String)> {
+    fn wait_until_frozen(&self, limit: Duration) -> Option<(DiskOperation, String)> {
         let waited = self
             .shared
             .frozen

@@ -46,7 +46,7 @@ pub struct FileState {
 
 /// The results of creating, writing, syncing, reading and removing a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Probe {
+pub struct ProbeResults {
     /// `open` with `O_CREAT`.
     pub create: Result<(), Errno>,
     /// `pwrite` of 4 KiB.
@@ -82,7 +82,7 @@ pub(super) fn byte(root: &Path, path: &str, offset: u64) -> io::Result<u8> {
 
 /// Creates, writes, syncs, reads and removes a file. Returns the result of each step. `delay` is the expected duration
 /// of the sync.
-pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Probe> {
+pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<ProbeResults> {
     let name = c_path(&root.join(path))?;
     let results = in_child(RESPONSE_LIMIT + delay, 4, &mut || {
         let file = match open(&name, OFlag::O_CREAT | OFlag::O_RDWR) {
@@ -98,7 +98,7 @@ pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Prob
         let _ = unlink(name.as_c_str());
     })?;
     let [create, write, sync, read] = [0, 1, 2, 3].map(|step| results[step].map(drop));
-    Ok(Probe {
+    Ok(ProbeResults {
         create,
         write,
         sync,

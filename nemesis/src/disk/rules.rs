@@ -17,7 +17,7 @@ use crate::Rng;
 
 /// The types of operations that rules distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operation {
+pub enum DiskOperation {
     /// `read`, and page faults in a mapped file.
     Read,
     /// `write`, `fallocate`, and the writing back of mapped pages.
@@ -36,7 +36,7 @@ pub enum Operation {
     Unlink,
 }
 
-impl Operation {
+impl DiskOperation {
     pub(crate) const NAMES: [(&str, Self); 8] = [
         ("read", Self::Read),
         ("write", Self::Write),
@@ -53,7 +53,7 @@ impl Operation {
     }
 }
 
-impl fmt::Display for Operation {
+impl fmt::Display for DiskOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = Self::NAMES.iter().find(|(_, operation)| operation == self);
         f.pad(named.expect("every operation has a name").0)
@@ -116,7 +116,7 @@ fn glob(pattern: &[u8], text: &[u8]) -> bool {
 
 /// How a rule affects an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum DiskAction {
     /// The operation fails and has no effect. After a failed sync, the pages stay dirty, so the next sync can save
     /// them.
     Fail(Errno),
@@ -134,9 +134,9 @@ pub enum Action {
 
 /// Selects operations on a disk, and specifies how the selected operations are affected.
 #[derive(Clone, Debug)]
-pub struct Rule {
+pub struct DiskRule {
     /// The types of the affected operations.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<DiskOperation>,
     /// The paths of the affected files.
     pub path: Pattern,
     /// The number of matching operations that the rule ignores before it affects the first one.
@@ -146,15 +146,15 @@ pub struct Rule {
     /// The probability that an operation is affected, in percent.
     pub percent: u8,
     /// How the operations are affected.
-    pub action: Action,
+    pub action: DiskAction,
     /// The seed for the random choices that `percent` requires.
     pub seed: u64,
 }
 
-impl Rule {
+impl DiskRule {
     /// Returns the time by which the rule delays a sync, in milliseconds; `None` if it has another action.
     pub fn delay_ms(&self) -> Option<u64> {
-        let Action::Delay(delay) = self.action else { return None };
+        let DiskAction::Delay(delay) = self.action else { return None };
         u64::try_from(delay.as_millis()).ok()
     }
 }
@@ -173,7 +173,7 @@ pub struct ArmedRules {
 #[derive(Debug)]
 struct ArmedRule {
     id: RuleId,
-    rule: Rule,
+    rule: DiskRule,
     rng: Rng,
     matched: u64,
     affected: u64,
@@ -181,13 +181,13 @@ struct ArmedRule {
 
 impl ArmedRules {
     /// Arms a rule.
-    pub fn arm(&mut self, rule: Rule) -> RuleId {
+    pub fn arm(&mut self, rule: DiskRule) -> RuleId {
         let id = RuleId(self.next);
         self.next += 1;
         let rng = Rng::new(rule.seed, 0);
         self.armed.push(ArmedRule { id, rule, rng, matched: 0, affected: 0 });
         // The first matching rule decides. A delay matches every time, so it would hide all rules after it.
-        self.armed.sort_by_key(|armed| matches!(armed.rule.action, Action::Delay(_)));
+        self.armed.sort_by_key(|armed| matches!(armed.rule.action, DiskAction::Delay(_)));
         id
     }
 
@@ -200,7 +200,7 @@ impl ArmedRules {
     }
 
     pub(super) fn any_delays(&self) -> bool {
-        self.armed.iter().any(|armed| matches!(armed.rule.action, Action::Delay(_)))
+        self.armed.iter().any(|armed| matches!(armed.rule.action, DiskAction::Delay(_)))
     }
 
     /// Disarms all rules and returns their number.
@@ -214,28 +214,28 @@ impl ArmedRules {
     }
 
     /// Returns how a rule affects an operation of a node or of a probe, or `None` if no rule affects the operation.
-    pub fn decide(&mut self, operation: Operation, path: &str, by_probe: bool) -> Option<Action> {
+    pub fn decide(&mut self, operation: DiskOperation, path: &str, by_probe: bool) -> Option<DiskAction> {
         self.armed.iter_mut().find_map(|armed| armed.decide(operation, path, by_probe))
     }
 
     /// Returns how a rule affects the writing back of mapped pages. A full disk does not affect it: a file system
     /// reserves the space for a page before the program can change the page. A failure would lose the change silently.
-    pub(super) fn decide_writeback(&mut self, path: &str) -> Option<Action> {
+    pub(super) fn decide_writeback(&mut self, path: &str) -> Option<DiskAction> {
         let mut rules =
-            self.armed.iter_mut().filter(|armed| armed.rule.action != Action::Fail(Errno::ENOSPC));
-        rules.find_map(|armed| armed.decide(Operation::Write, path, false))
+            self.armed.iter_mut().filter(|armed| armed.rule.action != DiskAction::Fail(Errno::ENOSPC));
+        rules.find_map(|armed| armed.decide(DiskOperation::Write, path, false))
     }
 }
 
 impl ArmedRule {
-    fn decide(&mut self, operation: Operation, path: &str, by_probe: bool) -> Option<Action> {
+    fn decide(&mut self, operation: DiskOperation, path: &str, by_probe: bool) -> Option<DiskAction> {
         let rule = &self.rule;
         if !rule.operations.contains(&operation) || !rule.path.matches(path) {
             return None;
         }
         if by_probe {
             // A freeze does not affect probes. Otherwise the probe would wait until the disk is thawed.
-            return (rule.action != Action::Freeze).then_some(rule.action);
+            return (rule.action != DiskAction::Freeze).then_some(rule.action);
         }
         self.matched += 1;
         if self.matched <= rule.skip || rule.times.is_some_and(|times| self.affected >= times) {
@@ -254,15 +254,15 @@ impl ArmedRule {
 mod tests {
     use super::*;
 
-    fn rule(path: &str, skip: u64, times: Option<u64>, percent: u8) -> Rule {
-        let (operations, path) = (vec![Operation::Write], Pattern::new(path));
-        Rule { operations, path, skip, times, percent, action: Action::Fail(Errno::EIO), seed: 7 }
+    fn rule(path: &str, skip: u64, times: Option<u64>, percent: u8) -> DiskRule {
+        let (operations, path) = (vec![DiskOperation::Write], Pattern::new(path));
+        DiskRule { operations, path, skip, times, percent, action: DiskAction::Fail(Errno::EIO), seed: 7 }
     }
 
-    fn hits(rule: Rule, path: &str, operations: usize) -> Vec<usize> {
+    fn hits(rule: DiskRule, path: &str, operations: usize) -> Vec<usize> {
         let mut rules = ArmedRules::default();
         rules.arm(rule);
-        (1..=operations).filter(|_| rules.decide(Operation::Write, path, false).is_some()).collect()
+        (1..=operations).filter(|_| rules.decide(DiskOperation::Write, path, false).is_some()).collect()
     }
 
     #[test]
@@ -292,11 +292,11 @@ mod tests {
 
     #[test]
     fn a_delay_does_not_hide_a_later_rule() {
-        let (mut rules, delay) = (ArmedRules::default(), Action::Delay(Duration::from_millis(1)));
-        rules.arm(Rule { action: delay, ..rule("*", 0, None, 100) });
+        let (mut rules, delay) = (ArmedRules::default(), DiskAction::Delay(Duration::from_millis(1)));
+        rules.arm(DiskRule { action: delay, ..rule("*", 0, None, 100) });
         rules.arm(rule("*", 0, Some(1), 100));
-        let actions = [(); 2].map(|()| rules.decide(Operation::Write, "log", false));
-        assert_eq!(actions, [Some(Action::Fail(Errno::EIO)), Some(delay)]);
+        let actions = [(); 2].map(|()| rules.decide(DiskOperation::Write, "log", false));
+        assert_eq!(actions, [Some(DiskAction::Fail(Errno::EIO)), Some(delay)]);
     }
 
     #[test]
@@ -310,10 +310,10 @@ mod tests {
     fn a_probe_is_affected_by_a_rule_and_does_not_use_it_up() {
         let mut rules = ArmedRules::default();
         let id = rules.arm(rule("*", 0, Some(1), 1));
-        assert_eq!(rules.decide(Operation::Write, "probe", true), Some(Action::Fail(Errno::EIO)));
+        assert_eq!(rules.decide(DiskOperation::Write, "probe", true), Some(DiskAction::Fail(Errno::EIO)));
         assert_eq!(rules.hits(id), 0);
-        assert_eq!(rules.decide(Operation::Read, "probe", true), None);
+        assert_eq!(rules.decide(DiskOperation::Read, "probe", true), None);
         assert_eq!(rules.disarm(id), 0);
-        assert_eq!(rules.decide(Operation::Write, "probe", true), None);
+        assert_eq!(rules.decide(DiskOperation::Write, "probe", true), None);
     }
 }

@@ -24,7 +24,7 @@ use nix::unistd::{Gid, Uid, getegid, geteuid};
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
 use super::delay::DelayEnd;
 use super::journal::OperationResult;
-use super::rules::{Action, Operation};
+use super::rules::{DiskAction, DiskOperation};
 use super::state::{DiskState, NotExecuted, SharedDisk};
 use super::tree::{Inode, InodeContent, InodeType, Tree};
 
@@ -89,7 +89,7 @@ impl FuseServer {
     /// Changes the names in a directory, if the rules permit it: creates, removes or renames an entry.
     fn change_name<T>(
         &self,
-        operation: Operation,
+        operation: DiskOperation,
         (parent, name): (INodeNo, &OsStr),
         work: impl FnOnce(&mut Tree) -> Result<T, Errno>,
         answer: impl FnOnce(Result<T, Errno>) + Send + 'static,
@@ -101,7 +101,7 @@ impl FuseServer {
         });
     }
 
-    fn sync(&self, operation: Operation, number: INodeNo, reply: ReplyEmpty) {
+    fn sync(&self, operation: DiskOperation, number: INodeNo, reply: ReplyEmpty) {
         let (mut state, answer) = (self.shared.lock(), empty(reply));
         let Ok(path) = state.tree.get(number.0).map(|inode| Arc::clone(&inode.path)) else {
             return answer(Err(Errno::ENOENT));
@@ -111,7 +111,7 @@ impl FuseServer {
             Err(refusal) => return state.answer(Err(refusal), answer),
         };
         match action {
-            Some(Action::Delay(time)) => {
+            Some(DiskAction::Delay(time)) => {
                 let shared = Arc::clone(&self.shared);
                 // The state is still locked, so the rule cannot be disarmed before this delay is in the queue. So
                 // disarming the rule can also end this delay.
@@ -125,18 +125,18 @@ impl FuseServer {
                     }
                 });
             }
-            Some(Action::FailAndForget(errno)) => {
+            Some(DiskAction::FailAndForget(errno)) => {
                 // If the sync is for a directory, no pages are dropped, and the names in the directory stay unsynced.
                 let dropped = state.tree.forget_dirty(number.0).unwrap_or(0) as u64;
                 state.journal.record(operation, &path, 0, dropped, OperationResult::Failed);
                 answer(Err(errno));
             }
-            Some(Action::Lie) => {
+            Some(DiskAction::Lie) => {
                 let dropped = state.tree.forget_dirty(number.0).unwrap_or(0);
                 state.journal.record(operation, &path, 0, 0, OperationResult::Lied(dropped));
                 answer(Ok(()));
             }
-            None | Some(Action::Fail(_) | Action::Freeze) => {
+            None | Some(DiskAction::Fail(_) | DiskAction::Freeze) => {
                 answer(execute(&mut state, operation, &path, (0, 0), |tree| sync(tree, operation, number.0)));
             }
         }
@@ -146,7 +146,7 @@ impl FuseServer {
 /// Executes an operation that was admitted, and records it in the journal.
 fn execute<T>(
     state: &mut DiskState,
-    operation: Operation,
+    operation: DiskOperation,
     path: &Arc<str>,
     (offset, bytes): (u64, u64),
     work: impl FnOnce(&mut Tree) -> Result<T, Errno>,
@@ -157,9 +157,9 @@ fn execute<T>(
     done
 }
 
-fn sync(tree: &mut Tree, operation: Operation, number: u64) -> Result<(), Errno> {
+fn sync(tree: &mut Tree, operation: DiskOperation, number: u64) -> Result<(), Errno> {
     match operation {
-        Operation::FsyncDirectory => tree.sync_directory(number),
+        DiskOperation::FsyncDirectory => tree.sync_directory(number),
         _ => tree.sync(number),
     }
 }
@@ -236,8 +236,10 @@ impl Filesystem for FuseServer {
             }
             if let Some(size) = size {
                 let path = Arc::clone(&inode.path);
-                self.shared.admit(state, Operation::Truncate, &path)?;
-                execute(state, Operation::Truncate, &path, (size, 0), |tree| tree.resize(number.0, size))?;
+                self.shared.admit(state, DiskOperation::Truncate, &path)?;
+                execute(state, DiskOperation::Truncate, &path, (size, 0), |tree| {
+                    tree.resize(number.0, size)
+                })?;
             }
             Ok(self.attributes(number.0, state.tree.get(number.0)?))
         });
@@ -248,7 +250,7 @@ impl Filesystem for FuseServer {
             let number = tree.create(parent.0, name, InodeType::Directory, mode & !umask)?;
             self.entry(tree, number)
         };
-        self.change_name(Operation::Create, (parent, name), make, entry(reply));
+        self.change_name(DiskOperation::Create, (parent, name), make, entry(reply));
     }
 
     fn create(
@@ -265,7 +267,7 @@ impl Filesystem for FuseServer {
             let number = tree.create(parent.0, name, InodeType::File, mode & !umask)?;
             self.entry(tree, number)
         };
-        self.change_name(Operation::Create, (parent, name), make, |result| match result {
+        self.change_name(DiskOperation::Create, (parent, name), make, |result| match result {
             Ok(attributes) => {
                 reply.created(&NO_CACHING, &attributes, GENERATION, FileHandle(0), FopenFlags::empty());
             }
@@ -275,12 +277,12 @@ impl Filesystem for FuseServer {
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let remove = |tree: &mut Tree| tree.unlink(parent.0, name);
-        self.change_name(Operation::Unlink, (parent, name), remove, empty(reply));
+        self.change_name(DiskOperation::Unlink, (parent, name), remove, empty(reply));
     }
 
     fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let remove = |tree: &mut Tree| tree.rmdir(parent.0, name);
-        self.change_name(Operation::Unlink, (parent, name), remove, empty(reply));
+        self.change_name(DiskOperation::Unlink, (parent, name), remove, empty(reply));
     }
 
     fn rename(
@@ -298,7 +300,7 @@ impl Filesystem for FuseServer {
         }
         let may_replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
         let rename = |tree: &mut Tree| tree.rename((parent.0, name), (new_parent.0, new_name), may_replace);
-        self.change_name(Operation::Rename, (parent, name), rename, empty(reply));
+        self.change_name(DiskOperation::Rename, (parent, name), rename, empty(reply));
     }
 
     fn read(
@@ -320,7 +322,7 @@ impl Filesystem for FuseServer {
         // recorded writes and syncs show whether missing data was lost by the disk or by a bug.
         self.handle(answer, |state| {
             let path = Arc::clone(&state.tree.get(number.0)?.path);
-            self.shared.admit(state, Operation::Read, &path)?;
+            self.shared.admit(state, DiskOperation::Read, &path)?;
             Ok(state.tree.read(number.0, offset, size as usize)?)
         });
     }
@@ -346,10 +348,10 @@ impl Filesystem for FuseServer {
             let path = Arc::clone(&state.tree.get(number.0)?.path);
             match flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
                 true => self.shared.admit_writeback(state, &path)?,
-                false => self.shared.admit(state, Operation::Write, &path)?,
+                false => self.shared.admit(state, DiskOperation::Write, &path)?,
             };
             let write = |tree: &mut Tree| tree.write(number.0, offset, bytes);
-            Ok(execute(state, Operation::Write, &path, (offset, length.into()), write)?)
+            Ok(execute(state, DiskOperation::Write, &path, (offset, length.into()), write)?)
         });
     }
 
@@ -373,10 +375,10 @@ impl Filesystem for FuseServer {
             };
             // Pages that were never written use no memory, so no space has to be reserved.
             let (path, grows) = (Arc::clone(path), mode == 0 && offset + length > volatile.size());
-            self.shared.admit(state, Operation::Write, &path)?;
+            self.shared.admit(state, DiskOperation::Write, &path)?;
             let allocate =
                 |tree: &mut Tree| if grows { tree.resize(number.0, offset + length) } else { Ok(()) };
-            Ok(execute(state, Operation::Write, &path, (offset, 0), allocate)?)
+            Ok(execute(state, DiskOperation::Write, &path, (offset, 0), allocate)?)
         });
     }
 
@@ -386,11 +388,11 @@ impl Filesystem for FuseServer {
 
     fn fsync(&self, _: &Request, number: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         // `fdatasync` also saves the size of the file, because new data cannot be read back without the new size.
-        self.sync(Operation::Fsync, number, reply);
+        self.sync(DiskOperation::Fsync, number, reply);
     }
 
     fn fsyncdir(&self, _: &Request, number: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        self.sync(Operation::FsyncDirectory, number, reply);
+        self.sync(DiskOperation::FsyncDirectory, number, reply);
     }
 
     fn readdir(&self, _: &Request, number: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {

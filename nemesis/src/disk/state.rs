@@ -7,7 +7,7 @@ use nix::errno::Errno;
 
 use super::delay::{DelayEnd, Delays};
 use super::journal::{Journal, OperationResult};
-use super::rules::{Action, ArmedRules, Operation};
+use super::rules::{ArmedRules, DiskAction, DiskOperation};
 use super::tree::Tree;
 
 /// The directory for the node's data, relative to the root of the disk.
@@ -28,7 +28,7 @@ pub(super) struct DiskState {
     pub(super) journal: Journal,
     /// The operation before which a rule has frozen the disk, and the path of its file; `None` if the disk is not
     /// frozen.
-    pub(super) frozen_at: Option<(Operation, String)>,
+    pub(super) frozen_at: Option<(DiskOperation, String)>,
     held: Vec<FailReply>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct DiskState {
 pub(super) type FailReply = Box<dyn FnOnce(Errno) + Send>;
 
 /// `Ok` if an operation is executed, with the action by which a rule affects it. Only a sync can have an action.
-pub(super) type Admission = Result<Option<Action>, NotExecuted>;
+pub(super) type Admission = Result<Option<DiskAction>, NotExecuted>;
 
 /// Why an operation is not executed.
 pub(super) enum NotExecuted {
@@ -76,7 +76,12 @@ impl SharedDisk {
 
     /// Applies the rules to an operation. If a rule makes the operation fail or freezes the disk, the operation is
     /// recorded in the journal.
-    pub(super) fn admit(&self, state: &mut DiskState, operation: Operation, path: &Arc<str>) -> Admission {
+    pub(super) fn admit(
+        &self,
+        state: &mut DiskState,
+        operation: DiskOperation,
+        path: &Arc<str>,
+    ) -> Admission {
         self.admit_by(state, operation, path, |rules, within| {
             rules.decide(operation, within, path.starts_with(PROBES))
         })
@@ -84,31 +89,31 @@ impl SharedDisk {
 
     /// Like [`admit`](Self::admit), for the writing back of mapped pages.
     pub(super) fn admit_writeback(&self, state: &mut DiskState, path: &Arc<str>) -> Admission {
-        self.admit_by(state, Operation::Write, path, ArmedRules::decide_writeback)
+        self.admit_by(state, DiskOperation::Write, path, ArmedRules::decide_writeback)
     }
 
     fn admit_by(
         &self,
         state: &mut DiskState,
-        operation: Operation,
+        operation: DiskOperation,
         path: &Arc<str>,
-        decide: impl FnOnce(&mut ArmedRules, &str) -> Option<Action>,
+        decide: impl FnOnce(&mut ArmedRules, &str) -> Option<DiskAction>,
     ) -> Admission {
         let by_probe = path.starts_with(PROBES);
-        let changes = operation != Operation::Read;
+        let changes = operation != DiskOperation::Read;
         if state.frozen_at.is_some() && changes && !by_probe {
             return Err(NotExecuted::Held);
         }
         let within = path.strip_prefix(DATA).and_then(|path| path.strip_prefix('/')).unwrap_or(path);
-        let is_sync = matches!(operation, Operation::Fsync | Operation::FsyncDirectory);
+        let is_sync = matches!(operation, DiskOperation::Fsync | DiskOperation::FsyncDirectory);
         let (admission, result) = match decide(&mut state.rules, within) {
             None => return Ok(None),
-            Some(Action::Fail(errno)) => (Err(errno.into()), OperationResult::Failed),
-            Some(action @ (Action::FailAndForget(_) | Action::Lie | Action::Delay(_))) => {
+            Some(DiskAction::Fail(errno)) => (Err(errno.into()), OperationResult::Failed),
+            Some(action @ (DiskAction::FailAndForget(_) | DiskAction::Lie | DiskAction::Delay(_))) => {
                 // `FailAndForget`, `Lie` and `Delay` affect only syncs. Other operations are executed normally.
                 return Ok(is_sync.then_some(action));
             }
-            Some(Action::Freeze) => {
+            Some(DiskAction::Freeze) => {
                 state.frozen_at = Some((operation, within.to_owned()));
                 self.frozen.notify_all();
                 (Err(NotExecuted::Held), OperationResult::Frozen)

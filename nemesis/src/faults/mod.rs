@@ -29,7 +29,7 @@ use checkers::history::{NodeId, Outcome, Receipt};
 use rand::RngExt;
 
 use crate::Rng;
-use crate::clock::{Change, Clock};
+use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Cluster};
 use crate::net::{self, Link};
 use crate::target::Target;
@@ -37,7 +37,7 @@ use context::FaultContext;
 use disk::power::PowerCut;
 pub use error::FaultError;
 use error::FaultResult;
-pub use model::Model;
+pub use model::FaultModel;
 pub use params::{Param, Params, Range};
 use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
@@ -139,9 +139,9 @@ enum Mechanism {
     /// Adds this rule to the links of the targets.
     Impair(fn(&Params) -> net::Rule),
     /// Changes these clocks of the targets.
-    Skew(fn(&Params) -> Vec<(Clock, Change)>),
+    Skew(fn(&Params) -> Vec<(Clock, ClockChange)>),
     /// Arms this rule on the disks of the targets.
-    DiskRule(fn(&Params) -> crate::disk::Rule),
+    DiskRule(fn(&Params) -> crate::disk::DiskRule),
     /// Kills the targets, and may discard their unsynced data.
     CutPower(fn(&Params) -> PowerCut),
     /// The fault has its own code, and its own model if the simulation supports it.
@@ -149,7 +149,7 @@ enum Mechanism {
 }
 
 /// Describes the changes of a fault for the simulation. The first argument contains all nodes.
-type Simulate = fn(&[NodeId], &InjectionParams<'_>, &mut Rng) -> Model;
+type Simulate = fn(&[NodeId], &InjectionParams<'_>, &mut Rng) -> FaultModel;
 
 /// Makes the changes of a fault and verifies that they took effect.
 type Inject = fn(&mut FaultContext<'_>, &InjectionParams<'_>, &mut Rng) -> FaultResult;
@@ -201,18 +201,23 @@ impl Fault {
     }
 
     /// What an injection into a cluster of these nodes does; `None` if the simulation does not support the fault.
-    pub fn model(&self, nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Option<Model> {
+    pub fn model(
+        &self,
+        nodes: &[NodeId],
+        injection: &InjectionParams<'_>,
+        rng: &mut Rng,
+    ) -> Option<FaultModel> {
         let params = injection.params;
         Some(match self.mechanism {
-            Mechanism::Cut(_, cuts) => Model::Links(injection.cuts(cuts, nodes, rng), net::Rule::BLOCK),
+            Mechanism::Cut(_, cuts) => FaultModel::Links(injection.cuts(cuts, nodes, rng), net::Rule::BLOCK),
             Mechanism::Impair(rule) => packets::model(nodes, injection, rule(params)),
-            Mechanism::Skew(changes) => Model::Clocks(changes(params)),
+            Mechanism::Skew(changes) => FaultModel::Clocks(changes(params)),
             Mechanism::DiskRule(rule) => {
-                Model::Disk(crate::disk::Rule { seed: rng.random(), ..rule(params) })
+                FaultModel::Disk(crate::disk::DiskRule { seed: rng.random(), ..rule(params) })
             }
             Mechanism::CutPower(cut) => {
                 let PowerCut { freeze, mode, unsynced } = cut(params);
-                Model::PowerLoss { after: freeze.map(|rule| (rule, 1)), mode, unsynced }
+                FaultModel::PowerLoss { after: freeze.map(|rule| (rule, 1)), mode, unsynced }
             }
             Mechanism::Custom(_, model) => model?(nodes, injection, rng),
         })

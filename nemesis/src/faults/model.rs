@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::clock::{Change, Clock};
+use crate::clock::{Clock, ClockChange};
 use crate::disk::{self, Mode, Pattern, Unsynced};
 use crate::net::{self, Link};
 
 /// What one injection does to its targets.
 #[derive(Clone, Debug)]
-pub enum Model {
+pub enum FaultModel {
     /// The targets are killed.
     Kill,
     /// The targets are paused.
@@ -36,7 +36,7 @@ pub enum Model {
     /// The first links are cut. After the given time, the second links are cut instead.
     CutInTurn(BTreeSet<Link>, Duration, BTreeSet<Link>),
     /// These clocks of the targets are changed.
-    Clocks(Vec<(Clock, Change)>),
+    Clocks(Vec<(Clock, ClockChange)>),
     /// The targets are removed from the cluster.
     Remove,
     /// The targets are removed from the cluster and added as learners.
@@ -46,11 +46,11 @@ pub enum Model {
     /// The leader transfers its leadership to a node that is not a target.
     Transfer,
     /// The disks of the targets get this rule.
-    Disk(disk::Rule),
+    Disk(disk::DiskRule),
     /// The targets are killed and may lose unsynced data.
     PowerLoss {
         /// A rule that must first affect this number of operations.
-        after: Option<(disk::Rule, u64)>,
+        after: Option<(disk::DiskRule, u64)>,
         /// Which names are durable.
         mode: Mode,
         /// What happens to unsynced data; `None` if it is kept.

@@ -34,7 +34,7 @@ pub struct Report {
     /// The privileges with which runs create the sandbox on this machine; `None` if no sandbox can be created.
     pub privileges: Option<Privileges>,
     /// One line per check.
-    pub checks: Vec<Check>,
+    pub checks: Vec<DoctorLine>,
 }
 
 impl Report {
@@ -52,7 +52,7 @@ impl Report {
 
 /// One line of the report.
 #[derive(Clone, Debug)]
-pub struct Check {
+pub struct DoctorLine {
     /// The name of the check.
     pub name: &'static str,
     /// Whether the result meets the requirements of a run.
@@ -63,7 +63,7 @@ pub struct Check {
     pub help: Option<String>,
 }
 
-impl Check {
+impl DoctorLine {
     fn good(name: &'static str, detail: impl Into<String>) -> Self {
         Self { name, ok: true, detail: detail.into(), help: None }
     }
@@ -88,7 +88,7 @@ pub fn probe(tun: &Path) -> Report {
     let mut checks = vec![kernel(), tun_device(tun)];
     checks.push(match &as_root {
         Some(outcome) => sandbox_check("sandbox as root", outcome),
-        None => Check::bad(
+        None => DoctorLine::bad(
             "sandbox as root",
             format!("the harness does not run as root, but with uid {}", geteuid()),
             "not needed if the sandbox works as a user; otherwise run as root",
@@ -163,21 +163,21 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
     Ok(empty.map(|state| state.error.unwrap_or_else(|| "no packet reached the capture".to_owned())))
 }
 
-fn kernel() -> Check {
+fn kernel() -> DoctorLine {
     const NAME: &str = "kernel";
     let release = match uname() {
         Ok(name) => name.release().to_string_lossy().into_owned(),
         Err(errno) => {
-            return Check::bad(NAME, format!("failed to read its version: {errno}"), "use Linux");
+            return DoctorLine::bad(NAME, format!("failed to read its version: {errno}"), "use Linux");
         }
     };
     match version(&release) {
-        Some(version) if version < KERNEL_MIN => Check::bad(
+        Some(version) if version < KERNEL_MIN => DoctorLine::bad(
             NAME,
             format!("Linux {release} is too old"),
             format!("Linux {}.{} or later is needed, for epoll_pwait2", KERNEL_MIN.0, KERNEL_MIN.1),
         ),
-        Some(_) | None => Check::good(NAME, format!("Linux {release}")),
+        Some(_) | None => DoctorLine::good(NAME, format!("Linux {release}")),
     }
 }
 
@@ -186,36 +186,43 @@ fn version(release: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-fn tun_device(tun: &Path) -> Check {
+fn tun_device(tun: &Path) -> DoctorLine {
     const NAME: &str = "tun device";
     match interface::open_tun(tun) {
-        Ok(_) => Check::good(NAME, format!("{} opens for uid {}", tun.display(), geteuid())),
-        Err(error) => Check::bad(NAME, format!("{}: {}", tun.display(), error.source), error.help()),
+        Ok(_) => DoctorLine::good(NAME, format!("{} opens for uid {}", tun.display(), geteuid())),
+        Err(error) => DoctorLine::bad(NAME, format!("{}: {}", tun.display(), error.source), error.help()),
     }
 }
 
-fn sandbox_check(name: &'static str, outcome: &Outcome) -> Check {
+fn sandbox_check(name: &'static str, outcome: &Outcome) -> DoctorLine {
     match outcome {
-        Ok(_) => Check::good(name, "works: the switch delivered a packet, and a rule blocked another"),
-        Err(missing) => Check::bad(name, &missing.reason, &missing.help),
+        Ok(_) => DoctorLine::good(name, "works: the switch delivered a packet, and a rule blocked another"),
+        Err(missing) => DoctorLine::bad(name, &missing.reason, &missing.help),
     }
 }
 
-fn proc_check(found: &CheckResult) -> Check {
+fn proc_check(found: &CheckResult) -> DoctorLine {
     const NAME: &str = "/proc";
     if found.warnings.is_empty() {
-        return Check::good(NAME, "the sandbox has its own /proc");
+        return DoctorLine::good(NAME, "the sandbox has its own /proc");
     }
     // The `/proc` outside the sandbox is sufficient, because the harness translates the pids.
-    Check::good(NAME, found.warnings.join("; "))
+    DoctorLine::good(NAME, found.warnings.join("; "))
 }
 
-fn capture_check(found: &CheckResult) -> Check {
+fn capture_check(found: &CheckResult) -> DoctorLine {
     const NAME: &str = "pcap";
     let Some(reason) = &found.no_capture else {
-        return Check::good(NAME, "the switch writes a packet capture, which Wireshark and tcpdump can read");
+        return DoctorLine::good(
+            NAME,
+            "the switch writes a packet capture, which Wireshark and tcpdump can read",
+        );
     };
-    Check::bad(NAME, reason, "runs work, but write no packet capture; check that the disk has free space")
+    DoctorLine::bad(
+        NAME,
+        reason,
+        "runs work, but write no packet capture; check that the disk has free space",
+    )
 }
 
 #[cfg(test)]

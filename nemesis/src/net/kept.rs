@@ -31,7 +31,7 @@ const RESET_WITHIN: Duration = Duration::from_millis(300);
 /// The segments that are kept for one link.
 #[derive(Default)]
 pub(super) struct KeptSegments {
-    connections: HashMap<(u16, u16), Connection>,
+    connections: HashMap<(u16, u16), KeptConnection>,
     /// The number of segments that were kept so far. This number records the order in which the link dropped the
     /// segments.
     dropped: u64,
@@ -41,7 +41,7 @@ pub(super) struct KeptSegments {
 }
 
 #[derive(Default)]
-struct Connection {
+struct KeptConnection {
     retransmitted: Option<Packet>,
     acknowledgement: Option<Packet>,
 }
@@ -51,7 +51,7 @@ struct Packet {
     bytes: Box<[u8]>,
 }
 
-impl Connection {
+impl KeptConnection {
     fn newest(&self) -> u64 {
         self.retransmitted.iter().chain(&self.acknowledgement).map(|packet| packet.dropped).max().unwrap_or(0)
     }

@@ -46,7 +46,7 @@ pub enum Passage {
 }
 
 /// The state that a link keeps from one packet to the next.
-pub struct Link {
+pub struct LinkMemory {
     rng: Pcg64Mcg,
     /// For `bandwidth`: the time at which all queued packets will have been sent.
     idle_at: Duration,
@@ -60,7 +60,7 @@ pub struct Link {
     flap: Option<(Flap, Duration)>,
 }
 
-impl Link {
+impl LinkMemory {
     /// Returns an idle link that draws its random choices from `rng`.
     pub fn new(rng: Pcg64Mcg) -> Self {
         let (idle_at, last_due) = (Duration::ZERO, Duration::ZERO);
@@ -193,7 +193,7 @@ mod tests {
     const BYTES: usize = 1000;
 
     fn fates(rule: &Rule) -> Vec<(Duration, Fate)> {
-        let mut link = Link::new(Pcg64Mcg::seed_from_u64(1));
+        let mut link = LinkMemory::new(Pcg64Mcg::seed_from_u64(1));
         (0..PACKETS).map(|nth| GAP * nth).map(|now| (now, link.decide(rule, now, BYTES))).collect()
     }
 
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_higher_bandwidth_takes_effect_immediately() {
-        let mut link = Link::new(Pcg64Mcg::seed_from_u64(1));
+        let mut link = LinkMemory::new(Pcg64Mcg::seed_from_u64(1));
         let slow = Rule { bandwidth: Some(1_000), ..Rule::default() };
         while link.decide(&slow, Duration::ZERO, BYTES) != Fate::Sent(Passage::Overflowed, None) {}
         let fast = Rule { bandwidth: Some(1_000_000_000), ..Rule::default() };

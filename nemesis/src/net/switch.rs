@@ -21,7 +21,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::capture::{Capture, CaptureState};
 use super::kept::KeptSegments;
-use super::link::{Fate, Link, Passage};
+use super::link::{Fate, LinkMemory, Passage};
 use super::packet;
 use super::rules::{LinkCounters, Table};
 
@@ -46,7 +46,7 @@ pub(super) struct Port {
 }
 
 struct LinkState {
-    link: Link,
+    link: LinkMemory,
     waiting_bytes: usize,
     kept: KeptSegments,
 }
@@ -74,7 +74,7 @@ impl Switch {
         let mut seeds = Pcg64Mcg::seed_from_u64(seed);
         let links = (0..ports.len() * ports.len())
             .map(|_| {
-                let link = Link::new(Pcg64Mcg::seed_from_u64(seeds.next_u64()));
+                let link = LinkMemory::new(Pcg64Mcg::seed_from_u64(seeds.next_u64()));
                 LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() }
             })
             .collect();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Level;
+use crate::clock::ClockLevel;
 use crate::faults::{self, Fault, Needs, Params, Unknown};
 use crate::target::{Roles, Target, roles};
 use trigger::{Condition, Otherwise, Trigger, Until};
@@ -75,7 +75,7 @@ impl Schedule {
     }
 
     /// The level of clock control that the schedule requires; `None` if it contains no clock faults.
-    pub fn clock_level(&self) -> Option<Level> {
+    pub fn clock_level(&self) -> Option<ClockLevel> {
         self.steps
             .iter()
             .filter_map(|step| faults::clock_level(faults::find(&step.fault).ok()?, &step.params))

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nemesis::Rng;
 use nemesis::disk::{
-    Action, Counts, FaultyDisk, FileId, FileLoss, FileState, Losses, Mode, Operation, Pattern, Probe, Rule,
-    RuleId, Unsynced,
+    Counts, DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, FileId, FileLoss, FileState, Losses,
+    Mode, Pattern, RuleId, Unsynced,
 };
 
 /// The only file on the disk.
@@ -20,7 +20,7 @@ pub(crate) struct TestDisk(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    rules: BTreeMap<u64, Rule>,
+    rules: BTreeMap<u64, DiskRule>,
     next: u64,
     is_frozen: bool,
     /// Whether a power loss discarded data.
@@ -46,9 +46,9 @@ impl TestDisk {
 }
 
 impl FaultyDisk for TestDisk {
-    fn arm(&self, rule: Rule) -> RuleId {
+    fn arm(&self, rule: DiskRule) -> RuleId {
         let mut state = self.state();
-        state.is_frozen |= rule.action == Action::Freeze;
+        state.is_frozen |= rule.action == DiskAction::Freeze;
         state.next += 1;
         let id = state.next;
         state.rules.insert(id, rule);
@@ -109,12 +109,12 @@ impl FaultyDisk for TestDisk {
         Ok(self.state().byte)
     }
 
-    fn probe(&self, _pattern: &Pattern, _delay: Duration) -> io::Result<Probe> {
-        Ok(Probe { create: Ok(()), write: Ok(()), sync: Ok(()), read: Ok(()), sync_time: Duration::ZERO })
+    fn probe(&self, _pattern: &Pattern, _delay: Duration) -> io::Result<ProbeResults> {
+        Ok(ProbeResults { create: Ok(()), write: Ok(()), sync: Ok(()), read: Ok(()), sync_time: Duration::ZERO })
     }
 
-    fn wait_until_frozen(&self, _limit: Duration) -> Option<(Operation, String)> {
-        self.state().is_frozen.then(|| (Operation::Fsync, FILE.to_owned()))
+    fn wait_until_frozen(&self, _limit: Duration) -> Option<(DiskOperation, String)> {
+        self.state().is_frozen.then(|| (DiskOperation::Fsync, FILE.to_owned()))
     }
 
     fn thaw(&self) {

@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 
 use crate::read::{RecordedOperation, RecordedOutcome, Recording};
 use model::ModelName;
-use survey::{Action, Survey, accesses};
+use survey::{RecordedAction, Survey, accesses};
 
 /// The error in exported histories that marks a compare-and-set that did not find the expected value.
 pub(crate) const NOT_SWAPPED: &str = "not-swapped";
@@ -260,17 +260,21 @@ impl Converter<'_> {
                 inner => inner.unwrap_or_else(|| outer.to_owned()),
             };
             let asked = match access.action {
-                Action::Append => {
+                RecordedAction::Append => {
                     MicroOp::Append { key: key.clone(), value: self.values.number(access.value) }
                 }
-                Action::Write => MicroOp::Write { key: key.clone(), value: self.values.number(access.value) },
-                Action::Read => MicroOp::Read { key: key.clone(), values: None },
+                RecordedAction::Write => {
+                    MicroOp::Write { key: key.clone(), value: self.values.number(access.value) }
+                }
+                RecordedAction::Read => MicroOp::Read { key: key.clone(), values: None },
             };
             reply.push(match access.action {
-                Action::Read if has_results && self.survey.is_list(operation.key.as_ref(), access.key) => {
+                RecordedAction::Read
+                    if has_results && self.survey.is_list(operation.key.as_ref(), access.key) =>
+                {
                     MicroOp::Read { key, values: Some(self.elements(access.value)?) }
                 }
-                Action::Read if has_results => {
+                RecordedAction::Read if has_results => {
                     MicroOp::ReadValue { key, value: self.values.number(access.value) }
                 }
                 _ => asked.clone(),

@@ -62,7 +62,8 @@ impl<'a> Survey<'a> {
         }
         for step in accesses(operation).into_iter().flatten() {
             let uses = self.uses.entry((key.clone(), step.key.cloned())).or_default();
-            uses[step.action as usize] |= step.action != Action::Read || step.value.elements().is_some();
+            uses[step.action as usize] |=
+                step.action != RecordedAction::Read || step.value.elements().is_some();
         }
         if let Some(reply) = operation.reply() {
             self.replies.insert(match reply {
@@ -106,36 +107,38 @@ impl<'a> Survey<'a> {
 }
 
 /// A step of a transaction, such as `[:append x 1]`, `[:w x 1]` or `[:r x nil]`.
-pub(super) struct Access<'a> {
-    pub(super) action: Action,
+pub(super) struct RecordedStep<'a> {
+    pub(super) action: RecordedAction,
     /// The key of the step; `None` for a single operation.
     pub(super) key: Option<&'a Edn>,
     pub(super) value: &'a Edn,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum RecordedAction {
     Append,
     Write,
     Read,
 }
 
-fn action(name: &str) -> Option<Action> {
+fn action(name: &str) -> Option<RecordedAction> {
     match name {
-        "append" => Some(Action::Append),
-        "w" | "write" | "put" => Some(Action::Write),
-        "r" | "read" | "get" => Some(Action::Read),
+        "append" => Some(RecordedAction::Append),
+        "w" | "write" | "put" => Some(RecordedAction::Write),
+        "r" | "read" | "get" => Some(RecordedAction::Read),
         _ => None,
     }
 }
 
 /// Returns the steps of a transaction. A single append, read or write has one step. Returns `None` for other operations.
-pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<Access<'a>>> {
+pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<RecordedStep<'a>>> {
     let step = |form: &'a Edn| {
         let [name, key, rest @ ..] = form.elements()? else { return None };
         match (action(name.word()?)?, rest) {
-            (action, [value]) => Some(Access { action, key: Some(key), value }),
-            (Action::Read, []) => Some(Access { action: Action::Read, key: Some(key), value: &Edn::Nil }),
+            (action, [value]) => Some(RecordedStep { action, key: Some(key), value }),
+            (RecordedAction::Read, []) => {
+                Some(RecordedStep { action: RecordedAction::Read, key: Some(key), value: &Edn::Nil })
+            }
             _ => None,
         }
     };
@@ -146,10 +149,10 @@ pub(super) fn accesses<'a>(operation: &'a RecordedOperation<'_>) -> Option<Vec<A
         // Some clients do not return the value of an append or a write.
         (_, single) => {
             let action = single?;
-            Some(vec![Access {
+            Some(vec![RecordedStep {
                 action,
                 key: None,
-                value: if action == Action::Read { value } else { &operation.request },
+                value: if action == RecordedAction::Read { value } else { &operation.request },
             }])
         }
     }

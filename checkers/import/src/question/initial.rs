@@ -78,16 +78,16 @@ pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) ->
     }
     // The first invocation of an update with each value, and the first completion of an update of each object.
     let (mut began, mut updated) = (FxHashMap::default(), FxHashMap::<_, EventIndex>::default());
-    for Access { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
+    for ValueUse { operation, key, value, .. } in accesses(history).filter(|access| !access.is_read) {
         began.entry((key, value)).or_insert(operation.invoke_event);
         if let Some(completed) = operation.reply().and(operation.complete_event) {
             updated.entry(key).and_modify(|first| *first = completed.min(*first)).or_insert(completed);
         }
     }
-    let is_early = |access: &Access<'_>| {
+    let is_early = |access: &ValueUse<'_>| {
         updated.get(access.key).is_none_or(|first| access.operation.invoke_event < *first)
     };
-    let lacks_source = |read: &Access<'_>| {
+    let lacks_source = |read: &ValueUse<'_>| {
         began.get(&(read.key, read.value)).is_none_or(|began| Some(*began) > read.operation.complete_event)
     };
     let reads = || accesses(history).filter(|access| access.is_read);
@@ -95,7 +95,7 @@ pub(super) fn candidate(model: ModelName, history: &History, is_strict: bool) ->
     let form = |value: Option<Value>| history.values().form(value);
     match model {
         Counter => {
-            let before = |addition: Access<'_>| match addition.operation.reply()? {
+            let before = |addition: ValueUse<'_>| match addition.operation.reply()? {
                 Reply::Read { value } if !addition.is_read => {
                     Some(form(*value).integer()? - form(addition.value).integer()?)
                 }
@@ -149,7 +149,7 @@ pub(super) fn lacks_written_values(history: &History) -> Option<String> {
 }
 
 /// A value that an operation observed, or that it wrote or added. Lists are left out.
-struct Access<'a> {
+struct ValueUse<'a> {
     operation: &'a Operation,
     key: &'a str,
     value: Option<Value>,
@@ -157,7 +157,7 @@ struct Access<'a> {
 }
 
 /// Returns the accesses of all operations that did not fail. A read of a set accesses nil and each element.
-fn accesses(history: &History) -> impl Iterator<Item = Access<'_>> {
+fn accesses(history: &History) -> impl Iterator<Item = ValueUse<'_>> {
     history.operations().iter().filter(|operation| !operation.failed()).flat_map(|operation| {
         let key = operation.op.key().unwrap_or_default();
         let found = match (&operation.op, operation.reply()) {
@@ -184,6 +184,6 @@ fn accesses(history: &History) -> impl Iterator<Item = Access<'_>> {
             }
             _ => Vec::new(),
         };
-        found.into_iter().map(move |(key, value, is_read)| Access { operation, key, value, is_read })
+        found.into_iter().map(move |(key, value, is_read)| ValueUse { operation, key, value, is_read })
     })
 }

@@ -42,21 +42,21 @@ impl Notation {
 }
 
 /// A reader that returns one value after the other.
-pub(crate) struct Reader<'a> {
+pub(crate) struct EdnReader<'a> {
     rest: &'a str,
     line: usize,
     notation: Notation,
 }
 
-impl<'a> Reader<'a> {
-    pub(crate) fn new(text: &'a str, notation: Notation) -> Reader<'a> {
+impl<'a> EdnReader<'a> {
+    pub(crate) fn new(text: &'a str, notation: Notation) -> EdnReader<'a> {
         // Skip a byte order mark at the start of the text.
-        Reader { rest: text.strip_prefix('\u{feff}').unwrap_or(text), line: 1, notation }
+        EdnReader { rest: text.strip_prefix('\u{feff}').unwrap_or(text), line: 1, notation }
     }
 
     /// Creates a reader for a later part of a text, which begins on the given line.
-    pub(crate) fn at_line(rest: &'a str, notation: Notation, line: usize) -> Reader<'a> {
-        Reader { rest, line, notation }
+    pub(crate) fn at_line(rest: &'a str, notation: Notation, line: usize) -> EdnReader<'a> {
+        EdnReader { rest, line, notation }
     }
 
     /// Returns the next form of a map or a sequence, with its text.
@@ -361,7 +361,7 @@ mod tests {
     #[test]
     fn forms_are_read_with_their_lines() {
         let text = "; a comment\n{:type :ok, :value [1 -2 3N nil \"a\\nb\" sym 1.5 true \\newline]}\n#{1}\n(x)\n#a/b {:k #_ {:no [1]} :v}";
-        let mut reader = Reader::new(text, Notation::Edn);
+        let mut reader = EdnReader::new(text, Notation::Edn);
         let mut shown = Vec::new();
         while let Some((line, form)) = reader.next_form().expect("EDN") {
             shown.push(format!("{line} {form}"));
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn errors_have_a_line() {
-        let error = |text: &str| Reader::new(text, Notation::Edn).next_form().expect_err(text);
+        let error = |text: &str| EdnReader::new(text, Notation::Edn).next_form().expect_err(text);
         let problems = [
             ("\n]", 2, "`]` has no matching opening bracket"),
             ("{:a 1\n:b}", 2, "the map has a key `:b` without a value"),
@@ -399,7 +399,7 @@ mod tests {
     #[test]
     fn nesting_is_limited() {
         for open in ["[", "(", "{:a ", "#{", "#t ", "#_", "#_[", "[#_"] {
-            let found = Reader::new(&open.repeat(100_000), Notation::Edn).next_form().expect_err(open);
+            let found = EdnReader::new(&open.repeat(100_000), Notation::Edn).next_form().expect_err(open);
             assert!(found.unfinished_since.is_some() || found.problem.starts_with("nested"), "{found:?}");
         }
     }

@@ -10,10 +10,10 @@ use std::io::{BufRead, Read};
 use checkers::Malformed;
 use checkers::history::Edn;
 
-use edn::{Notation, Reader};
+use edn::{EdnReader, Notation};
 pub use recording::Recording;
 pub(crate) use recording::{RecordedOperation, RecordedOutcome, steps};
-use rows::Rows;
+use rows::RowList;
 
 /// A file format for histories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Format {
 
 /// Returns whether a text begins with a map, or with a vector or list of maps.
 fn begins_with_map(text: &str) -> bool {
-    let mut reader = Reader::new(text, Notation::Edn);
+    let mut reader = EdnReader::new(text, Notation::Edn);
     // The second call skips the tag of the first map.
     reader.open().and_then(|_| reader.open()).and_then(|_| reader.accept('{')) == Ok(true)
 }
@@ -113,7 +113,7 @@ impl Recording {
                     text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);
                 let format = Format::of(text);
                 let is_json = matches!(format, Format::Json | Format::JsonLines);
-                (format, Rows::new(name, if is_json { Notation::Json } else { Notation::Edn }))
+                (format, RowList::new(name, if is_json { Notation::Json } else { Notation::Edn }))
             });
             let used = if format == Format::Log {
                 rows.read_log(text, line)?
@@ -143,13 +143,13 @@ impl Recording {
     /// results are only shown beside the judgement.
     pub fn add_results(&mut self, text: &str) {
         self.results =
-            Reader::new(text, Notation::Edn).next_form().ok().flatten().map(|(_, results)| results);
+            EdnReader::new(text, Notation::Edn).next_form().ok().flatten().map(|(_, results)| results);
     }
 }
 
 /// Reads a text that consists of one value in EDN.
 pub(crate) fn one_form(text: &str) -> Option<Edn> {
-    let mut reader = Reader::new(text, Notation::Edn);
+    let mut reader = EdnReader::new(text, Notation::Edn);
     let (_, form) = reader.next_form().ok()??;
     reader.at_end().ok()?.then_some(form)
 }

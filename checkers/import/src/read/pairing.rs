@@ -8,11 +8,11 @@ use checkers::Warning;
 use checkers::history::{Edn, Time};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::recording::{Moment, Pair, Recording, Store};
-use super::rows::{Row, RowKind, Rows, Stamp};
+use super::recording::{EventPosition, Pair, Recording, TextStore};
+use super::rows::{Row, RowKind, RowList, Stamp};
 
-pub(super) fn pair(rows: Rows) -> Recording {
-    let Rows { file, mut rows, store, clients, has_nemesis_results, mut warnings, .. } = rows;
+pub(super) fn pair(rows: RowList) -> Recording {
+    let RowList { file, mut rows, store, clients, has_nemesis_results, mut warnings, .. } = rows;
     let disorder = sort(&mut rows);
     let mut pairing = Pairing::new(store, clients);
     pairing.pairs.reserve(rows.iter().filter(|row| row.kind == RowKind::Invoke).count());
@@ -21,7 +21,7 @@ pub(super) fn pair(rows: Rows) -> Recording {
         let after = latest.map_or(0, |latest| latest + 1);
         let time = row.time.as_ref().and_then(Stamp::nanoseconds).map_or(after, |time| time.max(after));
         latest = Some(time);
-        let moment = Moment { time, line: row.line };
+        let moment = EventPosition { time, line: row.line };
         if row.kind == RowKind::Invoke {
             pairing.invoke(&row, moment);
         } else {
@@ -99,7 +99,7 @@ fn first_decrease<T: Ord>(rows: &[Row], field: impl Fn(&Row) -> Option<&T>) -> O
 
 /// The state of the client processes while the rows are read.
 struct Pairing {
-    store: Store,
+    store: TextStore,
     pairs: Vec<Pair>,
     /// The number or name of each client.
     names: Vec<Edn>,
@@ -108,7 +108,7 @@ struct Pairing {
     /// The open operations of clients without a number.
     unnamed: Vec<usize>,
     /// The time at which each process completed its last operation.
-    idle_since: FxHashMap<u32, Moment>,
+    idle_since: FxHashMap<u32, EventPosition>,
     /// The processes that have an invocation in the file.
     invokers: FxHashSet<u32>,
     /// Whether an operation has no invocation.
@@ -130,7 +130,7 @@ enum Note {
 }
 
 impl Pairing {
-    fn new(store: Store, names: Vec<Edn>) -> Pairing {
+    fn new(store: TextStore, names: Vec<Edn>) -> Pairing {
         Pairing {
             store,
             pairs: Vec::new(),
@@ -168,7 +168,7 @@ impl Pairing {
         row.function.unwrap_or_else(|| self.store.function(function_of(&self.store.get(row.values).0)))
     }
 
-    fn invoke(&mut self, row: &Row, invoked: Moment) {
+    fn invoke(&mut self, row: &Row, invoked: EventPosition) {
         let position = self.pairs.len();
         let process = if let Some(client) = row.client.map(|client| client as usize) {
             let process = match self.clients[client] {
@@ -205,7 +205,7 @@ impl Pairing {
         self.pairs.push(Pair { process, function, request: row.values, invoked, completion: None, is_final });
     }
 
-    fn complete(&mut self, row: &Row, completed: Moment) {
+    fn complete(&mut self, row: &Row, completed: EventPosition) {
         let open = match row.client {
             Some(client) => self.clients[client as usize].and_then(|(_, open)| open),
             None => self.open_unnamed(row),
@@ -245,7 +245,7 @@ impl Pairing {
     /// Adds an operation whose invocation was not recorded. The operation began after the previous operation of its
     /// process. A failed operation had no effect and is ignored. If the process recorded an invocation before, the
     /// completion may also be a second one for that invocation, and the recording cannot be judged.
-    fn complete_without_invocation(&mut self, row: &Row, completed: Moment) {
+    fn complete_without_invocation(&mut self, row: &Row, completed: EventPosition) {
         let client = row.client.map(|client| client as usize);
         if let Some(client) = client {
             let name = &self.names[client];
@@ -277,7 +277,8 @@ impl Pairing {
             self.clients[client] = Some((process, (row.kind != RowKind::Ok).then_some(self.pairs.len())));
         }
         let previous = self.idle_since.insert(process, completed);
-        let invoked = Moment { time: previous.map_or(0, |moment| moment.time + 1), line: completed.line };
+        let invoked =
+            EventPosition { time: previous.map_or(0, |moment| moment.time + 1), line: completed.line };
         let (function, completion) = (self.function(row), Some((row.kind, row.values, completed)));
         self.pairs.push(Pair {
             process,

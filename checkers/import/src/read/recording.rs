@@ -7,13 +7,13 @@ use checkers::Warning;
 use checkers::history::{Edn, Time};
 use rustc_hash::FxHashMap;
 
-use super::edn::{Notation, Reader};
+use super::edn::{EdnReader, Notation};
 use super::rows::RowKind;
 
 /// A file of another tool, with its invocations and completions paired.
 pub struct Recording {
     pub(crate) name: String,
-    pub(super) store: Store,
+    pub(super) store: TextStore,
     /// The operations, in the order of their invocations.
     pub(super) pairs: Vec<Pair>,
     /// How often each value is wrapped in a pair with a key or a version.
@@ -31,23 +31,23 @@ pub struct Recording {
 }
 
 /// The texts of the values of all events, and the names of the operations.
-pub(super) struct Store {
+pub(super) struct TextStore {
     pub(super) notation: Notation,
     text: String,
     pub(super) functions: Vec<String>,
     positions: FxHashMap<String, u32>,
 }
 
-/// The place in a [`Store`] of the value, the error and the key of an event.
+/// The place in a [`TextStore`] of the value, the error and the key of an event.
 pub(super) type Stored = usize;
 
-/// An operation whose values are in the [`Store`].
+/// An operation whose values are in the [`TextStore`].
 pub(super) struct Pair {
     pub(super) process: u32,
     pub(super) function: u32,
     pub(super) request: Stored,
-    pub(super) invoked: Moment,
-    pub(super) completion: Option<(RowKind, Stored, Moment)>,
+    pub(super) invoked: EventPosition,
+    pub(super) completion: Option<(RowKind, Stored, EventPosition)>,
     pub(super) is_final: bool,
 }
 
@@ -64,9 +64,9 @@ pub(crate) struct RecordedOperation<'a> {
     pub(crate) outcome: RecordedOutcome,
     /// The value of a completion with the type fail or info. A transaction that was aborted can have read messages before.
     pub(crate) partial: Option<Edn>,
-    pub(crate) invoked: Moment,
+    pub(crate) invoked: EventPosition,
     /// The moment when the client received the reply or gave up.
-    pub(crate) completed: Option<Moment>,
+    pub(crate) completed: Option<EventPosition>,
     /// Whether the tool marked the operation as final (`:final? true`). Final reads begin when all nodes had time to
     /// exchange their data, so also an eventually consistent system must return complete results.
     pub(crate) is_final: bool,
@@ -89,16 +89,16 @@ pub(crate) enum RecordedOutcome {
 
 /// The position of an event in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment {
+pub(crate) struct EventPosition {
     /// The time in nanoseconds. Every event has a later time than the event before it.
     pub(crate) time: Time,
     /// The line of the event in the file.
     pub(crate) line: usize,
 }
 
-impl Store {
-    pub(super) fn new(notation: Notation) -> Store {
-        Store { notation, text: String::new(), functions: Vec::new(), positions: FxHashMap::default() }
+impl TextStore {
+    pub(super) fn new(notation: Notation) -> TextStore {
+        TextStore { notation, text: String::new(), functions: Vec::new(), positions: FxHashMap::default() }
     }
 
     /// Returns the position of a name in `functions`.
@@ -124,7 +124,7 @@ impl Store {
 
     /// Returns the value, the error and the key of an event.
     pub(super) fn get(&self, start: Stored) -> (Edn, Option<Edn>, Option<Edn>) {
-        let mut reader = Reader::at_line(&self.text[start..], self.notation, 0);
+        let mut reader = EdnReader::at_line(&self.text[start..], self.notation, 0);
         let mut next = || {
             let is_present = reader.at_end() == Ok(false) && !reader.rest().starts_with(']');
             let form = is_present.then(|| reader.inner_form().expect("the text was parsed before").0);

@@ -8,18 +8,18 @@ use checkers::history::Edn;
 use checkers::{Malformed, Warning};
 use rustc_hash::FxHashMap;
 
-use super::edn::{Notation, Reader, Unreadable};
-use super::recording::{Store, Stored};
+use super::edn::{EdnReader, Notation, Unreadable};
+use super::recording::{Stored, TextStore};
 
 /// One event of a client, before the event is interpreted.
 pub(super) struct Row {
     pub(super) line: usize,
     /// The position of the event in the history, if the tool recorded it.
     pub(super) index: Option<i64>,
-    /// The position of the client process in [`Rows::clients`]; `None` if it was not recorded.
+    /// The position of the client process in [`RowList::clients`]; `None` if it was not recorded.
     pub(super) client: Option<u32>,
     pub(super) kind: RowKind,
-    /// The position of the name of the operation in [`Store::functions`]; `None` if it was not recorded.
+    /// The position of the name of the operation in [`TextStore::functions`]; `None` if it was not recorded.
     pub(super) function: Option<u32>,
     pub(super) values: Stored,
     pub(super) time: Option<Stamp>,
@@ -28,10 +28,10 @@ pub(super) struct Row {
 }
 
 /// The rows of a file so far.
-pub(super) struct Rows {
+pub(super) struct RowList {
     pub(super) file: String,
     pub(super) rows: Vec<Row>,
-    pub(super) store: Store,
+    pub(super) store: TextStore,
     /// The numbers or names of the client processes.
     pub(super) clients: Vec<Edn>,
     positions: FxHashMap<Edn, u32>,
@@ -98,24 +98,24 @@ impl RowKind {
 }
 
 /// The reason why a part of a file cannot be read.
-enum Failure {
+enum RowError {
     Syntax(Unreadable),
     /// The line, the field if the problem concerns one, and the problem.
     Event(usize, Option<&'static str>, String),
 }
 
-impl From<Unreadable> for Failure {
-    fn from(unreadable: Unreadable) -> Failure {
-        Failure::Syntax(unreadable)
+impl From<Unreadable> for RowError {
+    fn from(unreadable: Unreadable) -> RowError {
+        RowError::Syntax(unreadable)
     }
 }
 
-impl Rows {
-    pub(super) fn new(file: &str, notation: Notation) -> Rows {
-        Rows {
+impl RowList {
+    pub(super) fn new(file: &str, notation: Notation) -> RowList {
+        RowList {
             file: file.to_owned(),
             rows: Vec::new(),
-            store: Store::new(notation),
+            store: TextStore::new(notation),
             clients: Vec::new(),
             positions: FxHashMap::default(),
             events: 0,
@@ -131,7 +131,7 @@ impl Rows {
     /// used. The rest is an incomplete event. At the end of the file, it is left out with a warning if it is on the last
     /// line, because a program that is killed writes an incomplete line.
     pub(super) fn read_maps(&mut self, text: &str, line: usize, is_last: bool) -> Result<usize, Malformed> {
-        let mut reader = Reader::at_line(text, self.store.notation, line);
+        let mut reader = EdnReader::at_line(text, self.store.notation, line);
         let last_line = || line + text.lines().count().saturating_sub(1);
         loop {
             let (used, before) = (text.len() - reader.rest().len(), (self.rows.len(), self.events));
@@ -141,29 +141,29 @@ impl Rows {
                 Ok(false) if is_last && self.closing.flatten().is_some() && !self.is_closed => {
                     start = last_line();
                     let problem = "the vector of events is not closed".to_owned();
-                    Failure::Syntax(Unreadable { line: start, problem, unfinished_since: Some(start) })
+                    RowError::Syntax(Unreadable { line: start, problem, unfinished_since: Some(start) })
                 }
                 Ok(false) => return Ok(text.len()),
                 Err(failure) => failure,
             };
             let (line, field, problem) = match failure {
-                Failure::Syntax(Unreadable { unfinished_since: Some(_), .. }) if !is_last => {
+                RowError::Syntax(Unreadable { unfinished_since: Some(_), .. }) if !is_last => {
                     self.rows.truncate(before.0);
                     self.events = before.1;
                     return Ok(used);
                 }
-                Failure::Syntax(Unreadable { unfinished_since: Some(_), .. })
+                RowError::Syntax(Unreadable { unfinished_since: Some(_), .. })
                     if self.events > 0 && start == last_line() =>
                 {
                     self.warnings.push(Warning::cut_short(&self.file, start));
                     return Ok(text.len());
                 }
-                Failure::Syntax(Unreadable { line, problem, unfinished_since }) => (
+                RowError::Syntax(Unreadable { line, problem, unfinished_since }) => (
                     unfinished_since.map_or(line, |_| start),
                     None,
                     format!("not {}: {problem}", self.store.notation.name()),
                 ),
-                Failure::Event(line, field, problem) => (line, field, problem),
+                RowError::Event(line, field, problem) => (line, field, problem),
             };
             return Err(Malformed {
                 file: self.file.clone(),
@@ -175,7 +175,7 @@ impl Rows {
     }
 
     /// Reads a bracket or an event, and sets `start` to its line. Returns false at the end of the text.
-    fn next_event(&mut self, reader: &mut Reader<'_>, start: &mut usize) -> Result<bool, Failure> {
+    fn next_event(&mut self, reader: &mut EdnReader<'_>, start: &mut usize) -> Result<bool, RowError> {
         if reader.at_end()? {
             return Ok(false);
         }
@@ -192,7 +192,7 @@ impl Rows {
     }
 
     /// Reads one event field by field. Some files contain a whole test, with the events in its field `:history`.
-    fn read_map(&mut self, reader: &mut Reader<'_>, can_be_test: bool) -> Result<(), Failure> {
+    fn read_map(&mut self, reader: &mut EdnReader<'_>, can_be_test: bool) -> Result<(), RowError> {
         reader.skip_tag()?;
         let line = reader.line();
         if !reader.accept('{')? {
@@ -200,7 +200,7 @@ impl Rows {
             let problem = format!(
                 "`{form}` is not an event; an event is a map such as {{:process 0, :type :invoke, …}}"
             );
-            return Err(Failure::Event(line, None, problem));
+            return Err(RowError::Event(line, None, problem));
         }
         // A wrong field counts only if the map is complete, because the file can end in the middle of a field.
         let mut wrong = None;
@@ -243,7 +243,7 @@ impl Rows {
         }
         let wrong = wrong.or((kind.is_none() && !is_test).then(|| (":type", "missing".to_owned())));
         if let Some((field, problem)) = wrong {
-            return Err(Failure::Event(line, Some(field), problem));
+            return Err(RowError::Event(line, Some(field), problem));
         }
         let Some(kind) = kind else { return Ok(()) };
         let values = self.store.add([value, error, key]);
@@ -267,7 +267,7 @@ impl Rows {
         self.rows.push(Row { client, ..row });
     }
 
-    /// Reads the events in a part of Jepsen's `history.txt` or log, like [`Rows::read_maps`]. The order of the lines
+    /// Reads the events in a part of Jepsen's `history.txt` or log, like [`RowList::read_maps`]. The order of the lines
     /// determines the order of the events, because they have no timestamps.
     pub(super) fn read_log(&mut self, text: &str, first_line: usize) -> Result<usize, Malformed> {
         for (line, content) in (first_line..).zip(text.split_inclusive('\n')) {
@@ -293,7 +293,7 @@ impl Rows {
     }
 
     fn add_from_log(&mut self, line: usize, event: &LogEvent<'_>) -> Result<(), Unreadable> {
-        let mut reader = Reader::new(event.rest, Notation::Edn);
+        let mut reader = EdnReader::new(event.rest, Notation::Edn);
         let value = if reader.at_end()? { None } else { Some(reader.inner_form()?) };
         // In a log line, the error follows the value as free text, or it replaces the value.
         let after_value = Some(reader.rest().trim()).filter(|text| !text.is_empty());
@@ -326,7 +326,7 @@ struct LogEvent<'a> {
 /// Finds the event in a line of text: a process, a type and the name of an operation, in this order. The text before the
 /// process differs between the versions of Jepsen. Returns `None` if the line contains no event.
 fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
-    let mut words = Words { rest: line };
+    let mut words = LineWords { rest: line };
     let mut before = None;
     while let Some(word) = words.next() {
         if let (Some(kind), Some(process)) = (word.strip_prefix(':').and_then(RowKind::of), before) {
@@ -342,11 +342,11 @@ fn event_of_log(line: &str) -> Option<LogEvent<'_>> {
 }
 
 /// The words of a line, which are separated by whitespace.
-struct Words<'a> {
+struct LineWords<'a> {
     rest: &'a str,
 }
 
-impl<'a> Iterator for Words<'a> {
+impl<'a> Iterator for LineWords<'a> {
     type Item = &'a str;
 
     fn next(&mut self) -> Option<&'a str> {

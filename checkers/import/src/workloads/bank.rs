@@ -29,7 +29,7 @@ pub(crate) fn check(history: &History, total: Option<i128>, allows_negative: boo
 }
 
 /// A read of all accounts.
-struct Read<'a> {
+struct BalanceRead<'a> {
     operation: &'a Operation,
     total: i128,
     /// The first account with a negative balance, and the balance.
@@ -43,7 +43,7 @@ fn check_bank(
     allows_negative: bool,
     report: &mut FindingBuilder<'_>,
 ) -> usize {
-    let mut reads: Vec<Read<'_>> = Vec::new();
+    let mut reads: Vec<BalanceRead<'_>> = Vec::new();
     'reads: for &operation in operations.iter().filter(|operation| operation.op.name() == "read") {
         let Some(reply) = operation.result() else { continue };
         let Some(balances) = balances(reply) else {
@@ -59,7 +59,7 @@ fn check_bank(
             });
             continue;
         }
-        let mut read = Read { operation, total: 0, negative: None };
+        let mut read = BalanceRead { operation, total: 0, negative: None };
         for (account, balance) in balances {
             let Some(amount) = balance.integer() else {
                 report.undecided_at(operation, &format!("the balance {} is not an integer", balance.shown()));
@@ -90,12 +90,12 @@ fn check_bank(
 }
 
 /// Finds money in an account that only some reads contain, although no transfer can have created or deleted it.
-fn check_accounts(reads: &[Read<'_>], operations: &[&Operation], report: &mut FindingBuilder<'_>) {
+fn check_accounts(reads: &[BalanceRead<'_>], operations: &[&Operation], report: &mut FindingBuilder<'_>) {
     let ends = operations.iter().flat_map(|operation| ["from", "to"].map(|end| operation.request().get(end)));
     let named: BTreeSet<String> = ends.flatten().map(Edn::name).collect();
     // The number of reads that contain each account, and the first one in which it has money.
     let mut others: BTreeMap<String, (usize, Option<&Operation>)> = BTreeMap::new();
-    for Read { operation, .. } in reads {
+    for BalanceRead { operation, .. } in reads {
         let Some(Edn::Map(accounts)) = operation.result() else { continue };
         for (account, balance) in accounts.iter().filter(|(account, _)| !named.contains(&account.name())) {
             let (seen, first) = others.entry(account.name()).or_default();
@@ -127,7 +127,7 @@ fn balances(reply: &Edn) -> Option<Vec<(String, &Edn)>> {
 
 /// Returns the first total that several reads returned, because a single read can be wrong. If all totals differ, returns
 /// the first one.
-fn first_total(reads: &[Read<'_>]) -> Option<i128> {
+fn first_total(reads: &[BalanceRead<'_>]) -> Option<i128> {
     let mut seen: BTreeMap<i128, usize> = BTreeMap::new();
     for read in reads {
         *seen.entry(read.total).or_default() += 1;
@@ -138,12 +138,12 @@ fn first_total(reads: &[Read<'_>]) -> Option<i128> {
 
 /// Reports the first read of each wrong total.
 fn check_totals(
-    reads: &[Read<'_>],
+    reads: &[BalanceRead<'_>],
     expected: i128,
     operations: &[&Operation],
     report: &mut FindingBuilder<'_>,
 ) {
-    let mut wrong: BTreeMap<i128, Vec<&Read<'_>>> = BTreeMap::new();
+    let mut wrong: BTreeMap<i128, Vec<&BalanceRead<'_>>> = BTreeMap::new();
     for read in reads.iter().filter(|read| read.total != expected) {
         wrong.entry(read.total).or_default().push(read);
     }
@@ -199,9 +199,9 @@ fn half_transfer<'a>(
 }
 
 /// Reports the first read of each negative account.
-fn check_negative(reads: &[Read<'_>], report: &mut FindingBuilder<'_>) {
+fn check_negative(reads: &[BalanceRead<'_>], report: &mut FindingBuilder<'_>) {
     let mut seen = BTreeSet::new();
-    for Read { operation, negative, .. } in reads {
+    for BalanceRead { operation, negative, .. } in reads {
         let Some((account, balance)) = negative else { continue };
         if seen.insert(account) {
             report.anomaly(AnomalyKind::NegativeBalance, &[operation], &|| {

@@ -11,7 +11,7 @@
 //! The reads need not return the same keys. A contradiction of more than two reads is found too. A recording without
 //! writes can show a long fork, but it is never valid, because its values have no source.
 
-use super::progress::{Precedence, Reads};
+use super::progress::{KeyReads, Precedence};
 use crate::workloads::RecordedValues;
 use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Verdict};
 use checkers::history::{Edn, History, Operation};
@@ -93,7 +93,7 @@ fn is_write(function: &str) -> bool {
 }
 
 fn check_order(reads: &[(&Operation, Vec<(Key<'_>, &Edn)>)], report: &mut FindingBuilder<'_>) {
-    let mut graph = Reads::default();
+    let mut graph = KeyReads::default();
     let mut keys: HashMap<Key<'_>, usize> = HashMap::new();
     let mut names = Vec::new();
     for (_, values) in reads {

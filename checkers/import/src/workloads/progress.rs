@@ -12,22 +12,22 @@
 
 use checkers::client::graph::Graph;
 
-/// The number of cycles that [`Reads::contradictions`] returns at most.
+/// The number of cycles that [`KeyReads::contradictions`] returns at most.
 const CYCLES_MAX: usize = 10;
 
 /// The reads of several keys.
 #[derive(Default)]
-pub(super) struct Reads {
+pub(super) struct KeyReads {
     /// The level of each key that the read saw, as positions in `levels`.
     seen: Vec<Vec<usize>>,
     /// The levels of all keys. The levels of a key follow each other.
-    levels: Vec<Level>,
+    levels: Vec<KeyLevel>,
     /// The read that must come after each read for another reason, for example the next one of the same process.
     next: Vec<Option<usize>>,
 }
 
 #[derive(Default)]
-struct Level {
+struct KeyLevel {
     key: usize,
     reads: Vec<usize>,
 }
@@ -40,12 +40,12 @@ pub(super) struct Precedence {
     pub(super) key: Option<usize>,
 }
 
-impl Reads {
+impl KeyReads {
     /// Adds the number of levels of the next key. Returns the position of its first level.
     pub(super) fn add_key(&mut self, levels: usize) -> usize {
         let first = self.levels.len();
         let key = self.levels.last().map_or(0, |level| level.key + 1);
-        self.levels.extend((0..levels).map(|_| Level { key, reads: Vec::new() }));
+        self.levels.extend((0..levels).map(|_| KeyLevel { key, reads: Vec::new() }));
         first
     }
 
@@ -97,7 +97,7 @@ mod tests {
 
     /// Returns the contradictions of reads of keys with four levels.
     fn contradictions(reads: &[[usize; 3]]) -> Vec<Vec<Precedence>> {
-        let mut graph = Reads::default();
+        let mut graph = KeyReads::default();
         let first: Vec<usize> = (0..3).map(|_| graph.add_key(4)).collect();
         for read in reads {
             graph.add_read(read.iter().zip(&first).map(|(level, first)| first + level).collect(), None);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use checkers_peers::histories::load::{Load, perform};
 use checkers_peers::{others, tester};
 use history_checker::history::Operation;
-use history_checker::linearizable::{Call, Judgement, has_order, judge};
+use history_checker::linearizable::{Call, ObjectJudgement, has_order, judge};
 use history_checker::model::Register;
 use history_checker::{Budget, History};
 use nix::time::{ClockId, clock_gettime};
@@ -36,9 +36,9 @@ pub(crate) const CHECKERS: &[Column] = &[
 
 fn judge_with_proof(calls: &[Call<Register>]) -> bool {
     match judge(&Register::default(), calls, Budget::default()) {
-        Judgement::Linearizable => true,
-        Judgement::NotLinearizable(_) => false,
-        Judgement::Unknown { configurations, .. } => {
+        ObjectJudgement::Linearizable => true,
+        ObjectJudgement::NotLinearizable(_) => false,
+        ObjectJudgement::Unknown { configurations, .. } => {
             panic!("undecided after {configurations} configurations")
         }
     }

@@ -125,7 +125,10 @@ fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) ->
     };
     let judgements = for_each_key(&by_key(operations.iter().copied()), |_, operations| {
         let calls: Vec<Call<M>> = operations.iter().enumerate().map(call).collect();
-        matches!(linearizable::judge(&M::default(), &calls, budget), linearizable::Judgement::Linearizable)
+        matches!(
+            linearizable::judge(&M::default(), &calls, budget),
+            linearizable::ObjectJudgement::Linearizable
+        )
     });
     judgements.into_iter().all(|is_linearizable| is_linearizable)
 }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use crate::evidence::{Consistency, Evidence};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::{History, Object, Operation, Time, by_key};
-use crate::linearizable::{Call, Judgement, judge};
+use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
 use crate::text::{count, seconds};
 
@@ -152,9 +152,9 @@ fn judge_updates(history: &History, key: &str, operations: &[&Operation], budget
     };
     let updates = operations.iter().enumerate().filter(|(_, operation)| is_update(operation)).map(call);
     match judge(&Register::default(), &updates.collect::<Vec<_>>(), budget) {
-        Judgement::Linearizable => Updates::Linearizable,
-        Judgement::Unknown { .. } => Updates::Unknown,
-        Judgement::NotLinearizable(core) => {
+        ObjectJudgement::Linearizable => Updates::Linearizable,
+        ObjectJudgement::Unknown { .. } => Updates::Unknown,
+        ObjectJudgement::NotLinearizable(core) => {
             let mut text =
                 vec![format!("no valid order exists for these {} on {key}", count(core.len(), "update"))];
             text.extend(core.iter().take(LISTED_MAX).map(|call| history.row(operations[call.id])));

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::observed::Observed;
-use super::rules::Rules;
-use super::search::{Searched, search};
+use super::observed::Observations;
+use super::rules::LevelRules;
+use super::search::{OrderSearch, search};
 use super::transaction::Transactions;
 use super::work;
 use crate::evidence::level::Level;
@@ -75,14 +75,14 @@ fn is_satisfied(transactions: &Transactions, level: Level, budget: Budget, work:
     if budget.is_stopped() || *work < 10 * transactions.list.len() as u64 {
         return None;
     }
-    let observed = Observed::of(transactions, level.isolation);
+    let observed = Observations::of(transactions, level.isolation);
     if !observed.anomalies.is_empty() {
         return Some(false);
     }
-    match search(transactions, &observed, Rules::of(level), budget, work) {
-        Searched::Allowed => observed.repeated.is_empty().then_some(true),
-        Searched::Forbidden(_) => Some(false),
-        Searched::OutOfBudget => None,
+    match search(transactions, &observed, LevelRules::of(level), budget, work) {
+        OrderSearch::Allowed => observed.repeated.is_empty().then_some(true),
+        OrderSearch::Forbidden(_) => Some(false),
+        OrderSearch::OutOfBudget => None,
     }
 }
 

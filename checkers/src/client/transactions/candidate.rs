@@ -1,6 +1,6 @@
 //! One way to explain a history: the version that each read returned, and the order of the versions.
 
-use super::observed::{Effect, Observed, ReadId, VersionId};
+use super::observed::{Effect, Observations, ReadId, VersionId};
 
 /// A complete or partial explanation of the reads.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Sequence {
 
 impl Candidate {
     /// Creates a partial candidate that contains only the certain order of the versions.
-    pub(super) fn new(observed: &Observed, sources: Vec<Option<VersionId>>) -> Candidate {
+    pub(super) fn new(observed: &Observations, sources: Vec<Option<VersionId>>) -> Candidate {
         let mut included: Vec<bool> = observed.effects.iter().map(|effect| *effect == Effect::Yes).collect();
         let mut seen_by = vec![None; included.len()];
         for (read, version) in sources.iter().enumerate() {
@@ -64,7 +64,7 @@ impl Candidate {
     }
 
     /// Orders all versions as their transactions are ordered. `ranks` contains the rank of each transaction.
-    pub(super) fn complete(&mut self, observed: &Observed, ranks: &[usize]) {
+    pub(super) fn complete(&mut self, observed: &Observations, ranks: &[usize]) {
         for Sequence { versions, ordered } in &mut self.keys {
             versions[*ordered..].sort_by_key(|&version| ranks[observed.versions[version].writer]);
             *ordered = versions.len();
@@ -82,7 +82,7 @@ impl Candidate {
     }
 
     /// Returns the place after the version that a read returned. `None` if the versions after it are not known.
-    pub(super) fn place_after(&self, observed: &Observed, read: ReadId) -> Option<usize> {
+    pub(super) fn place_after(&self, observed: &Observations, read: ReadId) -> Option<usize> {
         let Some(source) = self.sources[read] else { return Some(0) };
         let place = self.places[source]?;
         let ordered = self.keys[observed.versions[source].key].ordered;

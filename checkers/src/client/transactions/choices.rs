@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use super::candidate::Candidate;
 use super::cycles::{Cycle, shortened};
 use super::dependencies::Dependency;
-use super::observed::{Observed, ReadId, VersionId};
+use super::observed::{Observations, ReadId, VersionId};
 use super::solver::{Literal, Solver, Variable};
 use super::transaction::{Transaction, Transactions};
 use crate::client::graph::Step;
@@ -15,7 +15,7 @@ use crate::history::Time;
 
 pub(super) struct Choices<'a> {
     transactions: &'a Transactions,
-    observed: &'a Observed,
+    observed: &'a Observations,
     pub(super) solver: Solver,
     /// For each read with several possible sources, the variable of the first source. The variables of the others follow.
     sources: HashMap<ReadId, Variable>,
@@ -24,7 +24,7 @@ pub(super) struct Choices<'a> {
 }
 
 impl<'a> Choices<'a> {
-    pub(super) fn new(transactions: &'a Transactions, observed: &'a Observed) -> Choices<'a> {
+    pub(super) fn new(transactions: &'a Transactions, observed: &'a Observations) -> Choices<'a> {
         let mut choices = Choices {
             transactions,
             observed,
@@ -65,7 +65,7 @@ impl<'a> Choices<'a> {
 
     /// Returns the candidate that the last solution describes.
     pub(super) fn candidate(&self) -> Candidate {
-        let source = |(id, read): (ReadId, &super::observed::Read)| match self.sources.get(&id) {
+        let source = |(id, read): (ReadId, &super::observed::VersionRead)| match self.sources.get(&id) {
             Some(first) => {
                 let chosen = (0..read.sources.len()).find(|choice| self.solver.value(first + choice));
                 read.sources[chosen.unwrap_or_default()]

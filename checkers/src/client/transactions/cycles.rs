@@ -6,8 +6,8 @@ use std::rc::Rc;
 use super::candidate::Candidate;
 use super::dependencies::{Dependencies, Dependency, Edge};
 use super::hidden;
-use super::observed::Observed;
-use super::rules::{Rules, Sees};
+use super::observed::Observations;
+use super::rules::{LevelRules, Sees};
 use super::transaction::{TransactionId, Transactions};
 use crate::client::graph::Step;
 
@@ -26,9 +26,9 @@ const COMPONENT_WORK: u64 = 200_000;
 /// of examined edges. If it reaches 0, the list can be incomplete, but not empty by mistake.
 pub(super) fn forbidden(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     candidate: &Candidate,
-    rules: Rules,
+    rules: LevelRules,
     work: &mut u64,
 ) -> Vec<Cycle> {
     let dependencies = Dependencies::of(transactions, observed, candidate, rules);
@@ -43,7 +43,7 @@ pub(super) fn forbidden(
 pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle> {
     let graph = &dependencies.graph;
     *work = work.saturating_sub((graph.len() + graph.edge_count()) as u64);
-    let mut paths = Paths::new(graph.len());
+    let mut paths = PathSearch::new(graph.len());
     let mut found = Vec::new();
     for nodes in graph.components(|_| true) {
         let mut component: Vec<TransactionId> =
@@ -76,7 +76,7 @@ pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle
 }
 
 /// Joins consecutive dependencies that concern versions of the same key. For example, if T1 missed a version of T2, and T3
-/// wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of [`Rules::one_point`].
+/// wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of [`LevelRules::one_point`].
 pub(super) fn shortened(steps: &[Step<Dependency>], one_point: bool) -> Vec<Step<Dependency>> {
     let mut steps = steps.to_vec();
     let mut position = 0;
@@ -115,16 +115,16 @@ fn is_rotation(a: &[Step<Dependency>], b: &[Step<Dependency>]) -> bool {
 }
 
 /// A search for shortest paths, which reuses its memory.
-pub(super) struct Paths {
+pub(super) struct PathSearch {
     /// For each node, the number of the search that reached it last, and the edge through which it was reached.
     reached: Vec<(u32, Option<Step<Edge>>)>,
     settled: Vec<u32>,
     search: u32,
 }
 
-impl Paths {
-    pub(super) fn new(nodes: usize) -> Paths {
-        Paths { reached: vec![(0, None); nodes], settled: vec![0; nodes], search: 0 }
+impl PathSearch {
+    pub(super) fn new(nodes: usize) -> PathSearch {
+        PathSearch { reached: vec![(0, None); nodes], settled: vec![0; nodes], search: 0 }
     }
 
     /// Returns the path with the fewest dependencies from one node to another. The path has at least one edge. Examines

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 
 use super::candidate::{Candidate, Sequence};
-use super::observed::{Observed, ReadId, VersionId};
-use super::rules::{RealTime, Rules, Sees};
+use super::observed::{Observations, ReadId, VersionId};
+use super::rules::{LevelRules, RealTimeRule, Sees};
 use super::transaction::{Key, TransactionId, Transactions};
 use crate::client::graph::{Graph, Step};
 
@@ -58,9 +58,9 @@ pub(super) struct Dependencies {
 impl Dependencies {
     pub(super) fn of(
         transactions: &Transactions,
-        observed: &Observed,
+        observed: &Observations,
         candidate: &Candidate,
-        rules: Rules,
+        rules: LevelRules,
     ) -> Dependencies {
         let count = transactions.list.len();
         let nodes = if rules.one_point { count } else { 2 * count };
@@ -82,7 +82,7 @@ impl Dependencies {
         }
         builder.add_decided();
         builder.add_sessions();
-        if rules.real_time != RealTime::None {
+        if rules.real_time != RealTimeRule::None {
             builder.add_real_time();
         }
         builder.dependencies
@@ -127,9 +127,9 @@ impl Dependencies {
 struct Builder<'a> {
     dependencies: Dependencies,
     transactions: &'a Transactions,
-    observed: &'a Observed,
+    observed: &'a Observations,
     candidate: &'a Candidate,
-    rules: Rules,
+    rules: LevelRules,
 }
 
 impl Builder<'_> {
@@ -362,7 +362,7 @@ impl Builder<'_> {
         // times are concurrent.
         let mut events = Vec::new();
         for (index, transaction) in self.transactions.list.iter().enumerate() {
-            let is_affected = self.rules.real_time == RealTime::All || transaction.writes();
+            let is_affected = self.rules.real_time == RealTimeRule::All || transaction.writes();
             if self.candidate.included[index] && is_affected {
                 events.push((transaction.invoked, false, index));
                 events.extend(transaction.returned().map(|returned| (returned, true, index)));

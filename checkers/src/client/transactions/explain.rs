@@ -3,9 +3,9 @@
 
 use super::dependencies::Dependency;
 use super::names;
-use super::observed::{Observed, ReadAnomaly, ReadAnomalyKind, ReadId, Seen, Version, VersionId};
-use super::search::Case;
-use super::transaction::{NIL, Step as Access, TransactionId, Transactions, Value};
+use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, ReadId, ReadValue, Version, VersionId};
+use super::search::CycleCase;
+use super::transaction::{NIL, TransactionId, Transactions, TxnStep as Access, Value};
 use crate::client::graph::Step;
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::{EventRef, History, Op, Operation, Reply, Time};
@@ -15,7 +15,7 @@ use crate::text::{count, seconds};
 pub(super) struct Explainer<'a> {
     pub(super) history: &'a History,
     pub(super) transactions: &'a Transactions,
-    pub(super) observed: &'a Observed,
+    pub(super) observed: &'a Observations,
 }
 
 /// The maximum number of steps of a cycle that a text shows. For a longer cycle, the text shows the first steps and the
@@ -29,12 +29,12 @@ const SHOWN_MAX: usize = 120;
 impl Explainer<'_> {
     pub(super) fn anomaly(&self, anomaly: &ReadAnomaly) -> Anomaly {
         let key = &self.transactions.keys[anomaly.key];
-        let is_list = matches!(anomaly.seen, Seen::List(_));
+        let is_list = matches!(anomaly.seen, ReadValue::List(_));
         let (write, wrote, written) =
             if is_list { ("append", "appended", "appended") } else { ("write", "wrote", "written") };
         let result = match &anomaly.seen {
-            Seen::List(list) => self.list(list),
-            Seen::Register(value) => self.value(*value),
+            ReadValue::List(list) => self.list(list),
+            ReadValue::Register(value) => self.value(*value),
         };
         let seen = format!("{key} = {result}");
         let value = anomaly.value.map(|value| self.value(value)).unwrap_or_default();
@@ -138,7 +138,7 @@ impl Explainer<'_> {
     }
 
     /// Explains why each possible order of the writes leads to a cycle.
-    pub(super) fn cases(&self, cases: &[Case]) -> Anomaly {
+    pub(super) fn cases(&self, cases: &[CycleCase]) -> Anomaly {
         if cases.is_empty() {
             let text = vec!["no possible order of the writes explains all reads".to_owned()];
             return Anomaly::new(AnomalyKind::NoValidOrder, text, Vec::new());

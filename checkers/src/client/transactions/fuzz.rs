@@ -4,12 +4,12 @@
 //! The environment variables `TRANSACTION_HISTORIES` and `TRANSACTION_SEED` set the number of histories and the first
 //! seed.
 
-use super::observed::Observed;
+use super::observed::Observations;
 use super::oracle;
-use super::rules::{RealTime, Rules, Sees, Sessions};
-use super::search::{Searched, search};
+use super::rules::{LevelRules, RealTimeRule, Sees, SessionRule};
+use super::search::{OrderSearch, search};
 use super::serial::{self, Serial};
-use super::transaction::{NIL, Outcome, Step, Transaction, Transactions, Value};
+use super::transaction::{CommitOutcome, NIL, Transaction, Transactions, TxnStep, Value};
 use crate::evidence::level::{Isolation, Level};
 use crate::finding::Budget;
 
@@ -50,9 +50,9 @@ fn history(seed: u64) -> Transactions {
     for index in 0..count {
         let mut state = states.last().expect("there is an initial state").clone();
         let outcome = match dice.below(8) {
-            0 => Outcome::Aborted,
-            1 => Outcome::Unknown,
-            _ => Outcome::Committed,
+            0 => CommitOutcome::Aborted,
+            1 => CommitOutcome::Unknown,
+            _ => CommitOutcome::Committed,
         };
         let mut snapshot = states[states.len() - 1 - dice.below(states.len().min(stale + 1))].clone();
         let mut steps = Vec::new();
@@ -69,7 +69,11 @@ fn history(seed: u64) -> Transactions {
                         state[key] = vec![value];
                     }
                 }
-                steps.push(if is_list { Step::Append { key, value } } else { Step::Write { key, value } });
+                steps.push(if is_list {
+                    TxnStep::Append { key, value }
+                } else {
+                    TxnStep::Write { key, value }
+                });
                 continue;
             }
             let mut seen = snapshot[key].clone();
@@ -80,18 +84,18 @@ fn history(seed: u64) -> Transactions {
             if dice.one_in(10) && seen.len() > 1 {
                 seen.swap(0, 1);
             }
-            let elements = (outcome == Outcome::Committed).then_some(seen);
+            let elements = (outcome == CommitOutcome::Committed).then_some(seen);
             steps.push(if is_list {
-                Step::ReadList { key, elements }
+                TxnStep::ReadList { key, elements }
             } else {
-                Step::Read { key, value: elements.map(|elements| elements[0]) }
+                TxnStep::Read { key, value: elements.map(|elements| elements[0]) }
             });
         }
         // An aborted transaction rarely has an effect.
         let takes_effect = match outcome {
-            Outcome::Committed => !dice.one_in(20),
-            Outcome::Aborted => dice.one_in(8),
-            Outcome::Unknown => dice.one_in(2),
+            CommitOutcome::Committed => !dice.one_in(20),
+            CommitOutcome::Aborted => dice.one_in(8),
+            CommitOutcome::Unknown => dice.one_in(2),
         };
         if takes_effect {
             states.push(state);
@@ -127,7 +131,7 @@ fn assign_processes(transactions: &mut Transactions, dice: &mut Dice) {
 }
 
 /// Returns whether the checker allows the history. Panics if the checker cannot decide.
-fn is_allowed(transactions: &Transactions, observed: &Observed, rules: Rules) -> bool {
+fn is_allowed(transactions: &Transactions, observed: &Observations, rules: LevelRules) -> bool {
     let decided = search(
         transactions,
         observed,
@@ -135,8 +139,8 @@ fn is_allowed(transactions: &Transactions, observed: &Observed, rules: Rules) ->
         Budget::default(),
         &mut super::work(Budget::default(), transactions),
     );
-    assert!(!matches!(decided, Searched::OutOfBudget), "undecided: {}", shown(transactions));
-    observed.anomalies.is_empty() && matches!(decided, Searched::Allowed)
+    assert!(!matches!(decided, OrderSearch::OutOfBudget), "undecided: {}", shown(transactions));
+    observed.anomalies.is_empty() && matches!(decided, OrderSearch::Allowed)
 }
 
 fn shown(transactions: &Transactions) -> String {
@@ -157,8 +161,8 @@ fn every_level_agrees_with_the_oracle() {
         for seed in first..first + count {
             let transactions = history(seed);
             let expected = oracle::satisfies(&transactions, level);
-            let observed = Observed::of(&transactions, level.isolation);
-            let found = is_allowed(&transactions, &observed, Rules::of(level));
+            let observed = Observations::of(&transactions, level.isolation);
+            let found = is_allowed(&transactions, &observed, LevelRules::of(level));
             assert_eq!(found, expected, "{level}, seed {seed}: {}", shown(&transactions));
             let is_serial =
                 matches!(serial::find(&transactions, &observed, Budget::default()), Serial::Found);
@@ -205,9 +209,9 @@ fn a_long_history_of_registers_is_decided() {
             let key = dice.below(12);
             if dice.one_in(2) {
                 registers[key] = index as Value;
-                Step::Write { key, value: registers[key] }
+                TxnStep::Write { key, value: registers[key] }
             } else {
-                Step::Read { key, value: Some(registers[key]) }
+                TxnStep::Read { key, value: Some(registers[key]) }
             }
         };
         let steps = (0..3).map(&mut step).collect();
@@ -217,37 +221,37 @@ fn a_long_history_of_registers_is_decided() {
             operation: 0,
             invoked: moment(100 * (index + 10) - dice.below(900)),
             completed: Some(moment(100 * (index + 10) + dice.below(900))),
-            outcome: Outcome::Committed,
+            outcome: CommitOutcome::Committed,
             steps,
         });
     }
     transactions.list.sort_by_key(|transaction| transaction.invoked);
     assign_processes(&mut transactions, &mut dice);
     for level in Level::all() {
-        let observed = Observed::of(&transactions, level.isolation);
-        assert!(is_allowed(&transactions, &observed, Rules::of(level)), "{level}");
+        let observed = Observations::of(&transactions, level.isolation);
+        assert!(is_allowed(&transactions, &observed, LevelRules::of(level)), "{level}");
     }
 }
 
 /// Each broken variant of a rule must give a wrong verdict for at least one history.
 #[test]
 fn broken_rules_are_detected() {
-    let detects = |level: &str, breaks: &dyn Fn(&mut Rules, &mut Isolation, &mut Observed)| {
+    let detects = |level: &str, breaks: &dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations)| {
         let level: Level = level.parse().expect("the level exists");
         (0..20_000).any(|seed| {
             let transactions = history(seed);
-            let (mut rules, mut isolation) = (Rules::of(level), level.isolation);
-            breaks(&mut rules, &mut isolation, &mut Observed::default());
-            let mut observed = Observed::of(&transactions, isolation);
+            let (mut rules, mut isolation) = (LevelRules::of(level), level.isolation);
+            breaks(&mut rules, &mut isolation, &mut Observations::default());
+            let mut observed = Observations::of(&transactions, isolation);
             breaks(&mut rules, &mut isolation, &mut observed);
             is_allowed(&transactions, &observed, rules) != oracle::satisfies(&transactions, level)
         })
     };
-    type Break = dyn Fn(&mut Rules, &mut Isolation, &mut Observed);
+    type Break = dyn Fn(&mut LevelRules, &mut Isolation, &mut Observations);
     let broken: [(&str, &str, &Break); 10] = [
-        ("real time is ignored", "strict-serializable", &|rules, _, _| rules.real_time = RealTime::None),
+        ("real time is ignored", "strict-serializable", &|rules, _, _| rules.real_time = RealTimeRule::None),
         ("sessions are ignored", "strong-session-snapshot-isolation", &|rules, _, _| {
-            rules.sessions = Sessions::default();
+            rules.sessions = SessionRule::default();
         }),
         ("aborted and intermediate reads are allowed", "read-committed", &|_, isolation, _| {
             *isolation = Isolation::ReadUncommitted;

@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use super::candidate::Candidate;
-use super::cycles::{Cycle, Paths};
+use super::cycles::{Cycle, PathSearch};
 use super::dependencies::{Dependencies, Dependency, Edge};
-use super::observed::{Observed, ReadId, VersionId};
-use super::rules::{Rules, Sees, Sessions};
+use super::observed::{Observations, ReadId, VersionId};
+use super::rules::{LevelRules, Sees, SessionRule};
 use super::transaction::{Key, TransactionId, Transactions};
 use crate::client::graph::Step;
 
@@ -21,9 +21,9 @@ const CYCLES_MAX: usize = 500;
 /// `dependencies` has no cycles.
 pub(super) fn find(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     candidate: &Candidate,
-    rules: Rules,
+    rules: LevelRules,
     dependencies: &Dependencies,
     work: &mut u64,
 ) -> Vec<Cycle> {
@@ -95,7 +95,7 @@ pub(super) fn find(
         }
     }
 
-    let mut paths = Paths::new(dependencies.graph.len());
+    let mut paths = PathSearch::new(dependencies.graph.len());
     let mut cycles = Vec::new();
     for (read, version) in missed {
         // One cycle is enough to exclude the candidate.
@@ -119,16 +119,16 @@ pub(super) fn find(
 /// Returns the sets of transactions that have no serial order. A missed version is always a part of such a set.
 fn suspicious(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     candidate: &Candidate,
-    rules: Rules,
+    rules: LevelRules,
 ) -> Vec<Rc<[TransactionId]>> {
-    let own_writes = rules.sessions != Sessions::default();
-    let serializable = Rules {
+    let own_writes = rules.sessions != SessionRule::default();
+    let serializable = LevelRules {
         one_point: true,
         anti_dependencies: true,
         sees: Sees::Nothing,
-        sessions: Sessions { own_writes, ..Sessions::default() },
+        sessions: SessionRule { own_writes, ..SessionRule::default() },
         ..rules
     };
     let dependencies = Dependencies::of(transactions, observed, candidate, serializable);

@@ -12,14 +12,14 @@
 //! real time.
 
 use super::dependencies::Dependency;
-use super::observed::{Observed, VersionId};
+use super::observed::{Observations, VersionId};
 use crate::client::graph::Step;
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::EventRef;
 
 /// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
 pub(super) fn of_cycle(
-    observed: &Observed,
+    observed: &Observations,
     steps: &[Step<Dependency>],
     text: Vec<String>,
     events: Vec<EventRef>,
@@ -52,7 +52,7 @@ pub(super) fn severity(steps: &[Step<Dependency>]) -> usize {
 }
 
 /// Returns the name of a well-known pattern that the cycle has.
-fn pattern(observed: &Observed, steps: &[Step<Dependency>]) -> Option<&'static str> {
+fn pattern(observed: &Observations, steps: &[Step<Dependency>]) -> Option<&'static str> {
     use Dependency::{ReadWrite, WriteRead, WriteWrite};
     let key = |version: VersionId| observed.versions[version].key;
     let read_key = |read: usize| observed.reads[read].key;

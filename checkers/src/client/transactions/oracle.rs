@@ -4,7 +4,7 @@
 //! committed, and every choice of their outcomes. For each order, it computes which transactions a transaction *sees*
 //! (Cerone, Bernardi and Gotsman 2015), or from which snapshot it can have read.
 
-use super::transaction::{Key, Outcome, Step, Transactions, Value};
+use super::transaction::{CommitOutcome, Key, Transactions, TxnStep, Value};
 use crate::evidence::level::{Isolation, Level, Order};
 
 /// Returns whether the transactions satisfy a level. The elements of each list must be unique.
@@ -13,12 +13,12 @@ pub(super) fn satisfies(transactions: &Transactions, level: Level) -> bool {
         let all = transactions.list.iter().enumerate();
         all.filter(move |(_, txn)| txn.outcome == outcome).map(|(index, _)| index).collect::<Vec<usize>>()
     };
-    let (committed, unknown) = (of_outcome(Outcome::Committed), of_outcome(Outcome::Unknown));
+    let (committed, unknown) = (of_outcome(CommitOutcome::Committed), of_outcome(CommitOutcome::Unknown));
     (0..1_u32 << unknown.len()).any(|chosen| {
         let took_effect =
             (0..unknown.len()).filter(|place| chosen >> place & 1 == 1).map(|place| unknown[place]);
         let mut order: Vec<usize> = committed.iter().copied().chain(took_effect).collect();
-        any_permutation(&mut order, 0, &mut |order| History::new(transactions, level, order).is_allowed())
+        any_permutation(&mut order, 0, &mut |order| CommitOrder::new(transactions, level, order).is_allowed())
     })
 }
 
@@ -35,7 +35,7 @@ fn any_permutation(items: &mut [usize], fixed: usize, test: &mut dyn FnMut(&[usi
 }
 
 /// Transactions in the order in which they committed.
-struct History<'a> {
+struct CommitOrder<'a> {
     transactions: &'a Transactions,
     level: Level,
     order: &'a [usize],
@@ -45,22 +45,27 @@ struct History<'a> {
 
 /// A read of a key after the first `versions` writers of this key.
 #[derive(Clone, Copy, Debug)]
-struct Read {
+struct OrderedRead {
     /// The place of the reader in the order.
     reader: usize,
     key: Key,
     versions: usize,
 }
 
-impl<'a> History<'a> {
-    fn new(transactions: &'a Transactions, level: Level, order: &'a [usize]) -> History<'a> {
+impl<'a> CommitOrder<'a> {
+    fn new(transactions: &'a Transactions, level: Level, order: &'a [usize]) -> CommitOrder<'a> {
         let writes =
             |place: &usize, key| transactions.list[order[*place]].steps.iter().any(|step| writes(step, key));
         let writers = |key| (0..order.len()).filter(|place| writes(place, key)).collect();
-        History { transactions, level, order, writers: (0..transactions.keys.len()).map(writers).collect() }
+        CommitOrder {
+            transactions,
+            level,
+            order,
+            writers: (0..transactions.keys.len()).map(writers).collect(),
+        }
     }
 
-    fn steps(&self, place: usize) -> &'a [Step] {
+    fn steps(&self, place: usize) -> &'a [TxnStep] {
         &self.transactions.list[self.order[place]].steps
     }
 
@@ -71,9 +76,9 @@ impl<'a> History<'a> {
         if !places().all(|a| places().all(|b| is_ordered(a, b))) {
             return false;
         }
-        let committed =
-            places().filter(|&place| self.transactions.list[self.order[place]].outcome == Outcome::Committed);
-        let mut reads: Vec<Vec<Read>> = Vec::new();
+        let committed = places()
+            .filter(|&place| self.transactions.list[self.order[place]].outcome == CommitOutcome::Committed);
+        let mut reads: Vec<Vec<OrderedRead>> = Vec::new();
         for place in committed {
             if self.level.isolation == Isolation::ReadUncommitted {
                 if !self.is_dirty_but_possible(place) {
@@ -112,10 +117,10 @@ impl<'a> History<'a> {
     }
 
     /// Adds the reads of a transaction, each with all its possible versions. Returns false if a read has none.
-    fn add_reads(&self, reader: usize, reads: &mut Vec<Vec<Read>>) -> bool {
+    fn add_reads(&self, reader: usize, reads: &mut Vec<Vec<OrderedRead>>) -> bool {
         let steps = self.steps(reader);
         steps.iter().enumerate().all(|(position, step)| {
-            let (Step::ReadList { key, .. } | Step::Read { key, .. }) = *step else { return true };
+            let (TxnStep::ReadList { key, .. } | TxnStep::Read { key, .. }) = *step else { return true };
             let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
             let writers = &self.writers[key];
             let earlier = writers.iter().filter(|writer| **writer < reader).count();
@@ -124,12 +129,12 @@ impl<'a> History<'a> {
                 self.steps(writer).iter().rev().find_map(|step| written(step, key))
             };
             let possible: Vec<usize> = match step {
-                Step::Read { value, .. } if !own.is_empty() => return own.last() == value.as_ref(),
-                Step::Read { value, .. } => {
+                TxnStep::Read { value, .. } if !own.is_empty() => return own.last() == value.as_ref(),
+                TxnStep::Read { value, .. } => {
                     let initial = self.transactions.initial;
                     (0..=earlier).filter(|&versions| last(versions).or(Some(initial)) == *value).collect()
                 }
-                Step::ReadList { elements: Some(seen), .. } => {
+                TxnStep::ReadList { elements: Some(seen), .. } => {
                     let is_seen =
                         |versions: &usize| *seen == [self.list(key, *versions), own.clone()].concat();
                     // After its own append, a transaction reads its own version of the list.
@@ -138,7 +143,7 @@ impl<'a> History<'a> {
                 }
                 _ => unreachable!("the reads of committed transactions have results"),
             };
-            reads.push(possible.iter().map(|&versions| Read { reader, key, versions }).collect());
+            reads.push(possible.iter().map(|&versions| OrderedRead { reader, key, versions }).collect());
             !possible.is_empty()
         })
     }
@@ -152,16 +157,16 @@ impl<'a> History<'a> {
                 .filter(move |&writer| all[writer].steps.iter().any(|step| written(step, key) == Some(value)))
         };
         steps.iter().enumerate().all(|(position, step)| {
-            let (Step::ReadList { key, .. } | Step::Read { key, .. }) = *step else { return true };
+            let (TxnStep::ReadList { key, .. } | TxnStep::Read { key, .. }) = *step else { return true };
             let own: Vec<Value> = steps[..position].iter().filter_map(|step| written(step, key)).collect();
             match step {
-                Step::Read { value, .. } if !own.is_empty() => own.last() == value.as_ref(),
-                Step::Read { value, .. } => {
+                TxnStep::Read { value, .. } if !own.is_empty() => own.last() == value.as_ref(),
+                TxnStep::Read { value, .. } => {
                     let value = value.expect("the transaction committed");
                     let is_other = |writer| writer != self.order[reader];
                     self.transactions.initial == value || writers_of(key, value).any(is_other)
                 }
-                Step::ReadList { elements: Some(seen), .. } => {
+                TxnStep::ReadList { elements: Some(seen), .. } => {
                     let is_known = |value: &Value| writers_of(key, *value).next().is_some();
                     let took_effect =
                         |value: &&Value| writers_of(key, **value).any(|writer| self.order.contains(&writer));
@@ -184,8 +189,8 @@ impl<'a> History<'a> {
     }
 
     /// Returns whether the versions that the reads returned satisfy the level.
-    fn agrees(&self, reads: &[Read]) -> bool {
-        let latest = |read: &Read, before: usize| {
+    fn agrees(&self, reads: &[OrderedRead]) -> bool {
+        let latest = |read: &OrderedRead, before: usize| {
             self.writers[read.key].iter().filter(|writer| **writer < before).count() == read.versions
         };
         match self.level.isolation {
@@ -223,17 +228,17 @@ impl<'a> History<'a> {
     }
 
     /// Returns the writers whose writes a read returned. A list contains the elements of all earlier writers.
-    fn read_from(&self, read: &Read) -> Vec<usize> {
+    fn read_from(&self, read: &OrderedRead) -> Vec<usize> {
         let writers = &self.writers[read.key][..read.versions];
         let is_list = self
             .steps(read.reader)
             .iter()
-            .any(|step| matches!(step, Step::ReadList { key, .. } if *key == read.key));
+            .any(|step| matches!(step, TxnStep::ReadList { key, .. } if *key == read.key));
         if is_list { writers.to_vec() } else { writers.last().copied().into_iter().collect() }
     }
 
     /// Returns whether a writer installed a later version than the one that was read.
-    fn misses(&self, read: &Read, writer: usize) -> bool {
+    fn misses(&self, read: &OrderedRead, writer: usize) -> bool {
         writer != read.reader && self.writers[read.key][read.versions..].contains(&writer)
     }
 
@@ -242,7 +247,7 @@ impl<'a> History<'a> {
     }
 
     /// Computes the smallest relation that has the properties of the level: `sees[a][b]` is true if b sees a.
-    fn sees(&self, reads: &[Read]) -> Vec<Vec<bool>> {
+    fn sees(&self, reads: &[OrderedRead]) -> Vec<Vec<bool>> {
         let count = self.order.len();
         let mut sees = vec![vec![false; count]; count];
         for read in reads {
@@ -277,19 +282,23 @@ impl<'a> History<'a> {
     }
 }
 
-fn written(step: &Step, key: Key) -> Option<Value> {
+fn written(step: &TxnStep, key: Key) -> Option<Value> {
     match *step {
-        Step::Append { key: to, value } | Step::Write { key: to, value } if to == key => Some(value),
+        TxnStep::Append { key: to, value } | TxnStep::Write { key: to, value } if to == key => Some(value),
         _ => None,
     }
 }
 
-fn writes(step: &Step, key: Key) -> bool {
+fn writes(step: &TxnStep, key: Key) -> bool {
     written(step, key).is_some()
 }
 
 /// Tries every combination of the possible versions of all reads.
-fn any_choice(open: &[Vec<Read>], chosen: &mut Vec<Read>, test: &mut dyn FnMut(&[Read]) -> bool) -> bool {
+fn any_choice(
+    open: &[Vec<OrderedRead>],
+    chosen: &mut Vec<OrderedRead>,
+    test: &mut dyn FnMut(&[OrderedRead]) -> bool,
+) -> bool {
     let Some((next, rest)) = open.split_first() else { return test(chosen) };
     next.iter().any(|&read| {
         chosen.push(read);

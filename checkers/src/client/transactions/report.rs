@@ -3,9 +3,9 @@
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, shortened};
 use super::explain::Explainer;
-use super::observed::Observed;
-use super::rules::Rules;
-use super::search::{Searched, search};
+use super::observed::Observations;
+use super::rules::LevelRules;
+use super::search::{OrderSearch, search};
 use super::serial::{self, Serial};
 use super::transaction::Transactions;
 use super::work;
@@ -37,12 +37,12 @@ pub(super) fn violations(
     level: Level,
     budget: Budget,
 ) -> Result<(Vec<Anomaly>, usize), String> {
-    let observed = Observed::of(transactions, level.isolation);
+    let observed = Observations::of(transactions, level.isolation);
     let explainer = Explainer { history, transactions, observed: &observed };
     let searched = match observed.anomalies.is_empty().then(|| serial::find(transactions, &observed, budget))
     {
-        None => Searched::Forbidden(Vec::new()),
-        Some(Serial::Found) => Searched::Allowed,
+        None => OrderSearch::Forbidden(Vec::new()),
+        Some(Serial::Found) => OrderSearch::Allowed,
         Some(Serial::StuckAt(position)) => {
             let has_lists = observed.keys.iter().any(|versions| !versions.ordered.is_empty());
             if transactions.list.len() > if has_lists { WHOLE_MAX.1 } else { WHOLE_MAX.0 }
@@ -56,19 +56,19 @@ pub(super) fn violations(
                 ));
                 return Ok((anomalies, total));
             }
-            search(transactions, &observed, Rules::of(level), budget, &mut work(budget, transactions))
+            search(transactions, &observed, LevelRules::of(level), budget, &mut work(budget, transactions))
         }
     };
     let cases = match (searched, observed.repeated.first()) {
-        (Searched::Forbidden(cases), _) => cases,
-        (Searched::Allowed, None) => return Ok((Vec::new(), 0)),
-        (Searched::Allowed, Some(&(key, value))) => {
+        (OrderSearch::Forbidden(cases), _) => cases,
+        (OrderSearch::Allowed, None) => return Ok((Vec::new(), 0)),
+        (OrderSearch::Allowed, Some(&(key, value))) => {
             let (value, key) = (explainer.value(value), &transactions.keys[key]);
             return Err(format!(
                 "{value} was appended to {key} more than once; the order of a list is only known if its elements are unique"
             ));
         }
-        (Searched::OutOfBudget, _) => {
+        (OrderSearch::OutOfBudget, _) => {
             return Err("the search reached its limit before it found an order of the writes".to_owned());
         }
     };
@@ -88,7 +88,7 @@ pub(super) fn violations(
 /// cycles are left out, because they usually show the same problem.
 fn certain_cycles(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     level: Level,
     budget: Budget,
 ) -> Vec<Cycle> {
@@ -102,7 +102,7 @@ fn certain_cycles(
             if !level.implies(weaker) {
                 continue;
             }
-            let rules = Rules::of(weaker);
+            let rules = LevelRules::of(weaker);
             for cycle in forbidden(transactions, observed, &candidate, rules, &mut work) {
                 let is_known = |other: &Cycle| {
                     let mut members = other.steps.iter().map(|step| step.from);

@@ -18,7 +18,7 @@ use crate::evidence::level::{Isolation, Level, Order};
 
 /// The edges of a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Rules {
+pub(super) struct LevelRules {
     /// Whether start and commit are one point.
     pub(super) one_point: bool,
     /// Whether a read comes after the commit of the version that it returned.
@@ -28,13 +28,13 @@ pub(super) struct Rules {
     /// Whether a read comes before the commit of the next version.
     pub(super) anti_dependencies: bool,
     pub(super) sees: Sees,
-    pub(super) sessions: Sessions,
-    pub(super) real_time: RealTime,
+    pub(super) sessions: SessionRule,
+    pub(super) real_time: RealTimeRule,
 }
 
 /// The transactions that must respect the real-time order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RealTime {
+pub(super) enum RealTimeRule {
     None,
     /// The transactions that write. Only a search uses this value, see [`super::search`].
     Writers,
@@ -59,7 +59,7 @@ pub(super) enum Sees {
 
 /// The effects of the order of transactions in a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sessions {
+pub(super) struct SessionRule {
     /// A transaction starts after the earlier transactions of its process, and sees them.
     pub(super) own_writes: bool,
     /// A transaction sees what the earlier transactions of its process saw.
@@ -70,8 +70,8 @@ pub(super) struct Sessions {
     pub(super) writes_after_reads: bool,
 }
 
-impl Rules {
-    pub(super) fn of(level: Level) -> Rules {
+impl LevelRules {
+    pub(super) fn of(level: Level) -> LevelRules {
         use Isolation as I;
         let sees = match level.isolation {
             I::MonotonicAtomicView => Sees::EarlierReads,
@@ -84,22 +84,22 @@ impl Rules {
                 Sees::Nothing
             }
         };
-        let none = Sessions::default();
+        let none = SessionRule::default();
         let sessions = match level.isolation {
-            I::MonotonicReads => Sessions { own_reads: true, ..none },
-            I::MonotonicWrites => Sessions { writes_in_order: true, ..none },
-            I::WritesFollowReads => Sessions { writes_after_reads: true, ..none },
-            I::Pram => Sessions { own_writes: true, own_reads: true, writes_in_order: true, ..none },
-            _ => Sessions { own_writes: level.order >= Order::Session, ..none },
+            I::MonotonicReads => SessionRule { own_reads: true, ..none },
+            I::MonotonicWrites => SessionRule { writes_in_order: true, ..none },
+            I::WritesFollowReads => SessionRule { writes_after_reads: true, ..none },
+            I::Pram => SessionRule { own_writes: true, own_reads: true, writes_in_order: true, ..none },
+            _ => SessionRule { own_writes: level.order >= Order::Session, ..none },
         };
-        Rules {
+        LevelRules {
             one_point: matches!(level.isolation, I::ReadUncommitted | I::ReadCommitted | I::Serializable),
             reads: level.isolation != I::ReadUncommitted,
             separate_writers: matches!(level.isolation, I::Snapshot | I::ParallelSnapshot),
             anti_dependencies: matches!(level.isolation, I::Prefix | I::Snapshot | I::Serializable),
             sees,
             sessions,
-            real_time: if level.order == Order::RealTime { RealTime::All } else { RealTime::None },
+            real_time: if level.order == Order::RealTime { RealTimeRule::All } else { RealTimeRule::None },
         }
     }
 }

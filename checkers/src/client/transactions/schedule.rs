@@ -9,7 +9,7 @@ use std::collections::BinaryHeap;
 
 use super::candidate::Candidate;
 use super::dependencies::Dependencies;
-use super::observed::{Observed, ReadId, VersionId};
+use super::observed::{Observations, ReadId, VersionId};
 use super::transaction::{Key, TransactionId, Transactions};
 use crate::history::Time;
 
@@ -19,19 +19,19 @@ const PATIENCE: usize = 500;
 /// Returns the rank of the commit of each transaction. `dependencies` must not have cycles.
 pub(super) fn ranks(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     candidate: &Candidate,
     dependencies: &Dependencies,
 ) -> Vec<usize> {
-    let mut schedule = Schedule::new(transactions, observed, candidate, dependencies);
+    let mut schedule = TxnSchedule::new(transactions, observed, candidate, dependencies);
     while let Some(node) = schedule.next() {
         schedule.place(node);
     }
     schedule.ranks
 }
 
-struct Schedule<'a> {
-    observed: &'a Observed,
+struct TxnSchedule<'a> {
+    observed: &'a Observations,
     candidate: &'a Candidate,
     dependencies: &'a Dependencies,
     /// For each node, the number of predecessors that are not placed yet.
@@ -58,7 +58,7 @@ struct Schedule<'a> {
 
 /// Estimates when each transaction took effect: after its invocation and the invocations of the transactions that it read
 /// from, and before the first reader of its writes returned.
-fn likely_times(transactions: &Transactions, observed: &Observed, candidate: &Candidate) -> Vec<Time> {
+fn likely_times(transactions: &Transactions, observed: &Observations, candidate: &Candidate) -> Vec<Time> {
     let list = &transactions.list;
     let mut earliest: Vec<Time> = list.iter().map(|transaction| transaction.invoked).collect();
     let mut latest: Vec<Time> =
@@ -73,13 +73,13 @@ fn likely_times(transactions: &Transactions, observed: &Observed, candidate: &Ca
     earliest.iter().zip(latest).map(|(&earliest, latest)| earliest.midpoint(latest.max(earliest))).collect()
 }
 
-impl<'a> Schedule<'a> {
+impl<'a> TxnSchedule<'a> {
     fn new(
         transactions: &Transactions,
-        observed: &'a Observed,
+        observed: &'a Observations,
         candidate: &'a Candidate,
         dependencies: &'a Dependencies,
-    ) -> Schedule<'a> {
+    ) -> TxnSchedule<'a> {
         let (nodes, count) = (dependencies.graph.len(), transactions.list.len());
         let likely = likely_times(transactions, observed, candidate);
         let time = |node: usize| {
@@ -87,7 +87,7 @@ impl<'a> Schedule<'a> {
             let owner = dependencies.owners[node].filter(|&owner| transactions.list[owner].writes());
             owner.map_or(0, |transaction| likely[transaction])
         };
-        let mut schedule = Schedule {
+        let mut schedule = TxnSchedule {
             observed,
             candidate,
             dependencies,

@@ -7,8 +7,8 @@
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, in_graph};
 use super::dependencies::Dependencies;
-use super::observed::Observed;
-use super::rules::{RealTime, Rules, Sees};
+use super::observed::Observations;
+use super::rules::{LevelRules, RealTimeRule, Sees};
 use super::schedule;
 use super::solver::{Literal, Solver};
 use super::transaction::Transactions;
@@ -17,17 +17,17 @@ use crate::finding::Budget;
 
 /// The result of a search.
 #[derive(Debug)]
-pub(super) enum Searched {
+pub(super) enum OrderSearch {
     /// The candidate has no forbidden cycle.
     Allowed,
     /// Every candidate has at least one of these cycles. The list is empty if too many cycles are necessary.
-    Forbidden(Vec<Case>),
+    Forbidden(Vec<CycleCase>),
     OutOfBudget,
 }
 
 /// A forbidden cycle, and the choices that it depends on.
 #[derive(Clone, Debug)]
-pub(super) struct Case {
+pub(super) struct CycleCase {
     pub(super) cycle: Cycle,
     clause: Vec<Literal>,
 }
@@ -38,20 +38,28 @@ const CASES_MAX: usize = 200_000;
 /// Searches for a candidate without a forbidden cycle. Examines at most `work` edges, and subtracts their number.
 pub(super) fn search(
     transactions: &Transactions,
-    observed: &Observed,
-    rules: Rules,
+    observed: &Observations,
+    rules: LevelRules,
     budget: Budget,
     work: &mut u64,
-) -> Searched {
+) -> OrderSearch {
     // Most histories also satisfy a stronger condition, which leaves much fewer orders to try: their transactions respect
     // real time. So if the first guesses are wrong, try stronger conditions. Checking a guess is expensive for the levels in which transactions
     // see others, so these levels first try strong snapshot isolation, which implies them.
-    let strong_snapshots = Rules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
+    let strong_snapshots = LevelRules::of(Level { isolation: Isolation::Snapshot, order: Order::RealTime });
     let attempts = [
         (rules.sees != Sees::Nothing, strong_snapshots, usize::MAX),
-        (rules.real_time == RealTime::None, rules, GUESSES),
-        (rules.real_time == RealTime::None, Rules { real_time: RealTime::All, ..rules }, usize::MAX),
-        (rules.real_time == RealTime::None, Rules { real_time: RealTime::Writers, ..rules }, usize::MAX),
+        (rules.real_time == RealTimeRule::None, rules, GUESSES),
+        (
+            rules.real_time == RealTimeRule::None,
+            LevelRules { real_time: RealTimeRule::All, ..rules },
+            usize::MAX,
+        ),
+        (
+            rules.real_time == RealTimeRule::None,
+            LevelRules { real_time: RealTimeRule::Writers, ..rules },
+            usize::MAX,
+        ),
     ];
     for (_, stronger, guesses) in attempts.into_iter().filter(|(applies, ..)| *applies) {
         let mut part = *work / 2;
@@ -59,9 +67,9 @@ pub(super) fn search(
         let searched = try_candidates(transactions, observed, stronger, budget, &mut part, guesses);
         *work -= before - part;
         match searched {
-            Searched::Allowed => return searched,
-            Searched::Forbidden(_) if stronger == rules => return searched,
-            Searched::Forbidden(_) | Searched::OutOfBudget => {}
+            OrderSearch::Allowed => return searched,
+            OrderSearch::Forbidden(_) if stronger == rules => return searched,
+            OrderSearch::Forbidden(_) | OrderSearch::OutOfBudget => {}
         }
     }
     try_candidates(transactions, observed, rules, budget, work, usize::MAX)
@@ -72,21 +80,21 @@ const GUESSES: usize = 5;
 
 fn try_candidates(
     transactions: &Transactions,
-    observed: &Observed,
-    rules: Rules,
+    observed: &Observations,
+    rules: LevelRules,
     budget: Budget,
     work: &mut u64,
     mut guesses: usize,
-) -> Searched {
+) -> OrderSearch {
     let mut choices = Choices::new(transactions, observed);
-    let mut cases: Vec<Case> = Vec::new();
+    let mut cases: Vec<CycleCase> = Vec::new();
     loop {
         if budget.is_stopped() {
-            return Searched::OutOfBudget;
+            return OrderSearch::OutOfBudget;
         }
         match choices.solver.solve(work) {
-            None => return Searched::OutOfBudget,
-            Some(false) => return Searched::Forbidden(core(&choices, &cases, work)),
+            None => return OrderSearch::OutOfBudget,
+            Some(false) => return OrderSearch::Forbidden(core(&choices, &cases, work)),
             Some(true) => {}
         }
         let mut candidate = choices.candidate();
@@ -95,27 +103,27 @@ fn try_candidates(
         if cycles.is_empty() {
             let is_decided = candidate.is_complete() && rules.sees == Sees::Nothing;
             if is_decided {
-                return Searched::Allowed;
+                return OrderSearch::Allowed;
             }
             let ranks = schedule::ranks(transactions, observed, &candidate, &dependencies);
             candidate.complete(observed, &ranks);
             cycles = forbidden(transactions, observed, &candidate, rules, work);
             if cycles.is_empty() {
-                return if *work == 0 { Searched::OutOfBudget } else { Searched::Allowed };
+                return if *work == 0 { OrderSearch::OutOfBudget } else { OrderSearch::Allowed };
             }
         }
         for cycle in cycles {
             let clause = choices.clause(&candidate, &cycle, rules.one_point);
-            let case = Case { cycle, clause: clause.clone() };
+            let case = CycleCase { cycle, clause: clause.clone() };
             if clause.is_empty() {
-                return Searched::Forbidden(vec![case]);
+                return OrderSearch::Forbidden(vec![case]);
             }
             choices.solver.add(clause);
             cases.push(case);
         }
         guesses -= 1;
         if *work == 0 || guesses == 0 || cases.len() > CASES_MAX {
-            return Searched::OutOfBudget;
+            return OrderSearch::OutOfBudget;
         }
     }
 }
@@ -124,7 +132,7 @@ fn try_candidates(
 const CORE_MAX: usize = 100;
 
 /// Returns few cases that exclude every candidate together. Returns no cases if too many are necessary.
-fn core(choices: &Choices<'_>, cases: &[Case], work: &mut u64) -> Vec<Case> {
+fn core(choices: &Choices<'_>, cases: &[CycleCase], work: &mut u64) -> Vec<CycleCase> {
     let solve = |chosen: &[usize], work: &mut u64| {
         let mut solver: Solver = choices.without_cycles();
         chosen.iter().for_each(|&case| solver.add(cases[case].clause.clone()));
@@ -137,7 +145,7 @@ fn core(choices: &Choices<'_>, cases: &[Case], work: &mut u64) -> Vec<Case> {
         if is_satisfiable == Some(false) {
             break;
         }
-        let is_violated = |case: &Case| case.clause.iter().all(|&literal| !solver.holds(literal));
+        let is_violated = |case: &CycleCase| case.clause.iter().all(|&literal| !solver.holds(literal));
         let violated = (0..cases.len()).filter(|&case| is_violated(&cases[case]));
         let next = violated.min_by_key(|&case| (cases[case].clause.len(), cases[case].cycle.steps.len()));
         match next {

@@ -7,8 +7,8 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::observed::{Effect, Observed, VersionId};
-use super::transaction::{Key, Step, Transaction, TransactionId, Transactions};
+use super::observed::{Effect, Observations, VersionId};
+use super::transaction::{Key, Transaction, TransactionId, Transactions, TxnStep};
 use crate::finding::Budget;
 use crate::history::Time;
 use crate::linearizable::scatter;
@@ -28,8 +28,8 @@ const EXCERPT: usize = 500;
 
 /// The versions of all keys after the placed transactions. The initial version of a key has the number of all versions
 /// plus the key.
-struct Store<'a> {
-    observed: &'a Observed,
+struct SerialState<'a> {
+    observed: &'a Observations,
     /// The reads of transaction `t` are those from `reads[t]` to `reads[t + 1]`.
     reads: Vec<usize>,
     /// The versions that each transaction installs, with their positions if their order is certain.
@@ -40,7 +40,7 @@ struct Store<'a> {
     readers: Vec<u32>,
 }
 
-impl Store<'_> {
+impl SerialState<'_> {
     fn reads(&self, transaction: TransactionId) -> impl Iterator<Item = (Key, VersionId)> + Clone {
         let reads = self.observed.reads[self.reads[transaction]..self.reads[transaction + 1]].iter();
         reads.map(|read| (read.key, read.sources[0].unwrap_or(self.observed.versions.len() + read.key)))
@@ -93,12 +93,12 @@ impl Store<'_> {
     }
 }
 
-pub(super) fn find(transactions: &Transactions, observed: &Observed, budget: Budget) -> Serial {
+pub(super) fn find(transactions: &Transactions, observed: &Observations, budget: Budget) -> Serial {
     let list = &transactions.list;
     if observed.reads.iter().any(|read| read.sources.len() != 1) {
         return Serial::StuckAt(0);
     }
-    let mut store = Store {
+    let mut store = SerialState {
         observed,
         reads: (0..=list.len())
             .map(|reader| observed.reads.partition_point(|read| read.reader < reader))
@@ -172,7 +172,7 @@ pub(super) fn find(transactions: &Transactions, observed: &Observed, budget: Bud
 /// exclude dirty reads, which it lacks too.
 pub(super) fn excerpt(
     transactions: &Transactions,
-    observed: &Observed,
+    observed: &Observations,
     position: TransactionId,
 ) -> Option<Transactions> {
     if !observed.repeated.is_empty() {
@@ -196,7 +196,7 @@ pub(super) fn excerpt(
         let mut transaction: Transaction = transactions.list[id].clone();
         transaction
             .steps
-            .retain(|step| is_whole[id] || matches!(step, Step::Append { .. } | Step::Write { .. }));
+            .retain(|step| is_whole[id] || matches!(step, TxnStep::Append { .. } | TxnStep::Write { .. }));
         transaction
     };
     let kept: Vec<TransactionId> = (0..is_kept.len()).filter(|&id| is_kept[id]).collect();

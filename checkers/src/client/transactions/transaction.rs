@@ -31,13 +31,13 @@ pub(super) struct Transaction {
     pub(super) invoked: Time,
     /// The time when the client received the reply or gave up.
     pub(super) completed: Option<Time>,
-    pub(super) outcome: Outcome,
-    pub(super) steps: Vec<Step>,
+    pub(super) outcome: CommitOutcome,
+    pub(super) steps: Vec<TxnStep>,
 }
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum CommitOutcome {
     Committed,
     Aborted,
     /// The client does not know whether the transaction took effect.
@@ -46,7 +46,7 @@ pub(super) enum Outcome {
 
 /// One step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum TxnStep {
     Append {
         key: Key,
         value: Value,
@@ -69,17 +69,17 @@ pub(super) enum Step {
 
 impl Transaction {
     pub(super) fn has_committed(&self) -> bool {
-        self.outcome == Outcome::Committed
+        self.outcome == CommitOutcome::Committed
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Append { .. } | Step::Write { .. }))
+        self.steps.iter().any(|step| matches!(step, TxnStep::Append { .. } | TxnStep::Write { .. }))
     }
 
     /// Returns the time after which the transaction has no further effect. `None` if its outcome is unknown, because
     /// it can then take effect at any later time.
     pub(super) fn returned(&self) -> Option<Time> {
-        self.completed.filter(|_| self.outcome != Outcome::Unknown)
+        self.completed.filter(|_| self.outcome != CommitOutcome::Unknown)
     }
 }
 
@@ -112,9 +112,9 @@ impl Transactions {
                 ));
             };
             let outcome = match operation.reply() {
-                Some(_) => Outcome::Committed,
-                None if operation.failed() => Outcome::Aborted,
-                None => Outcome::Unknown,
+                Some(_) => CommitOutcome::Committed,
+                None if operation.failed() => CommitOutcome::Aborted,
+                None => CommitOutcome::Unknown,
             };
             let Operation { index, process, invoked_at: invoked, completed_at: completed, .. } = *operation;
             found.list.push(Transaction {
@@ -129,9 +129,9 @@ impl Transactions {
         let mut is_list: Vec<Option<bool>> = vec![None; found.keys.len()];
         for step in found.list.iter().flat_map(|transaction| &transaction.steps) {
             let (key, as_list) = match *step {
-                Step::Append { key, .. } | Step::ReadList { key, elements: Some(_) } => (key, true),
-                Step::Write { key, .. } | Step::Read { key, value: Some(_) } => (key, false),
-                Step::ReadList { .. } | Step::Read { .. } => continue,
+                TxnStep::Append { key, .. } | TxnStep::ReadList { key, elements: Some(_) } => (key, true),
+                TxnStep::Write { key, .. } | TxnStep::Read { key, value: Some(_) } => (key, false),
+                TxnStep::ReadList { .. } | TxnStep::Read { .. } => continue,
             };
             if *is_list[key].get_or_insert(as_list) != as_list {
                 return Err(format!("{} is both a list and a register", found.keys[key]));
@@ -142,35 +142,35 @@ impl Transactions {
 }
 
 /// Returns the steps of an operation on lists or registers. A compare-and-set is a read and, unless it was refused, a write.
-fn steps<'h>(operation: &'h Operation, number: &mut impl FnMut(&'h str) -> Key) -> Option<Vec<Step>> {
+fn steps<'h>(operation: &'h Operation, number: &mut impl FnMut(&'h str) -> Key) -> Option<Vec<TxnStep>> {
     if let (Op::Txn { .. }, Some(Reply::Txn { ops })) | (Op::Txn { ops }, _) =
         (&operation.op, operation.reply())
     {
         let step = |op: &'h MicroOp| match (number(op.key()), op) {
-            (key, &MicroOp::Append { value, .. }) => Step::Append { key, value },
-            (key, &MicroOp::Write { value, .. }) => Step::Write { key, value },
-            (key, MicroOp::Read { values, .. }) => Step::ReadList { key, elements: values.clone() },
-            (key, &MicroOp::ReadValue { value, .. }) => Step::Read { key, value: Some(value) },
+            (key, &MicroOp::Append { value, .. }) => TxnStep::Append { key, value },
+            (key, &MicroOp::Write { value, .. }) => TxnStep::Write { key, value },
+            (key, MicroOp::Read { values, .. }) => TxnStep::ReadList { key, elements: values.clone() },
+            (key, &MicroOp::ReadValue { value, .. }) => TxnStep::Read { key, value: Some(value) },
         };
         return Some(ops.iter().map(step).collect());
     }
     let key = number(operation.op.key()?);
-    let read = |value: Option<Value>| Step::Read { key, value: Some(value.unwrap_or(NIL)) };
+    let read = |value: Option<Value>| TxnStep::Read { key, value: Some(value.unwrap_or(NIL)) };
     Some(match (&operation.op, operation.reply()) {
-        (&Op::Append { value, .. }, _) => vec![Step::Append { key, value }],
+        (&Op::Append { value, .. }, _) => vec![TxnStep::Append { key, value }],
         (&Op::Write { value, .. } | &Op::Cas { to: value, .. }, None | Some(Reply::Write)) => {
-            vec![Step::Write { key, value }]
+            vec![TxnStep::Write { key, value }]
         }
-        (Op::Delete { .. }, _) => vec![Step::Write { key, value: NIL }],
+        (Op::Delete { .. }, _) => vec![TxnStep::Write { key, value: NIL }],
         (&Op::Cas { from, to, .. }, Some(Reply::Swapped)) => {
-            vec![read(Some(from)), Step::Write { key, value: to }]
+            vec![read(Some(from)), TxnStep::Write { key, value: to }]
         }
         (
             Op::Read { .. } | Op::Cas { .. },
             Some(&(Reply::Read { value } | Reply::NotSwapped { seen: value })),
         ) => vec![read(value)],
         (Op::Read { .. }, Some(Reply::ReadList { values })) => {
-            vec![Step::ReadList { key, elements: Some(values.clone()) }]
+            vec![TxnStep::ReadList { key, elements: Some(values.clone()) }]
         }
         (Op::Read { .. } | Op::Cas { .. }, _) => Vec::new(),
         _ => return None,

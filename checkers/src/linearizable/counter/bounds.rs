@@ -17,7 +17,7 @@
 //! the addition is open. Both the limits and the open times are intervals, and in this case Hall's theorem needs to be
 //! checked only for ranges of values. These ranges are the differences between reads.
 
-use super::{Addition, Counter, Read};
+use super::{Addition, CounterCalls, CounterRead};
 use crate::finding::{AnomalyKind, FindingBuilder};
 use crate::history::{Operation, Time};
 use crate::text::count;
@@ -25,7 +25,7 @@ use crate::text::count;
 const LISTED_MAX: usize = 5;
 
 /// Reports the first read that is out of bounds. A lost addition shifts all later reads, so these prove nothing new.
-pub(super) fn check(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
+pub(super) fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let before = report.total();
     check_from_start(counter, report);
     if report.total() > before {
@@ -70,7 +70,7 @@ impl Sums {
 }
 
 /// Compares each read with all additions since the start. These bounds also hold for amounts with different signs.
-fn check_from_start(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
+fn check_from_start(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let began = |sign: i128| {
         let additions = counter.additions.iter().filter(move |addition| addition.amount * sign > 0);
         Sums::new(additions.map(|addition| (addition.operation.invoked_at, addition.amount)))
@@ -111,7 +111,7 @@ fn check_from_start(counter: &Counter<'_>, report: &mut FindingBuilder<'_>) {
 
 /// Compares reads with each other.
 struct Pairs<'a> {
-    counter: &'a Counter<'a>,
+    counter: &'a CounterCalls<'a>,
     /// The sign of all amounts.
     sign: i128,
 }
@@ -120,7 +120,7 @@ impl Pairs<'_> {
     /// Finds reads that lack additions which returned between an earlier read and this read.
     fn check_certain(&self, report: &mut FindingBuilder<'_>) {
         let returned = |operation: &Operation| operation.returned().unwrap_or(Time::MAX);
-        let mut earlier: Vec<&Read<'_>> = self.counter.reads.iter().collect();
+        let mut earlier: Vec<&CounterRead<'_>> = self.counter.reads.iter().collect();
         earlier.sort_by_key(|read| returned(read.operation));
         let count_before = |time: Time| earlier.partition_point(|read| returned(read.operation) < time);
         let mut additions: Vec<&Addition<'_>> = self.counter.additions.iter().collect();
@@ -154,7 +154,7 @@ impl Pairs<'_> {
     fn check_possible(&self, report: &mut FindingBuilder<'_>) {
         let reads = &self.counter.reads;
         let count_before = |time: Time| reads.partition_point(|read| read.operation.invoked_at < time);
-        let mut by_return: Vec<&Read<'_>> = reads.iter().collect();
+        let mut by_return: Vec<&CounterRead<'_>> = reads.iter().collect();
         by_return.sort_by_key(|read| read.operation.returned());
         let mut additions = self.counter.additions.iter().peekable();
         // The minimum of the bounds is the maximum of the opposite numbers.
@@ -192,7 +192,7 @@ impl Pairs<'_> {
     fn report(
         &self,
         kind: AnomalyKind,
-        (first, read): (&Read<'_>, &Read<'_>),
+        (first, read): (&CounterRead<'_>, &CounterRead<'_>),
         bound: i128,
         (additions, how): (&[&Operation], &str),
         report: &mut FindingBuilder<'_>,

@@ -17,7 +17,7 @@ use crate::history::{History, Op, Operation, Reply, Value};
 
 /// Checks the operations of one counter.
 pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
-    Counter::of(report.history, operations).check(budget, report);
+    CounterCalls::of(report.history, operations).check(budget, report);
 }
 
 /// An addition that took effect or may have taken effect.
@@ -29,24 +29,24 @@ pub(crate) struct Addition<'a> {
     pub(crate) operation: &'a Operation,
 }
 
-pub(crate) struct Read<'a> {
+pub(crate) struct CounterRead<'a> {
     pub(crate) value: i128,
     pub(crate) operation: &'a Operation,
 }
 
 /// The operations of one counter, in the order of their invocations.
-pub(crate) struct Counter<'a> {
+pub(crate) struct CounterCalls<'a> {
     pub(crate) initial: i128,
     pub(crate) additions: Vec<Addition<'a>>,
-    pub(crate) reads: Vec<Read<'a>>,
+    pub(crate) reads: Vec<CounterRead<'a>>,
 }
 
-impl<'a> Counter<'a> {
+impl<'a> CounterCalls<'a> {
     /// Interprets the operations of one counter of a history. A counter that does not exist has the value 0.
-    pub(crate) fn of(history: &History, operations: &[&'a Operation]) -> Counter<'a> {
+    pub(crate) fn of(history: &History, operations: &[&'a Operation]) -> CounterCalls<'a> {
         let integer = |value: Option<Value>| history.values().form(value).integer().unwrap_or(0);
         let mut counter =
-            Counter { initial: integer(history.initial()), additions: Vec::new(), reads: Vec::new() };
+            CounterCalls { initial: integer(history.initial()), additions: Vec::new(), reads: Vec::new() };
         for &operation in operations.iter().filter(|operation| !operation.failed()) {
             let result = if let Some(Reply::Read { value }) = operation.reply() {
                 Some(integer(*value))
@@ -57,7 +57,7 @@ impl<'a> Counter<'a> {
                 Op::Add { value, .. } if value != 0 => {
                     counter.additions.push(Addition { amount: integer(Some(value)), result, operation });
                 }
-                _ => counter.reads.extend(result.map(|value| Read { value, operation })),
+                _ => counter.reads.extend(result.map(|value| CounterRead { value, operation })),
             }
         }
         counter

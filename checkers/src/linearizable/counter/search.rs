@@ -1,10 +1,10 @@
 //! Decides with the search whether a counter with different amounts, or with additions that return its value, is linearizable.
 
-use super::{Addition, Counter};
+use super::{Addition, CounterCalls};
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
 use crate::history::Operation;
 use crate::linearizable::judge;
-use crate::model::{Call, Judgement, Model, SequentialSpec};
+use crate::model::{Call, Model, ObjectJudgement, SequentialSpec};
 use crate::text::count;
 /// A counter without limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +49,7 @@ impl Model for Sum {
 }
 
 /// Returns the calls of a counter, the additions first. `returns_old` is whether an addition returns the value before it.
-fn calls(counter: &Counter<'_>, returns_old: bool) -> Vec<Call<Sum>> {
+fn calls(counter: &CounterCalls<'_>, returns_old: bool) -> Vec<Call<Sum>> {
     let call = |operation: &Operation, op, ret| {
         let returned = operation.returned();
         let ret = returned.is_some().then_some(ret);
@@ -65,19 +65,19 @@ fn calls(counter: &Counter<'_>, returns_old: bool) -> Vec<Call<Sum>> {
     additions.chain(reads).enumerate().map(|(id, call)| Call { id, ..call }).collect()
 }
 
-pub(super) fn check(counter: &Counter<'_>, budget: Budget, report: &mut FindingBuilder<'_>) {
+pub(super) fn check(counter: &CounterCalls<'_>, budget: Budget, report: &mut FindingBuilder<'_>) {
     let judged = |returns_old| judge(&Sum(counter.initial), &calls(counter, returns_old), budget);
     let mut judgement = judged(false);
     let has_results = counter.additions.iter().any(|addition| addition.result.is_some());
-    if has_results && !matches!(judgement, Judgement::Linearizable) {
+    if has_results && !matches!(judgement, ObjectJudgement::Linearizable) {
         let other = judged(true);
-        if !matches!(other, Judgement::NotLinearizable(_)) {
+        if !matches!(other, ObjectJudgement::NotLinearizable(_)) {
             judgement = other;
         }
     }
     match judgement {
-        Judgement::Linearizable => {}
-        Judgement::NotLinearizable(core) => {
+        ObjectJudgement::Linearizable => {}
+        ObjectJudgement::NotLinearizable(core) => {
             let additions = counter.additions.iter().map(|addition| addition.operation);
             let operations: Vec<_> =
                 additions.chain(counter.reads.iter().map(|read| read.operation)).collect();
@@ -91,7 +91,7 @@ pub(super) fn check(counter: &Counter<'_>, budget: Budget, report: &mut FindingB
                 )]
             });
         }
-        Judgement::Unknown { configurations, .. } => report.undecided(&format!(
+        ObjectJudgement::Unknown { configurations, .. } => report.undecided(&format!(
             "the search for a valid order of {} stopped after {configurations} configurations",
             count(counter.additions.len() + counter.reads.len(), "operation")
         )),

@@ -22,25 +22,25 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::reductions::Reductions;
 use super::replay::replay;
-use super::search::{Outcome, search};
+use super::search::{SearchOutcome, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
 use crate::history::{Op, Reply, Value, Values};
-use crate::model::{Call, Judgement, List, Model, Register};
+use crate::model::{Call, List, Model, ObjectJudgement, Register};
 use rustc_hash::FxBuildHasher;
 
 /// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no verdict.
 ///
 /// The replies in a core contain only the elements that the violation concerns. If `budget` is `None`, the core is empty.
-fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
+fn judge(calls: &[Call<List>], budget: Option<Budget>) -> Option<ObjectJudgement<List>> {
     Some(match check(calls)? {
         Ok(order) => {
             assert!(replay(&List::default(), calls, &order), "the order of the register can be replayed");
-            Judgement::Linearizable
+            ObjectJudgement::Linearizable
         }
         Err(proof) => {
             let core = budget.map(|budget| core(calls, &proof, budget));
-            Judgement::NotLinearizable(core.unwrap_or_default())
+            ObjectJudgement::NotLinearizable(core.unwrap_or_default())
         }
     })
 }
@@ -87,7 +87,7 @@ fn writers(calls: &[Call<List>]) -> (HashMap<Value, usize, FxBuildHasher>, BTree
 const EMPTY: u64 = 0;
 
 /// The place of an element in a list.
-struct Place {
+struct ListPosition {
     /// The element before this element, if any.
     before: Option<Value>,
     /// The position of a read that returned this element.
@@ -115,7 +115,7 @@ fn result(call: &Call<List>) -> Option<&[Value]> {
 fn places(
     calls: &[Call<List>],
     writers: &HashMap<Value, usize, FxBuildHasher>,
-) -> Result<HashMap<Value, Place, FxBuildHasher>, Vec<usize>> {
+) -> Result<HashMap<Value, ListPosition, FxBuildHasher>, Vec<usize>> {
     // Only the longest result for each first element is examined element by element, because all other results must be
     // prefixes of a longest result.
     let mut longest: Vec<(&[Value], usize)> = Vec::new();
@@ -131,7 +131,7 @@ fn places(
             Some((_, other)) => return Err(vec![*other, position]),
         }
     }
-    let mut places: HashMap<Value, Place, FxBuildHasher> = HashMap::default();
+    let mut places: HashMap<Value, ListPosition, FxBuildHasher> = HashMap::default();
     for (values, read) in longest {
         let mut before = None;
         for &value in values {
@@ -144,7 +144,7 @@ fn places(
             if !is_possible {
                 return Err(vec![read]);
             }
-            if let Some(other) = places.insert(value, Place { before, read }) {
+            if let Some(other) = places.insert(value, ListPosition { before, read }) {
                 return Err(vec![other.read, read]);
             }
             before = Some(value);
@@ -157,7 +157,7 @@ fn places(
 fn as_register(
     calls: &[Call<List>],
     writers: &HashMap<Value, usize, FxBuildHasher>,
-    places: &HashMap<Value, Place, FxBuildHasher>,
+    places: &HashMap<Value, ListPosition, FxBuildHasher>,
 ) -> Vec<Call<Register>> {
     let state = |last: Option<Value>| last.map_or(EMPTY, |element| writers[&element] as u64 + 1);
     let key = String::new;
@@ -272,7 +272,7 @@ fn is_illegal(calls: &[Call<List>]) -> bool {
         None => {
             let budget = Budget { configurations: CONFIGURATIONS_MAX, ..Budget::default() };
             let searched = search(&List::default(), calls, budget, Reductions::ALL);
-            matches!(searched.outcome, Outcome::NotLinearizable(_))
+            matches!(searched.outcome, SearchOutcome::NotLinearizable(_))
         }
     }
 }
@@ -334,7 +334,11 @@ impl Model for List {
         matches!(op, Op::Read { .. })
     }
 
-    fn judge_without_search(&self, calls: &[Call<List>], budget: Option<Budget>) -> Option<Judgement<List>> {
+    fn judge_without_search(
+        &self,
+        calls: &[Call<List>],
+        budget: Option<Budget>,
+    ) -> Option<ObjectJudgement<List>> {
         if self.elements.is_empty() { judge(calls, budget) } else { None }
     }
 
@@ -430,19 +434,19 @@ mod tests {
             let calls = history(seed, repeats);
             let expected = brute_force(&List::default(), &calls);
             let searched = search(&List::default(), &calls, Budget::default(), Reductions::ALL).outcome;
-            assert_eq!(matches!(searched, Outcome::Linearizable(_)), expected, "{seed}: {calls:#?}");
+            assert_eq!(matches!(searched, SearchOutcome::Linearizable(_)), expected, "{seed}: {calls:#?}");
             match judge(&calls, Some(Budget::default())) {
-                Some(Judgement::Linearizable) => {
+                Some(ObjectJudgement::Linearizable) => {
                     assert!(expected, "{seed}: {calls:#?}");
                     legal += 1;
                 }
-                Some(Judgement::NotLinearizable(core)) => {
+                Some(ObjectJudgement::NotLinearizable(core)) => {
                     assert!(!expected, "{seed}: {core:#?} of {calls:#?}");
                     assert!(!brute_force(&List::default(), &core), "{seed}: {core:#?} of {calls:#?}");
                     assert!(repeats || core.len() <= 6, "{seed}: {core:#?} of {calls:#?}");
                     illegal += 1;
                 }
-                Some(Judgement::Unknown { .. }) => panic!("the fast check always has a verdict"),
+                Some(ObjectJudgement::Unknown { .. }) => panic!("the fast check always has a verdict"),
                 None => assert!(repeats, "{seed}: {calls:#?}"),
             }
         }

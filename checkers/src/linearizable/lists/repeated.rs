@@ -11,7 +11,7 @@ use crate::model::{Call, List};
 use rustc_hash::FxBuildHasher;
 
 /// An occurrence of a repeated element in the results of reads.
-struct Occurrence {
+struct RepeatedElement {
     /// The label of the first element of the list.
     first: Value,
     index: usize,
@@ -52,7 +52,7 @@ pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>
         };
         lists.entry(label).or_default().push(read);
     }
-    let mut occurrences: BTreeMap<Value, Vec<Occurrence>> = BTreeMap::new();
+    let mut occurrences: BTreeMap<Value, Vec<RepeatedElement>> = BTreeMap::new();
     for (&first, reads) in &lists {
         let longest =
             reads.iter().filter_map(|&read| result(&calls[read])).max_by_key(|values| values.len())?;
@@ -60,13 +60,13 @@ pub(super) fn label(calls: &[Call<List>], repeated: &BTreeMap<Value, Vec<usize>>
             let Some(writers) = repeated.get(value) else { continue };
             let can_write = |writer: &usize| can_append(calls, *writer, reads, index);
             let writers = writers.iter().copied().filter(can_write).collect();
-            occurrences.entry(*value).or_default().push(Occurrence { first, index, writers });
+            occurrences.entry(*value).or_default().push(RepeatedElement { first, index, writers });
         }
     }
     let mut labels: HashMap<Value, Vec<(usize, Value, Value)>, FxBuildHasher> = HashMap::default();
     for (&value, occurrences) in &mut occurrences {
         assign(calls, &repeated[&value], occurrences)?;
-        for Occurrence { first, index, writers } in occurrences {
+        for RepeatedElement { first, index, writers } in occurrences {
             labels.entry(*first).or_default().push((*index, value, element(&labelled[writers[0]])?));
         }
     }
@@ -115,7 +115,7 @@ fn can_append(calls: &[Call<List>], writer: usize, reads: &[usize], index: usize
 
 /// Reduces the possible writers of each occurrence of an element to one. Returns `None` if several assignments are
 /// possible.
-fn assign(calls: &[Call<List>], writers: &[usize], occurrences: &mut [Occurrence]) -> Option<()> {
+fn assign(calls: &[Call<List>], writers: &[usize], occurrences: &mut [RepeatedElement]) -> Option<()> {
     // If one list contains the elements of all writers, and no writer returned before an earlier one, the writers are in the
     // order of their invocations. In any other valid order, two of the writers can be exchanged.
     let mut in_order = writers.to_vec();

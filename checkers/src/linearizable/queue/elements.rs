@@ -9,7 +9,7 @@ use crate::text::count;
 use rustc_hash::FxHashMap;
 
 /// An element and the operations on it.
-pub(crate) struct Element<'a> {
+pub(crate) struct QueueElement<'a> {
     pub(crate) value: Value,
     /// The enqueues that took effect or may have taken effect, in the order of their invocations.
     pub(crate) enqueues: Vec<&'a Operation>,
@@ -21,8 +21,8 @@ pub(crate) struct Element<'a> {
 
 /// The operations of one queue.
 #[derive(Default)]
-pub(crate) struct Queue<'a> {
-    pub(crate) elements: Vec<Element<'a>>,
+pub(crate) struct QueueCalls<'a> {
+    pub(crate) elements: Vec<QueueElement<'a>>,
     /// The dequeues with an unknown outcome, in the order of their invocations.
     pub(crate) open: Vec<&'a Operation>,
     /// The drains with an unknown outcome.
@@ -40,9 +40,9 @@ pub(crate) enum Duplicates {
     Forbidden,
 }
 
-impl<'a> Queue<'a> {
-    pub(crate) fn of(operations: &[&'a Operation]) -> Queue<'a> {
-        let mut queue = Queue::default();
+impl<'a> QueueCalls<'a> {
+    pub(crate) fn of(operations: &[&'a Operation]) -> QueueCalls<'a> {
+        let mut queue = QueueCalls::default();
         let mut positions = FxHashMap::default();
         for &operation in operations {
             match (&operation.op, operation.reply()) {
@@ -73,9 +73,14 @@ impl<'a> Queue<'a> {
         queue
     }
 
-    fn element(&mut self, positions: &mut FxHashMap<Value, usize>, value: Value) -> &mut Element<'a> {
+    fn element(&mut self, positions: &mut FxHashMap<Value, usize>, value: Value) -> &mut QueueElement<'a> {
         let position = *positions.entry(value).or_insert_with(|| {
-            self.elements.push(Element { value, enqueues: Vec::new(), failed: None, dequeues: Vec::new() });
+            self.elements.push(QueueElement {
+                value,
+                enqueues: Vec::new(),
+                failed: None,
+                dequeues: Vec::new(),
+            });
             self.elements.len() - 1
         });
         &mut self.elements[position]

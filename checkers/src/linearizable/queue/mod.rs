@@ -23,12 +23,12 @@ mod elements;
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
 use crate::history::{Op, Operation, Reply, Time};
 use crate::model;
-pub(crate) use elements::{Duplicates, Element, Queue};
+pub(crate) use elements::{Duplicates, QueueCalls, QueueElement};
 use std::collections::HashMap;
 
 /// Checks the operations of one queue.
 pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {
-    let queue = Queue::of(operations);
+    let queue = QueueCalls::of(operations);
     let before = report.total();
     queue.check_sources(Duplicates::Forbidden, report);
     if report.total() > before {
@@ -54,15 +54,15 @@ pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut Find
 }
 
 /// Returns the time at which the element was certainly in the queue, if its enqueue returned.
-fn enqueued(element: &Element<'_>) -> Option<Time> {
+fn enqueued(element: &QueueElement<'_>) -> Option<Time> {
     element.enqueues.first()?.returned()
 }
 
 /// Reports elements that were overtaken by an element that was enqueued later.
-fn check_order(queue: &Queue<'_>, report: &mut FindingBuilder<'_>) {
+fn check_order(queue: &QueueCalls<'_>, report: &mut FindingBuilder<'_>) {
     // The elements that came out, the last enqueue first. Each one has the earliest completion of a dequeue among the
     // elements up to this one.
-    let mut out: Vec<(Time, &Element<'_>)> = Vec::new();
+    let mut out: Vec<(Time, &QueueElement<'_>)> = Vec::new();
     out.extend(
         queue
             .elements
@@ -71,7 +71,7 @@ fn check_order(queue: &Queue<'_>, report: &mut FindingBuilder<'_>) {
             .filter_map(|element| Some((element.enqueues.first()?.invoked_at, element))),
     );
     out.sort_by_key(|&(began, _)| std::cmp::Reverse(began));
-    let mut first_out: Vec<&Element<'_>> = Vec::new();
+    let mut first_out: Vec<&QueueElement<'_>> = Vec::new();
     for &(_, element) in &out {
         let earliest = first_out.last().copied().unwrap_or(element);
         let is_earlier = element.dequeues[0].complete_event < earliest.dequeues[0].complete_event;
@@ -102,11 +102,11 @@ fn check_order(queue: &Queue<'_>, report: &mut FindingBuilder<'_>) {
 }
 
 /// Reports elements that a drain lists after an element that was enqueued later.
-fn check_drains(queue: &Queue<'_>, drains: &[&Operation], report: &mut FindingBuilder<'_>) {
+fn check_drains(queue: &QueueCalls<'_>, drains: &[&Operation], report: &mut FindingBuilder<'_>) {
     let elements: HashMap<_, _> = queue.elements.iter().map(|element| (element.value, element)).collect();
-    let began = |element: &Element<'_>| element.enqueues[0].invoked_at;
+    let began = |element: &QueueElement<'_>| element.enqueues[0].invoked_at;
     for &drain in drains {
-        let mut latest: Option<&Element<'_>> = None;
+        let mut latest: Option<&QueueElement<'_>> = None;
         let Some(Reply::ReadList { values }) = drain.reply() else { continue };
         for value in values {
             let element = elements[value];
@@ -122,8 +122,8 @@ fn check_drains(queue: &Queue<'_>, drains: &[&Operation], report: &mut FindingBu
 }
 
 fn overtaken(
-    element: &Element<'_>,
-    other: &Element<'_>,
+    element: &QueueElement<'_>,
+    other: &QueueElement<'_>,
     dequeue: Option<&Operation>,
     report: &mut FindingBuilder<'_>,
 ) {
@@ -144,7 +144,7 @@ fn overtaken(
 }
 
 /// Reports dequeues that found the queue empty although it certainly had elements all the time.
-fn check_empty(queue: &Queue<'_>, dequeues: &[&Operation], report: &mut FindingBuilder<'_>) {
+fn check_empty(queue: &QueueCalls<'_>, dequeues: &[&Operation], report: &mut FindingBuilder<'_>) {
     let values = report.history.values();
     let filled = queue.elements.iter().filter_map(|element| {
         let taken = element.dequeues.first().map_or(Time::MAX, |dequeue| dequeue.invoked_at);
@@ -154,7 +154,7 @@ fn check_empty(queue: &Queue<'_>, dequeues: &[&Operation], report: &mut FindingB
     let mut filled: Vec<_> = filled.collect();
     filled.sort_by_key(|&(enqueued, ..)| enqueued);
     // The times during which the queue was not empty.
-    let mut spans: Vec<(Time, Time, &Element<'_>)> = Vec::new();
+    let mut spans: Vec<(Time, Time, &QueueElement<'_>)> = Vec::new();
     for (start, end, element) in filled {
         match spans.last_mut() {
             Some((_, last, _)) if start < *last => *last = end.max(*last),

@@ -5,7 +5,7 @@ use crate::history::{History, Op, Operation, Reply, Time, Value};
 use rustc_hash::FxHashMap;
 
 /// An element of a set.
-pub(crate) struct Element<'a> {
+pub(crate) struct SetElement<'a> {
     pub(crate) value: Value,
     /// The addition that was invoked first, of those that may have taken effect.
     pub(crate) attempt: Option<&'a Operation>,
@@ -21,7 +21,7 @@ pub(crate) struct Element<'a> {
     pub(crate) is_initial: bool,
 }
 
-impl<'a> Element<'a> {
+impl<'a> SetElement<'a> {
     /// Returns the first operation that proves that the element was in the set: an addition or a read.
     pub(crate) fn proof(&self) -> Option<&'a Operation> {
         let proofs = [self.added, self.first_seen].into_iter().flatten();
@@ -35,7 +35,7 @@ impl<'a> Element<'a> {
 }
 
 /// A completed read of a set.
-pub(crate) struct Read<'a> {
+pub(crate) struct SetRead<'a> {
     pub(crate) operation: &'a Operation,
     /// The positions of the elements, in ascending order and without repetitions.
     pub(crate) elements: Vec<usize>,
@@ -43,7 +43,7 @@ pub(crate) struct Read<'a> {
     repeated: Option<usize>,
 }
 
-impl Read<'_> {
+impl SetRead<'_> {
     pub(crate) fn invoked(&self) -> Time {
         self.operation.invoked_at
     }
@@ -51,9 +51,9 @@ impl Read<'_> {
 
 /// The elements and reads of one set.
 pub(crate) struct Elements<'a> {
-    pub(crate) elements: Vec<Element<'a>>,
+    pub(crate) elements: Vec<SetElement<'a>>,
     /// The completed reads, in the order of their invocations.
-    pub(crate) reads: Vec<Read<'a>>,
+    pub(crate) reads: Vec<SetRead<'a>>,
 }
 
 impl<'a> Elements<'a> {
@@ -79,7 +79,7 @@ impl<'a> Elements<'a> {
 
     fn position(&mut self, positions: &mut FxHashMap<Value, usize>, value: Value) -> usize {
         *positions.entry(value).or_insert_with(|| {
-            self.elements.push(Element {
+            self.elements.push(SetElement {
                 value,
                 attempt: None,
                 added: None,
@@ -103,7 +103,7 @@ impl<'a> Elements<'a> {
                 element.first_seen = Some(operation);
             }
         }
-        self.reads.push(Read { operation, elements: seen, repeated });
+        self.reads.push(SetRead { operation, elements: seen, repeated });
     }
 
     /// Reports elements that occur twice in one read, and elements that no addition explains.
@@ -141,8 +141,8 @@ impl<'a> Elements<'a> {
     /// of their invocations.
     pub(crate) fn missing<'r>(
         &self,
-        reads: impl IntoIterator<Item = &'r Read<'a>>,
-    ) -> Vec<(&'r Read<'a>, Vec<usize>)>
+        reads: impl IntoIterator<Item = &'r SetRead<'a>>,
+    ) -> Vec<(&'r SetRead<'a>, Vec<usize>)>
     where
         'a: 'r,
     {
@@ -175,7 +175,7 @@ impl<'a> Elements<'a> {
     }
 }
 
-impl<'a> Element<'a> {
+impl<'a> SetElement<'a> {
     fn add(&mut self, operation: &'a Operation) {
         if operation.failed() {
             self.failed.get_or_insert(operation);

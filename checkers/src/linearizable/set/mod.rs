@@ -23,7 +23,7 @@ mod elements;
 
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
 use crate::history::Operation;
-pub(crate) use elements::{Elements, Read};
+pub(crate) use elements::{Elements, SetRead};
 /// Checks the operations of one set.
 pub(super) fn check(operations: &[&Operation], _: Budget, report: &mut FindingBuilder<'_>) {
     let set = Elements::of(report.history, operations);
@@ -70,11 +70,11 @@ vec![if is_lost {
 /// Reports two reads of which neither returned all elements of the other.
 fn check_inclusion(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {
     let values = report.history.values();
-    let mut reads: Vec<&Read<'_>> = set.reads.iter().collect();
+    let mut reads: Vec<&SetRead<'_>> = set.reads.iter().collect();
     reads.sort_by_key(|read| (read.elements.len(), read.operation.invoke_event));
     for pair in reads.windows(2) {
         let [smaller, larger] = pair else { continue };
-        let lacks = |read: &Read<'_>, position: &usize| read.elements.binary_search(position).is_err();
+        let lacks = |read: &SetRead<'_>, position: &usize| read.elements.binary_search(position).is_err();
         let only_smaller = smaller.elements.iter().find(|position| lacks(larger, position));
         let Some(&only_smaller) = only_smaller else { continue };
         let only_larger = larger.elements.iter().find(|position| lacks(smaller, position));

@@ -7,7 +7,7 @@ use hyper::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::fields::Invalid;
-use super::{Identity, Response, Status};
+use super::{HeaderIds, Response, Status};
 use crate::kv::{KeyValue, OpResult, Pair, TxnOutcome};
 use crate::raft::{NodeId, RejectReason, Role};
 
@@ -16,9 +16,9 @@ const VERSION: &str = "3.4.0-raft-kv";
 
 /// A JSON object that omits zero, false and empty values, like etcd.
 #[derive(Default)]
-pub(super) struct Object(pub(super) Map<String, Value>);
+pub(super) struct JsonObject(pub(super) Map<String, Value>);
 
-impl Object {
+impl JsonObject {
     pub(super) fn number(mut self, name: &str, number: impl TryInto<i128>) -> Self {
         let number = number.try_into().ok().expect("every number of the API fits into an i128");
         if number != 0 {
@@ -56,7 +56,7 @@ impl Object {
 
 fn key_value((key, entry): &Pair) -> Value {
     let KeyValue { value, create_revision, mod_revision, version, salt: _ } = entry;
-    Object::default()
+    JsonObject::default()
         .bytes("key", key)
         .number("create_revision", *create_revision)
         .number("mod_revision", *mod_revision)
@@ -67,23 +67,23 @@ fn key_value((key, entry): &Pair) -> Value {
 }
 
 /// Returns a JSON object that contains only the header of a reply.
-pub(super) fn header(identity: Identity, revision: i64, term: u64) -> Object {
-    let header = Object::default()
+pub(super) fn header(identity: HeaderIds, revision: i64, term: u64) -> JsonObject {
+    let header = JsonObject::default()
         .number("cluster_id", identity.cluster)
         .number("member_id", identity.member)
         .number("revision", revision)
         .number("raft_term", term);
-    Object::default().value("header", header.0)
+    JsonObject::default().value("header", header.0)
 }
 
 /// Returns the reply to a single operation: the header and the result of the operation.
-pub(super) fn single(identity: Identity, outcome: &TxnOutcome, term: u64) -> Value {
+pub(super) fn single(identity: HeaderIds, outcome: &TxnOutcome, term: u64) -> Value {
     let [result] = outcome.results.as_slice() else { panic!("one operation has one result") };
     with_result(header(identity, outcome.revision, term), result).0.into()
 }
 
 /// Returns the reply to a transaction.
-pub(super) fn txn(identity: Identity, outcome: &TxnOutcome, term: u64) -> Value {
+pub(super) fn txn(identity: HeaderIds, outcome: &TxnOutcome, term: u64) -> Value {
     let object = header(identity, outcome.revision, term).flag("succeeded", outcome.succeeded);
     if outcome.results.is_empty() {
         return object.0.into();
@@ -97,15 +97,15 @@ pub(super) fn txn(identity: Identity, outcome: &TxnOutcome, term: u64) -> Value 
                 OpResult::Range { .. } => "response_range",
                 OpResult::DeleteRange { .. } => "response_delete_range",
             };
-            let header = Object::default().number("revision", outcome.revision);
-            let response = with_result(Object::default().value("header", header.0), result);
-            Object::default().value(name, response.0).0.into()
+            let header = JsonObject::default().number("revision", outcome.revision);
+            let response = with_result(JsonObject::default().value("header", header.0), result);
+            JsonObject::default().value(name, response.0).0.into()
         })
         .collect();
     object.value("responses", responses).0.into()
 }
 
-fn with_result(object: Object, result: &OpResult) -> Object {
+fn with_result(object: JsonObject, result: &OpResult) -> JsonObject {
     match result {
         OpResult::Put { prev: None } => object,
         OpResult::Put { prev: Some(pair) } => object.value("prev_kv", key_value(pair)),
@@ -124,7 +124,7 @@ fn names(nodes: &[NodeId]) -> Vec<String> {
 
 /// Returns the reply to `/v3/maintenance/status`. etcd does not have the fields `voters`, `learners`, `isLeader` and
 /// `role`.
-pub(super) fn status(identity: Identity, status: &Status) -> Value {
+pub(super) fn status(identity: HeaderIds, status: &Status) -> Value {
     header(identity, status.revision, status.term)
         .value("version", VERSION)
         .number("dbSize", status.size_bytes as u64)
@@ -143,7 +143,7 @@ pub(super) fn status(identity: Identity, status: &Status) -> Value {
 
 /// The reason why a request failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum ApiFailure {
     /// The request is invalid.
     Invalid(Invalid),
     /// The protocol rejected the request.
@@ -166,23 +166,23 @@ pub(super) enum Failure {
     WrongMethod,
 }
 
-impl From<Invalid> for Failure {
+impl From<Invalid> for ApiFailure {
     fn from(invalid: Invalid) -> Self {
         Self::Invalid(invalid)
     }
 }
 
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Self {
+impl From<ApiFailure> for Response {
+    fn from(failure: ApiFailure) -> Self {
         // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 9 failed precondition, 12 unimplemented, 14 unavailable.
         let (code, may_write, message) = match failure {
-            Failure::Invalid(Invalid(message)) => (3, false, message),
-            Failure::Rejected(reason) => rejected(reason),
-            Failure::NotLeader => (9, false, "etcdserver: not leader".into()),
-            Failure::TimedOut { may_write } => (14, may_write, "etcdserver: request timed out".into()),
-            Failure::Stopping { may_write } => (14, may_write, "etcdserver: server stopped".into()),
-            Failure::UnknownPath => (5, false, "Not Found".into()),
-            Failure::WrongMethod => (12, false, "Method Not Allowed".into()),
+            ApiFailure::Invalid(Invalid(message)) => (3, false, message),
+            ApiFailure::Rejected(reason) => rejected(reason),
+            ApiFailure::NotLeader => (9, false, "etcdserver: not leader".into()),
+            ApiFailure::TimedOut { may_write } => (14, may_write, "etcdserver: request timed out".into()),
+            ApiFailure::Stopping { may_write } => (14, may_write, "etcdserver: server stopped".into()),
+            ApiFailure::UnknownPath => (5, false, "Not Found".into()),
+            ApiFailure::WrongMethod => (12, false, "Method Not Allowed".into()),
         };
         let status = match code {
             5 => StatusCode::NOT_FOUND,
@@ -225,7 +225,7 @@ fn rejected(reason: RejectReason) -> (u8, bool, String) {
 mod tests {
     use super::*;
 
-    const IDENTITY: Identity = Identity { cluster: 9, member: 1 };
+    const IDENTITY: HeaderIds = HeaderIds { cluster: 9, member: 1 };
 
     #[test]
     fn zero_false_and_empty_values_are_omitted() {

@@ -10,17 +10,17 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::answer::{self, Failure};
+use super::answer::{self, ApiFailure};
 use super::fields::{Fields, Invalid};
-use super::{ApiRequest, Cluster, Identity, members, request};
+use super::{ApiRequest, HeaderIds, KnownMembers, members, request};
 use crate::kv::{Txn, TxnOutcome};
 use crate::raft::rules::Rules;
-use crate::raft::{Change, NodeId, RejectReason, Term};
+use crate::raft::{MemberChange, NodeId, RejectReason, Term};
 
 /// Translates the requests to one node.
 pub struct Gateway {
     /// The ids for the header of each reply.
-    pub identity: Identity,
+    pub identity: HeaderIds,
     /// The addresses at which the nodes listen for each other.
     pub addresses: BTreeMap<NodeId, SocketAddr>,
     /// The rules of the node.
@@ -37,13 +37,13 @@ pub struct Response {
 }
 
 /// A future that waits for the node's reply to a request. If it is dropped, the node still executes the request.
-pub struct Call {
+pub struct PendingReply {
     response: Pin<Box<dyn Future<Output = Response> + Send>>,
     /// Whether the request may take effect after it has timed out.
     may_write: bool,
 }
 
-type Begun = (ApiRequest, Call);
+type Begun = (ApiRequest, PendingReply);
 type Endpoint = fn(&Gateway, Fields) -> Result<Begun, Invalid>;
 
 /// The only endpoint that uses the method `GET`. All others use `POST`.
@@ -74,8 +74,8 @@ pub(super) const ENDPOINTS: &[(&str, Endpoint)] = &[
         let (reply, call) = gateway.call(true, |identity, outcome| match outcome {
             Ok(cluster) => ok(members::transferred(identity, &cluster)),
             // A follower forwards writes to its leader, but not requests for a leadership transfer.
-            Err(RejectReason::NotLeader) => Failure::NotLeader.into(),
-            Err(reason) => Failure::Rejected(reason).into(),
+            Err(RejectReason::NotLeader) => ApiFailure::NotLeader.into(),
+            Err(reason) => ApiFailure::Rejected(reason).into(),
         });
         Ok((ApiRequest::Transfer { to: members::target(fields)?, reply }, call))
     }),
@@ -83,10 +83,10 @@ pub(super) const ENDPOINTS: &[(&str, Endpoint)] = &[
         Ok(gateway.change(members::add(fields, &gateway.addresses)?))
     }),
     ("/v3/cluster/member/promote", |gateway, fields| {
-        Ok(gateway.change(Change::Promote { node: members::id(fields)? }))
+        Ok(gateway.change(MemberChange::Promote { node: members::id(fields)? }))
     }),
     ("/v3/cluster/member/remove", |gateway, fields| {
-        Ok(gateway.change(Change::Remove { node: members::id(fields)? }))
+        Ok(gateway.change(MemberChange::Remove { node: members::id(fields)? }))
     }),
     ("/v3/cluster/member/list", |gateway, fields| {
         members::listing(fields)?;
@@ -104,37 +104,38 @@ pub(super) const ENDPOINTS: &[(&str, Endpoint)] = &[
 ];
 
 impl Gateway {
-    /// Parses a request. The caller passes the [`ApiRequest`] to the node and then waits for the [`Call`].
+    /// Parses a request. The caller passes the [`ApiRequest`] to the node and then waits for the [`PendingReply`].
     ///
     /// # Errors
     ///
     /// Returns the response to an invalid request.
-    pub fn begin(&self, path: &str, body: Value) -> Result<(ApiRequest, Call), Response> {
-        let (_, endpoint) = ENDPOINTS.iter().find(|(known, _)| *known == path).ok_or(Failure::UnknownPath)?;
+    pub fn begin(&self, path: &str, body: Value) -> Result<(ApiRequest, PendingReply), Response> {
+        let (_, endpoint) =
+            ENDPOINTS.iter().find(|(known, _)| *known == path).ok_or(ApiFailure::UnknownPath)?;
         Fields::of(body)
             .and_then(|fields| endpoint(self, fields))
-            .map_err(|invalid| Failure::from(invalid).into())
+            .map_err(|invalid| ApiFailure::from(invalid).into())
     }
 
-    fn submit(&self, txn: Txn, body: fn(Identity, &TxnOutcome, Term) -> Value) -> Begun {
+    fn submit(&self, txn: Txn, body: fn(HeaderIds, &TxnOutcome, Term) -> Value) -> Begun {
         let (reply, call) = self.call(!txn.is_read_only(), move |identity, outcome| match outcome {
             Ok(super::Done { outcome, term }) => ok(body(identity, &outcome, term)),
-            Err(reason) => Failure::Rejected(reason).into(),
+            Err(reason) => ApiFailure::Rejected(reason).into(),
         });
         (ApiRequest::Txn { txn, reply }, call)
     }
 
-    fn change(&self, change: Change) -> Begun {
+    fn change(&self, change: MemberChange) -> Begun {
         let requested = change.clone();
         let (reply, call) =
-            self.call(true, |identity, outcome: Result<Cluster, _>| match (outcome, requested) {
-                (Ok(cluster), Change::Add { node, member }) => {
+            self.call(true, |identity, outcome: Result<KnownMembers, _>| match (outcome, requested) {
+                (Ok(cluster), MemberChange::Add { node, member }) => {
                     ok(members::added(identity, &cluster, node, &member))
                 }
-                (Ok(cluster), Change::Promote { .. } | Change::Remove { .. }) => {
+                (Ok(cluster), MemberChange::Promote { .. } | MemberChange::Remove { .. }) => {
                     ok(members::list(identity, &cluster))
                 }
-                (Err(reason), _) => Failure::Rejected(reason).into(),
+                (Err(reason), _) => ApiFailure::Rejected(reason).into(),
             });
         (ApiRequest::Change { change, reply }, call)
     }
@@ -142,16 +143,16 @@ impl Gateway {
     fn call<T: Send + 'static>(
         &self,
         may_write: bool,
-        respond: impl FnOnce(Identity, T) -> Response + Send + 'static,
-    ) -> (oneshot::Sender<T>, Call) {
+        respond: impl FnOnce(HeaderIds, T) -> Response + Send + 'static,
+    ) -> (oneshot::Sender<T>, PendingReply) {
         let ((reply, replied), identity) = (oneshot::channel(), self.identity);
         let response = Box::pin(async move {
             match replied.await {
                 Ok(reply) => respond(identity, reply),
-                Err(_stopping) => Failure::Stopping { may_write }.into(),
+                Err(_stopping) => ApiFailure::Stopping { may_write }.into(),
             }
         });
-        (reply, Call { response, may_write: may_write && self.rules.timeouts_are_indefinite })
+        (reply, PendingReply { response, may_write: may_write && self.rules.timeouts_are_indefinite })
     }
 }
 
@@ -159,15 +160,15 @@ fn ok(body: Value) -> Response {
     Response { status: StatusCode::OK, body }
 }
 
-impl Call {
+impl PendingReply {
     /// Stops waiting, and returns the response to a request that has timed out.
     #[must_use]
     pub fn time_out(self) -> Response {
-        Failure::TimedOut { may_write: self.may_write }.into()
+        ApiFailure::TimedOut { may_write: self.may_write }.into()
     }
 }
 
-impl Future for Call {
+impl Future for PendingReply {
     type Output = Response;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Response> {

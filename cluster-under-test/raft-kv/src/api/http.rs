@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::timeout;
 
-use super::answer::Failure;
+use super::answer::ApiFailure;
 use super::connections::{self, Handler, Limits};
 use super::fields::Invalid;
 use super::gateway::{ENDPOINTS, HEALTH};
@@ -52,15 +52,15 @@ pub async fn serve(
 
 async fn respond(server: &HttpServer, request: Request<Incoming>) -> Result<Response, Response> {
     let (path, _) =
-        ENDPOINTS.iter().find(|(path, _)| *path == request.uri().path()).ok_or(Failure::UnknownPath)?;
+        ENDPOINTS.iter().find(|(path, _)| *path == request.uri().path()).ok_or(ApiFailure::UnknownPath)?;
     if request.method() != if *path == HEALTH { Method::GET } else { Method::POST } {
-        return Err(Failure::WrongMethod.into());
+        return Err(ApiFailure::WrongMethod.into());
     }
-    let body = body(request.into_body()).await.map_err(Failure::from)?;
+    let body = body(request.into_body()).await.map_err(ApiFailure::from)?;
     let (request, mut call) = server.gateway.begin(path, body)?;
     server.requests.try_send(request).map_err(|error| match error {
-        TrySendError::Full(_) => Failure::Rejected(RejectReason::Busy),
-        TrySendError::Closed(_) => Failure::Stopping { may_write: false },
+        TrySendError::Full(_) => ApiFailure::Rejected(RejectReason::Busy),
+        TrySendError::Closed(_) => ApiFailure::Stopping { may_write: false },
     })?;
     timeout(server.request_timeout, &mut call).await.map_err(|_| call.time_out())
 }

@@ -10,13 +10,16 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use super::answer::{Object, header};
+use super::answer::{JsonObject, header};
 use super::fields::{Fields, Invalid};
-use super::{Cluster, Identity};
-use crate::raft::{Change, Member, NodeId, Suffrage};
+use super::{HeaderIds, KnownMembers};
+use crate::raft::{Member, MemberChange, NodeId, Suffrage};
 
 /// Parses a request to `/v3/cluster/member/add`.
-pub(super) fn add(mut fields: Fields, addresses: &BTreeMap<NodeId, SocketAddr>) -> Result<Change, Invalid> {
+pub(super) fn add(
+    mut fields: Fields,
+    addresses: &BTreeMap<NodeId, SocketAddr>,
+) -> Result<MemberChange, Invalid> {
     let urls = fields.strings("peerURLs")?;
     let suffrage = if fields.flag("is_learner")? { Suffrage::Learner } else { Suffrage::Voter };
     let id = fields.number("ID")?;
@@ -38,7 +41,7 @@ pub(super) fn add(mut fields: Fields, addresses: &BTreeMap<NodeId, SocketAddr>) 
         }
         (id, _) => node_id("ID", id)?,
     };
-    Ok(Change::Add { node, member: Member { suffrage, address: address.to_string() } })
+    Ok(MemberChange::Add { node, member: Member { suffrage, address: address.to_string() } })
 }
 
 /// Parses the `ID` of a request to promote or remove a member.
@@ -70,7 +73,7 @@ fn node_id(name: &str, id: i64) -> Result<NodeId, Invalid> {
 }
 
 fn member(id: NodeId, member: &Member) -> Value {
-    let object = Object::default().number("ID", id).value("name", format!("n{id}"));
+    let object = JsonObject::default().number("ID", id).value("name", format!("n{id}"));
     let object = match member.address.as_str() {
         "" => object,
         address => object.value("peerURLs", vec![format!("http://{address}")]),
@@ -78,22 +81,22 @@ fn member(id: NodeId, member: &Member) -> Value {
     object.flag("isLearner", member.suffrage == Suffrage::Learner).0.into()
 }
 
-fn members(object: Object, cluster: &Cluster) -> Value {
+fn members(object: JsonObject, cluster: &KnownMembers) -> Value {
     let members: Vec<Value> = cluster.members.0.iter().map(|(&id, node)| member(id, node)).collect();
     object.value("members", members).0.into()
 }
 
 /// Returns a reply that contains all members.
-pub(super) fn list(identity: Identity, cluster: &Cluster) -> Value {
+pub(super) fn list(identity: HeaderIds, cluster: &KnownMembers) -> Value {
     members(header(identity, cluster.revision, cluster.term), cluster)
 }
 
 /// Returns the reply to `/v3/cluster/member/add`, which contains the new member and all members.
-pub(super) fn added(identity: Identity, cluster: &Cluster, node: NodeId, new: &Member) -> Value {
+pub(super) fn added(identity: HeaderIds, cluster: &KnownMembers, node: NodeId, new: &Member) -> Value {
     members(header(identity, cluster.revision, cluster.term).value("member", member(node, new)), cluster)
 }
 
 /// Returns the reply to a leadership transfer, which contains only the header.
-pub(super) fn transferred(identity: Identity, cluster: &Cluster) -> Value {
+pub(super) fn transferred(identity: HeaderIds, cluster: &KnownMembers) -> Value {
     header(identity, cluster.revision, cluster.term).0.into()
 }

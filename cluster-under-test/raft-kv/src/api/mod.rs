@@ -28,17 +28,17 @@ mod request;
 
 use tokio::sync::oneshot;
 
-pub use self::gateway::{Call, Gateway, Response};
+pub use self::gateway::{Gateway, PendingReply, Response};
 pub use self::http::serve;
 use crate::kv::{Txn, TxnOutcome};
-use crate::raft::{Change, Index, Members, NodeId, RejectReason, Role, Term};
+use crate::raft::{Index, MemberChange, Members, NodeId, RejectReason, Role, Term};
 
 /// The maximum number of client requests that wait for the node's main loop. The API rejects further requests.
 pub const API_REQUESTS_MAX: usize = 1024;
 
 /// The ids of the cluster and the node, which the header of each reply contains.
 #[derive(Clone, Copy, Debug)]
-pub struct Identity {
+pub struct HeaderIds {
     /// The id of the cluster, which is the same on all nodes of the cluster.
     pub cluster: u64,
     /// The id of this node.
@@ -65,21 +65,21 @@ pub enum ApiRequest {
     /// A membership change.
     Change {
         /// The change.
-        change: Change,
+        change: MemberChange,
         /// The channel for the reply.
-        reply: oneshot::Sender<Result<Cluster, RejectReason>>,
+        reply: oneshot::Sender<Result<KnownMembers, RejectReason>>,
     },
     /// A leadership transfer.
     Transfer {
         /// The new leader.
         to: NodeId,
         /// The channel for the reply.
-        reply: oneshot::Sender<Result<Cluster, RejectReason>>,
+        reply: oneshot::Sender<Result<KnownMembers, RejectReason>>,
     },
     /// The list of members.
     Members {
         /// The channel for the reply.
-        reply: oneshot::Sender<Cluster>,
+        reply: oneshot::Sender<KnownMembers>,
     },
     /// The status of the node.
     Status {
@@ -99,7 +99,7 @@ pub struct Done {
 
 /// The members of the cluster, as one node knows them.
 #[derive(Clone, Debug)]
-pub struct Cluster {
+pub struct KnownMembers {
     /// All members, with their addresses.
     pub members: Members,
     /// The term of the node that replies.

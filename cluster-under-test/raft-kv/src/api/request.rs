@@ -1,7 +1,7 @@
 //! Converts requests of etcd's JSON gateway to transactions.
 
 use super::fields::{Fields, Invalid};
-use crate::kv::{Compare, CompareTarget, KeyRange, Op, Relation, Txn};
+use crate::kv::{Compare, CompareTarget, KeyRange, Relation, Txn, TxnOp};
 
 /// The maximum length of each of the lists `compare`, `success` and `failure` in a transaction (etcd's default).
 const TXN_OPS_MAX: usize = 128;
@@ -29,7 +29,7 @@ type ReadTarget = fn(&mut Fields) -> Result<CompareTarget, Invalid>;
 /// A request to `/v3/kv/range`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RangeRequest {
-    pub(super) op: Op,
+    pub(super) op: TxnOp,
     /// Whether to read this node's own state, which may be old.
     pub(super) serializable: bool,
 }
@@ -38,7 +38,7 @@ pub(super) fn range(mut fields: Fields) -> Result<RangeRequest, Invalid> {
     let keys = key_range(&mut fields)?;
     let limit = usize::try_from(fields.number("limit")?)
         .map_err(|_| fields.wrong("limit", format_args!("must not be negative")))?;
-    let op = Op::Range {
+    let op = TxnOp::Range {
         keys,
         limit,
         keys_only: fields.flag("keys_only")?,
@@ -58,16 +58,19 @@ pub(super) fn range(mut fields: Fields) -> Result<RangeRequest, Invalid> {
     Ok(RangeRequest { op, serializable })
 }
 
-pub(super) fn put(mut fields: Fields) -> Result<Op, Invalid> {
-    let op =
-        Op::Put { key: key(&mut fields)?, value: fields.bytes("value")?, prev_kv: fields.flag("prev_kv")? };
+pub(super) fn put(mut fields: Fields) -> Result<TxnOp, Invalid> {
+    let op = TxnOp::Put {
+        key: key(&mut fields)?,
+        value: fields.bytes("value")?,
+        prev_kv: fields.flag("prev_kv")?,
+    };
     fields.unsupported(&["lease", "ignore_value", "ignore_lease"])?;
     fields.finish()?;
     Ok(op)
 }
 
-pub(super) fn delete_range(mut fields: Fields) -> Result<Op, Invalid> {
-    let op = Op::DeleteRange { keys: key_range(&mut fields)?, prev_kv: fields.flag("prev_kv")? };
+pub(super) fn delete_range(mut fields: Fields) -> Result<TxnOp, Invalid> {
+    let op = TxnOp::DeleteRange { keys: key_range(&mut fields)?, prev_kv: fields.flag("prev_kv")? };
     fields.finish()?;
     Ok(op)
 }
@@ -93,7 +96,7 @@ pub(super) fn txn(mut fields: Fields) -> Result<Txn, Invalid> {
     Ok(txn)
 }
 
-fn op(mut fields: Fields) -> Result<Op, Invalid> {
+fn op(mut fields: Fields) -> Result<TxnOp, Invalid> {
     if fields.has("request_txn") {
         return Err(fields
             .wrong("request_txn", format_args!("raft-kv does not support transactions in transactions")));
@@ -136,18 +139,18 @@ fn key_range(fields: &mut Fields) -> Result<KeyRange, Invalid> {
 
 /// Whether a branch of a transaction writes a key twice, or writes a key that it also deletes. etcd rejects such a
 /// transaction, because the key would have two states in one revision.
-fn puts_a_key_twice(branch: &[Op]) -> bool {
+fn puts_a_key_twice(branch: &[TxnOp]) -> bool {
     let puts = || {
         branch.iter().enumerate().filter_map(|(i, op)| match op {
-            Op::Put { key, .. } => Some((i, key)),
-            Op::Range { .. } | Op::DeleteRange { .. } => None,
+            TxnOp::Put { key, .. } => Some((i, key)),
+            TxnOp::Range { .. } | TxnOp::DeleteRange { .. } => None,
         })
     };
     puts().any(|(i, key)| {
         branch.iter().enumerate().any(|(j, op)| match op {
-            Op::Put { key: other, .. } => i != j && key == other,
-            Op::DeleteRange { keys, .. } => keys.contains(key),
-            Op::Range { .. } => false,
+            TxnOp::Put { key: other, .. } => i != j && key == other,
+            TxnOp::DeleteRange { keys, .. } => keys.contains(key),
+            TxnOp::Range { .. } => false,
         })
     })
 }
@@ -171,8 +174,8 @@ mod tests {
             "failure":[{"requestRange":{"key":"YQ=="}}]}"#;
         let txn = txn(fields(body)).unwrap();
         assert_eq!(txn.compares[0].target, CompareTarget::Value(b"1".to_vec()));
-        assert_eq!(txn.success, [Op::Put { key: b"a".into(), value: b"2".into(), prev_kv: false }]);
-        assert!(matches!(&txn.failure[0], Op::Range { keys, .. } if keys.range_end.is_empty()));
+        assert_eq!(txn.success, [TxnOp::Put { key: b"a".into(), value: b"2".into(), prev_kv: false }]);
+        assert!(matches!(&txn.failure[0], TxnOp::Range { keys, .. } if keys.range_end.is_empty()));
     }
 
     #[test]

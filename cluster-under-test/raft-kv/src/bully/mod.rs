@@ -45,7 +45,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Cluster, Done, Identity, Status};
+use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Done, HeaderIds, KnownMembers, Status};
 use crate::kv::Txn;
 use crate::raft::rules::PAPER;
 use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
@@ -78,7 +78,7 @@ pub async fn run(settings: BullySettings, clients: TcpListener, listener: TcpLis
         Some(path) => TraceWriter::open(path, settings.id)?,
         None => TraceWriter::none(settings.id),
     };
-    let identity = Identity { cluster: 1, member: settings.id };
+    let identity = HeaderIds { cluster: 1, member: settings.id };
     let (api_sender, mut api_requests) = mpsc::channel(API_REQUESTS_MAX);
     let gateway = api::Gateway { identity, addresses: settings.peers.clone(), rules: &PAPER };
     let server = api::serve(clients, gateway, api_sender, settings.reply_timeout * 5);
@@ -121,15 +121,15 @@ fn local(node: &BullyNode, txn: &Txn) -> Done {
     Done { outcome: state.kv.read(txn), term: state.group }
 }
 
-fn members(node: &BullyNode) -> Cluster {
+fn members(node: &BullyNode) -> KnownMembers {
     let member = |address: &SocketAddr| Member { address: address.to_string(), suffrage: Suffrage::Voter };
     let members = node.settings.peers.iter().map(|(id, address)| (*id, member(address)));
     let state = node.lock();
-    Cluster { members: Members(members.collect()), term: state.group, revision: state.kv.revision() }
+    KnownMembers { members: Members(members.collect()), term: state.group, revision: state.kv.revision() }
 }
 
 fn status(node: &BullyNode) -> Status {
-    let Cluster { members, term, revision } = members(node);
+    let KnownMembers { members, term, revision } = members(node);
     let state = node.lock();
     let leader = state.coordinator();
     let role = if leader == Some(node.settings.id) { Role::Leader } else { Role::Follower };

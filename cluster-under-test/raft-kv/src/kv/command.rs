@@ -14,9 +14,9 @@ pub struct Txn {
     /// The conditions that decide between `success` and `failure`.
     pub compares: Vec<Compare>,
     /// The operations that are executed if all conditions hold.
-    pub success: Vec<Op>,
+    pub success: Vec<TxnOp>,
     /// The operations that are executed if a condition does not hold.
-    pub failure: Vec<Op>,
+    pub failure: Vec<TxnOp>,
 }
 
 /// A condition on the keys of a range.
@@ -60,7 +60,7 @@ pub enum Relation {
 
 /// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Op {
+pub enum TxnOp {
     /// Sets a key.
     Put {
         /// The key.
@@ -142,15 +142,15 @@ pub enum OpResult {
 
 impl Txn {
     /// Returns a transaction without conditions and with one operation.
-    pub fn only(op: Op) -> Self {
+    pub fn only(op: TxnOp) -> Self {
         Self { success: vec![op], ..Self::default() }
     }
 
     /// Whether the transaction only reads keys, so that it needs no log entry.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| match op {
-            Op::Range { .. } => true,
-            Op::Put { .. } | Op::DeleteRange { .. } => false,
+            TxnOp::Range { .. } => true,
+            TxnOp::Put { .. } | TxnOp::DeleteRange { .. } => false,
         })
     }
 

@@ -25,7 +25,7 @@ use crate::trace::Digest;
 use pieces::SharedPieces;
 use sessions::Sessions;
 
-pub use command::{Compare, CompareTarget, KeyRange, Op, OpResult, Pair, Relation, Txn, TxnOutcome};
+pub use command::{Compare, CompareTarget, KeyRange, OpResult, Pair, Relation, Txn, TxnOp, TxnOutcome};
 
 /// The version of the format in which the state is encoded.
 const FORMAT: u8 = 1;
@@ -113,13 +113,13 @@ impl Kv {
         let results = branch
             .iter()
             .map(|op| match op {
-                Op::Put { key, value, prev_kv } => {
+                TxnOp::Put { key, value, prev_kv } => {
                     changed = true;
                     let prev = self.put(key, value, revision, salt);
                     OpResult::Put { prev: prev.filter(|_| *prev_kv).map(|prev| (key.clone(), prev)) }
                 }
-                Op::Range { .. } => self.range(op),
-                Op::DeleteRange { keys, prev_kv } => {
+                TxnOp::Range { .. } => self.range(op),
+                TxnOp::DeleteRange { keys, prev_kv } => {
                     let removed = self.remove(keys);
                     changed |= !removed.is_empty();
                     let deleted = removed.len();
@@ -208,8 +208,8 @@ impl Kv {
             .collect()
     }
 
-    fn range(&self, op: &Op) -> OpResult {
-        let Op::Range { keys, limit, keys_only, count_only } = op else {
+    fn range(&self, op: &TxnOp) -> OpResult {
+        let TxnOp::Range { keys, limit, keys_only, count_only } = op else {
             unreachable!("the caller passes only Op::Range")
         };
         let count = self.pairs(keys).count();

@@ -5,20 +5,20 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn put(key: &str, value: &str) -> Op {
-    Op::Put { key: key.into(), value: value.into(), prev_kv: true }
+fn put(key: &str, value: &str) -> TxnOp {
+    TxnOp::Put { key: key.into(), value: value.into(), prev_kv: true }
 }
 
 fn keys(key: &str, range_end: &str) -> KeyRange {
     KeyRange { key: key.into(), range_end: range_end.into() }
 }
 
-fn get(key: &str, range_end: &str) -> Op {
-    Op::Range { keys: keys(key, range_end), limit: 0, keys_only: false, count_only: false }
+fn get(key: &str, range_end: &str) -> TxnOp {
+    TxnOp::Range { keys: keys(key, range_end), limit: 0, keys_only: false, count_only: false }
 }
 
-fn delete(key: &str, range_end: &str) -> Op {
-    Op::DeleteRange { keys: keys(key, range_end), prev_kv: false }
+fn delete(key: &str, range_end: &str) -> TxnOp {
+    TxnOp::DeleteRange { keys: keys(key, range_end), prev_kv: false }
 }
 
 fn compare(key: &str, target: CompareTarget, relation: Relation) -> Compare {
@@ -95,7 +95,7 @@ fn ranges_follow_the_order_of_bytes_and_the_limit() {
     assert_eq!(names("\0", "\0"), ["a", "ab", "b", "c"]);
     assert_eq!(names("b", "b"), [""; 0]);
     assert_eq!(names("c", "a"), [""; 0]);
-    let op = Op::Range { keys: keys("a", "z"), limit: 2, keys_only: true, count_only: false };
+    let op = TxnOp::Range { keys: keys("a", "z"), limit: 2, keys_only: true, count_only: false };
     let outcome = kv.read(&Txn::only(op));
     let [OpResult::Range { kvs, count, more }] = outcome.results.as_slice() else { panic!("{outcome:?}") };
     assert_eq!((kvs.len(), *count, *more, kvs[0].1.value.len()), (2, 4, true, 0));
@@ -162,14 +162,14 @@ fn invalid_bytes_are_rejected() {
     assert!(matches!(Kv::decode(&bytes[..bytes.len() - 1]), Err(DecodeError::Unreadable(_))));
 }
 
-fn any_op() -> impl Strategy<Value = Op> {
+fn any_op() -> impl Strategy<Value = TxnOp> {
     let key = || prop::collection::vec(0..3_u8, 1..3);
     let range = (key(), prop::collection::vec(0..3_u8, 0..3))
         .prop_map(|(key, range_end)| KeyRange { key, range_end });
     prop_oneof![
         3 => (key(), prop::collection::vec(any::<u8>(), 0..4))
-            .prop_map(|(key, value)| Op::Put { key, value, prev_kv: false }),
-        1 => range.prop_map(|keys| Op::DeleteRange { keys, prev_kv: true }),
+            .prop_map(|(key, value)| TxnOp::Put { key, value, prev_kv: false }),
+        1 => range.prop_map(|keys| TxnOp::DeleteRange { keys, prev_kv: true }),
     ]
 }
 

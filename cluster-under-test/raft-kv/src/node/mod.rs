@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::api::{Cluster, Done};
-use crate::failpoint::{self, Failpoints};
+use crate::api::{Done, KnownMembers};
+use crate::failpoint::{self, ArmedFailpoints};
 use crate::kv::{Kv, Txn};
 use crate::raft::rules::{LeaseClock, Rules};
 use crate::raft::{
@@ -31,7 +31,7 @@ use crate::trace::{TraceEvent, boot};
 
 pub use self::apply::SnapshotJob;
 pub use self::error::NodeError;
-pub use self::settings::{Settings, Tuning};
+pub use self::settings::{RaftKvSettings, Tuning};
 
 /// The duration of one tick of the protocol.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -77,7 +77,7 @@ struct Waiting {
 }
 
 /// The reply channel of a client that requested a membership change or a leadership transfer.
-type AdminReply = oneshot::Sender<Result<Cluster, RejectReason>>;
+type AdminReply = oneshot::Sender<Result<KnownMembers, RejectReason>>;
 
 /// An effect outside of the node, such as a message. The node writes the trace before it carries out an effect.
 enum NodeEffect {
@@ -85,7 +85,7 @@ enum NodeEffect {
     Write(Write),
     /// Sends the reply for a command that was applied.
     Applied(oneshot::Sender<Result<Done, RejectReason>>, Done),
-    AdminAnswer(AdminReply, Result<Cluster, RejectReason>),
+    AdminAnswer(AdminReply, Result<KnownMembers, RejectReason>),
     Answer(oneshot::Sender<Result<Done, RejectReason>>, Result<Done, RejectReason>),
 }
 
@@ -100,7 +100,7 @@ pub struct Node {
     waiting: BTreeMap<u64, Waiting>,
     admin_replies: BTreeMap<u64, AdminReply>,
     addresses: BTreeMap<NodeId, SocketAddr>,
-    failpoints: Failpoints,
+    failpoints: ArmedFailpoints,
     /// The highest index that this node has acknowledged to a leader.
     acknowledged: Index,
     /// The number of ticks since the node started.
@@ -148,10 +148,10 @@ impl Node {
     /// Starts a node with the state from its disk. `torn_bytes` is the size of an incomplete record that the recovery
     /// has removed. `incarnation` must be different for each start of the node.
     pub fn start(
-        settings: &Settings,
+        settings: &RaftKvSettings,
         (recovered, torn_bytes): (Recovered, u64),
         incarnation: u64,
-        failpoints: Failpoints,
+        failpoints: ArmedFailpoints,
         host: &mut dyn Host,
     ) -> Result<Self, NodeError> {
         let bug = settings.bug.map(|bug| bug.name);

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{Host, Node, NodeError, STEP_INPUTS_MAX, Settings, SnapshotJob, TICK};
+use super::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
 use crate::api::{self, API_REQUESTS_MAX};
-use crate::failpoint::Failpoints;
+use crate::failpoint::ArmedFailpoints;
 use crate::raft::{Envelope, Input, Members, Write};
 use crate::storage::{Files, Opened, OsDirectory, Storage, StorageError, Writer};
 use crate::trace::{TraceEvent, TraceWriter, monotonic_ns};
@@ -48,7 +48,7 @@ struct ProcessHost {
 
 /// Runs a node until it receives SIGTERM or SIGINT.
 pub async fn run(
-    settings: Settings,
+    settings: RaftKvSettings,
     paths: Paths,
     clients: TcpListener,
     peers: TcpListener,
@@ -107,7 +107,7 @@ pub async fn run(
 }
 
 fn start(
-    settings: &Settings,
+    settings: &RaftKvSettings,
     paths: &Paths,
     peers: TcpListener,
     report: Reports,
@@ -125,8 +125,8 @@ fn start(
         }
     };
     let failpoints = match &paths.failpoints {
-        None => Failpoints::default(),
-        Some(path) => Failpoints::watch(path, open_trace()?),
+        None => ArmedFailpoints::default(),
+        Some(path) => ArmedFailpoints::watch(path, open_trace()?),
     };
     let storage = storage.with_failpoints(failpoints.clone());
     let (files, persisted) = (storage.files().clone(), report.clone());

@@ -1,7 +1,7 @@
 //! The requests of a node's clients, from their arrival until their replies.
 
 use super::{AdminReply, Node, Waiting};
-use crate::api::{ApiRequest, Cluster, Done, Status};
+use crate::api::{ApiRequest, Done, KnownMembers, Status};
 use crate::raft::{Input, Member, Members, NodeId, RejectReason, RequestId};
 
 /// The maximum number of client requests that wait for a result from the protocol. The node rejects further requests.
@@ -66,14 +66,18 @@ impl Node {
     }
 
     /// Returns the members of the cluster, with the addresses that this node knows.
-    pub(super) fn cluster(&self) -> Cluster {
+    pub(super) fn cluster(&self) -> KnownMembers {
         let address = |id: &NodeId, member: &Member| match member.address.as_str() {
             "" => self.addresses.get(id).map(ToString::to_string).unwrap_or_default(),
             address => address.to_owned(),
         };
         let members = self.raft.members().0.iter();
         let members = members.map(|(id, member)| (*id, Member { address: address(id, member), ..*member }));
-        Cluster { members: Members(members.collect()), term: self.raft.term(), revision: self.kv.revision() }
+        KnownMembers {
+            members: Members(members.collect()),
+            term: self.raft.term(),
+            revision: self.kv.revision(),
+        }
     }
 
     fn status(&self) -> Status {

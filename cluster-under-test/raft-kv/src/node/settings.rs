@@ -4,18 +4,18 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use super::TICK;
-use crate::api::{Gateway, Identity};
+use crate::api::{Gateway, HeaderIds};
 use crate::bugs::Bug;
 use crate::raft::Config;
 use crate::raft::rules::{PAPER, Rules};
 use crate::storage::SEGMENT_BYTES;
-use crate::transport::Membership;
+use crate::transport::PeerAddresses;
 
 /// The settings of a node.
 #[derive(Clone)]
-pub struct Settings {
+pub struct RaftKvSettings {
     /// The nodes of the cluster and their addresses.
-    pub membership: Membership,
+    pub membership: PeerAddresses,
     /// Whether the node has lost its disk; see [`Config::joins`].
     pub joins: bool,
     /// Whether PreVote is on.
@@ -62,7 +62,7 @@ pub struct Tuning {
     pub retry_writes: bool,
 }
 
-impl Settings {
+impl RaftKvSettings {
     /// Returns the rules of the planted bug, or of the paper.
     pub fn rules(&self) -> &'static Rules {
         self.bug.map_or(&PAPER, |bug| &bug.rules)
@@ -80,7 +80,7 @@ impl Settings {
 
     /// Returns the gateway for the clients of this node.
     pub fn gateway(&self) -> Gateway {
-        let identity = Identity { cluster: self.membership.cluster, member: self.membership.id };
+        let identity = HeaderIds { cluster: self.membership.cluster, member: self.membership.id };
         Gateway { identity, addresses: self.membership.peers.clone(), rules: self.rules() }
     }
 

@@ -52,7 +52,7 @@ pub struct Members(pub BTreeMap<NodeId, Member>);
 
 /// A membership change, which always affects only one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum MemberChange {
     /// Adds a node that is not a member.
     Add {
         /// The node.
@@ -104,22 +104,22 @@ impl Members {
     }
 
     /// Returns the configuration after a change, or the reason why the change is not possible.
-    fn after(&self, change: &Change) -> Result<Self, RejectReason> {
+    fn after(&self, change: &MemberChange) -> Result<Self, RejectReason> {
         let mut members = self.clone();
         match change {
-            Change::Add { node, member } => {
+            MemberChange::Add { node, member } => {
                 if members.0.insert(*node, member.clone()).is_some() {
                     return Err(RejectReason::MemberExists);
                 }
             }
-            Change::Promote { node } => {
+            MemberChange::Promote { node } => {
                 let member = members.0.get_mut(node).ok_or(RejectReason::MemberNotFound)?;
                 if member.suffrage == Suffrage::Voter {
                     return Err(RejectReason::NotLearner);
                 }
                 member.suffrage = Suffrage::Voter;
             }
-            Change::Remove { node } => {
+            MemberChange::Remove { node } => {
                 members.0.remove(node).ok_or(RejectReason::MemberNotFound)?;
             }
         }
@@ -222,7 +222,7 @@ impl Raft {
         (self.is_voter() || leaves) && !waits
     }
 
-    pub(super) fn change(&mut self, request: RequestId, change: &Change) {
+    pub(super) fn change(&mut self, request: RequestId, change: &MemberChange) {
         match self.checked(change) {
             Ok(members) => {
                 self.append_as_leader(Payload::Members { request, members });
@@ -241,7 +241,7 @@ impl Raft {
     }
 
     /// Returns the configuration after the change, or the reason why the change is not allowed now.
-    fn checked(&self, change: &Change) -> Result<Members, RejectReason> {
+    fn checked(&self, change: &MemberChange) -> Result<Members, RejectReason> {
         if self.is_transferring() {
             return Err(RejectReason::Transferring);
         }
@@ -253,7 +253,7 @@ impl Raft {
         }
         let members = self.members().after(change)?;
         let RoleState::Leader(leader) = &self.state else { unreachable!("only a leader makes changes") };
-        if let Change::Promote { node } = change
+        if let MemberChange::Promote { node } = change
             && !leader.progress.get(node).is_some_and(|progress| in_sync(progress, self.log.last_index()))
         {
             return Err(RejectReason::NotInSync);

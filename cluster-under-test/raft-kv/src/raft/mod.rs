@@ -86,7 +86,7 @@ use self::snapshot::PartialSnapshot;
 use self::transfer::Transfer;
 use crate::hash::Hasher;
 
-pub use self::membership::{Change, Member, Members, Suffrage};
+pub use self::membership::{Member, MemberChange, Members, Suffrage};
 pub use self::types::*;
 
 /// The Raft state of one node.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::events::{Digest, TraceEvent};
-use super::{Change, Members};
+use super::{MemberChange, Members};
 
 /// The id of a node, counted from 1 and printed as `n1`, `n2`, ….
 pub type NodeId = u64;
@@ -172,7 +172,7 @@ pub enum Input {
         /// The request to answer.
         request: RequestId,
         /// The change.
-        change: Change,
+        change: MemberChange,
     },
     /// A client requests that this node, which must be the leader, transfers its leadership.
     Transfer {
@@ -388,7 +388,7 @@ pub enum Message {
         /// The request that the follower will answer.
         request: RequestId,
         /// The change.
-        change: Change,
+        change: MemberChange,
     },
     /// A follower asks for a read index (thesis, §6.4).
     ReadIndex {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::directory::{Directory, OpenFile};
 use super::error::StorageError;
-use crate::failpoint::Failpoints;
+use crate::failpoint::ArmedFailpoints;
 use crate::raft::rules::Rules;
 
 /// The files of a node. The thread that writes the log and the thread that writes snapshots each have a clone.
@@ -14,11 +14,11 @@ use crate::raft::rules::Rules;
 pub struct Files {
     pub(super) dir: Arc<dyn Directory>,
     pub(super) rules: &'static Rules,
-    pub(super) failpoints: Failpoints,
+    pub(super) failpoints: ArmedFailpoints,
 }
 
 /// An open file with its name.
-pub(super) struct File {
+pub(super) struct NamedFile {
     open: Box<dyn OpenFile>,
     dir: Arc<dyn Directory>,
     name: String,
@@ -27,7 +27,7 @@ pub(super) struct File {
 impl Files {
     /// Returns the files in this directory.
     pub fn new(dir: Arc<dyn Directory>, rules: &'static Rules) -> Self {
-        Self { dir, rules, failpoints: Failpoints::default() }
+        Self { dir, rules, failpoints: ArmedFailpoints::default() }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -42,17 +42,17 @@ impl Files {
         self.dir.read(name).map_err(failed("read", &*self.dir, name))
     }
 
-    pub(super) fn create(&self, name: String) -> Result<File, StorageError> {
+    pub(super) fn create(&self, name: String) -> Result<NamedFile, StorageError> {
         let open = self.dir.create(&name).map_err(failed("create", &*self.dir, &name))?;
-        Ok(File { open, dir: Arc::clone(&self.dir), name })
+        Ok(NamedFile { open, dir: Arc::clone(&self.dir), name })
     }
 
-    pub(super) fn open(&self, name: String) -> Result<File, StorageError> {
+    pub(super) fn open(&self, name: String) -> Result<NamedFile, StorageError> {
         let open = self.dir.open(&name).map_err(failed("open", &*self.dir, &name))?;
-        Ok(File { open, dir: Arc::clone(&self.dir), name })
+        Ok(NamedFile { open, dir: Arc::clone(&self.dir), name })
     }
 
-    pub(super) fn rename(&self, file: &File, to: &str) -> Result<(), StorageError> {
+    pub(super) fn rename(&self, file: &NamedFile, to: &str) -> Result<(), StorageError> {
         self.dir.rename(&file.name, to).map_err(failed("rename", &*self.dir, &file.name))
     }
 
@@ -69,7 +69,7 @@ impl Files {
     }
 }
 
-impl File {
+impl NamedFile {
     pub(super) fn write(&self, bytes: &[u8], offset: u64) -> Result<(), StorageError> {
         self.open.write(bytes, offset).map_err(failed("write", &*self.dir, &self.name))
     }

@@ -62,10 +62,10 @@ mod writer;
 
 use std::collections::VecDeque;
 
-use self::files::File;
+use self::files::NamedFile;
 use self::record::StoredChange;
 use self::recovery::WalSegment;
-use crate::failpoint::{self, Failpoints};
+use crate::failpoint::{self, ArmedFailpoints};
 use crate::raft::{HardState, Index, Recovered, Term, Write};
 
 pub use self::directory::{Directory, OpenFile, OsDirectory};
@@ -91,7 +91,7 @@ pub struct Storage {
     segment_bytes: u64,
     /// The segments in order. `file` is the last segment.
     segments: VecDeque<WalSegment>,
-    file: File,
+    file: NamedFile,
     /// The offset after the last record in `file`. Everything before this offset is synced.
     synced_bytes: u64,
     /// The length of `file`, including zeros.
@@ -173,7 +173,7 @@ impl Storage {
 
     /// Enables failpoints for further writes.
     #[must_use]
-    pub fn with_failpoints(self, failpoints: Failpoints) -> Self {
+    pub fn with_failpoints(self, failpoints: ArmedFailpoints) -> Self {
         Self { files: Files { failpoints, ..self.files }, ..self }
     }
 
@@ -339,7 +339,7 @@ fn resume(
     last_batch: u64,
     good_bytes: u64,
     torn_bytes: u64,
-) -> Result<File, StorageError> {
+) -> Result<NamedFile, StorageError> {
     let name = segment::name(sequence);
     let bytes = files.read(&name)?;
     let file = files.open(name)?;

@@ -3,7 +3,7 @@
 
 use super::FORMAT;
 use super::error::StorageError;
-use super::files::{File, Files};
+use super::files::{Files, NamedFile};
 use super::record::{self, DecodedRecord, StoredChange, u32_at, u64_at};
 
 /// The first bytes of a segment.
@@ -22,7 +22,11 @@ pub(super) fn sequence(file_name: &str) -> Option<u64> {
 }
 
 /// Creates a segment with its first record and syncs it. Returns the file and its length.
-pub(super) fn create(files: &Files, sequence: u64, carry: StoredChange) -> Result<(File, u64), StorageError> {
+pub(super) fn create(
+    files: &Files,
+    sequence: u64,
+    carry: StoredChange,
+) -> Result<(NamedFile, u64), StorageError> {
     let mut bytes = header(sequence);
     record::encode(0, &[carry], &mut bytes);
     let file = files.create(name(sequence))?;

@@ -55,7 +55,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from
 
 /// The identity of a node and the addresses of all nodes.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub struct PeerAddresses {
     /// The id of this node.
     pub id: NodeId,
     /// The addresses at which nodes listen for their peers, including this node and nodes that are not members.
@@ -69,7 +69,7 @@ pub struct Membership {
 /// The connections of one node, which are closed when this value is dropped.
 pub struct Transport {
     rules: &'static Rules,
-    membership: Membership,
+    membership: PeerAddresses,
     unacknowledged_max: Duration,
     rng: Pcg64,
     peers: BTreeMap<NodeId, Peer>,
@@ -97,7 +97,7 @@ impl Transport {
     /// Starts to accept connections from other nodes and opens connections to them. Received messages arrive in the
     /// returned queue.
     pub fn start(
-        membership: &Membership,
+        membership: &PeerAddresses,
         listener: TcpListener,
         election_timeout: Duration,
         rng: Pcg64,
@@ -144,7 +144,7 @@ impl Transport {
             return;
         }
         let (queue, waiting) = mpsc::channel(QUEUE_MESSAGES_MAX);
-        let Membership { id, cluster, .. } = self.membership;
+        let PeerAddresses { id, cluster, .. } = self.membership;
         let sender = Sender {
             to,
             encoder: Encoder::new(cluster, id, to, self.rules),
@@ -306,7 +306,7 @@ async fn drop_messages_until<T>(
 
 async fn accept(
     listener: TcpListener,
-    membership: Membership,
+    membership: PeerAddresses,
     rules: &'static Rules,
     received: mpsc::Sender<Envelope>,
 ) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft_kv::raft::{Envelope, Message, NodeId};
-use raft_kv::transport::{Membership, Transport};
+use raft_kv::transport::{PeerAddresses, Transport};
 use rand::SeedableRng;
 use rand_pcg::Pcg64;
 use tokio::io::AsyncReadExt;
@@ -15,7 +15,7 @@ use tokio::time::{interval, timeout};
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Returns a listener and a membership for each node. Each membership contains the addresses of all nodes.
-async fn cluster(nodes: NodeId) -> (Vec<TcpListener>, Vec<Membership>) {
+async fn cluster(nodes: NodeId) -> (Vec<TcpListener>, Vec<PeerAddresses>) {
     let mut listeners = Vec::new();
     let mut peers = BTreeMap::new();
     for id in 1..=nodes {
@@ -24,12 +24,12 @@ async fn cluster(nodes: NodeId) -> (Vec<TcpListener>, Vec<Membership>) {
         listeners.push(listener);
     }
     let founders: BTreeSet<NodeId> = (1..=nodes).collect();
-    let member = |id| Membership { id, peers: peers.clone(), founders: founders.clone(), cluster: 7 };
+    let member = |id| PeerAddresses { id, peers: peers.clone(), founders: founders.clone(), cluster: 7 };
     let members = (1..=nodes).map(member).collect();
     (listeners, members)
 }
 
-fn start(membership: &Membership, listener: TcpListener) -> (Transport, Receiver<Envelope>) {
+fn start(membership: &PeerAddresses, listener: TcpListener) -> (Transport, Receiver<Envelope>) {
     Transport::start(
         membership,
         listener,
@@ -100,7 +100,7 @@ async fn a_node_reconnects_to_a_restarted_peer() {
 async fn a_node_of_another_cluster_is_rejected() {
     let (mut listeners, members) = cluster(3).await;
     let (_third, mut received) = start(&members[2], listeners.pop().unwrap());
-    let stranger = Membership { cluster: 8, ..members[1].clone() };
+    let stranger = PeerAddresses { cluster: 8, ..members[1].clone() };
     let (mut stranger, _) = start(&stranger, listeners.pop().unwrap());
     let (mut friend, _) = start(&members[0], listeners.pop().unwrap());
     for _ in 0..20 {

@@ -138,7 +138,7 @@ pub struct Facts {
     pub failpoints: Option<Points>,
     /// Changes the members and the leader of the cluster. `None` if the harness cannot change the members of this
     /// system.
-    pub members: Option<&'static dyn Members>,
+    pub members: Option<&'static dyn MemberAdmin>,
     /// Gets the settings of the cluster from a node. `None` if the nodes do not report their settings.
     pub reported_settings: Option<AskSettings>,
     /// Discards old revisions. `None` if the harness cannot request a compaction from this system.
@@ -234,14 +234,14 @@ pub struct Points {
 }
 
 /// Changes the members and the leader of the cluster. In all methods, `asked` is the node that receives the request.
-pub trait Members: Sync {
+pub trait MemberAdmin: Sync {
     /// Returns what a node does after it was removed.
     fn removed(&self) -> Removed;
     /// Returns the members that the node `asked` reports. If the request fails, the error explains why.
     fn list(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, Suffrage>, String>;
     /// Requests that the cluster adds, promotes or removes `node`, or transfers the leadership to `node`. Even if this
     /// method returns an error, the cluster may have made the change.
-    fn change(&self, asked: &NodeSpec, change: Change, node: &NodeSpec) -> Result<(), String>;
+    fn change(&self, asked: &NodeSpec, change: OperatorChange, node: &NodeSpec) -> Result<(), String>;
 }
 
 /// What a node does after it was removed from the cluster.
@@ -259,7 +259,7 @@ pub enum Removed {
 
 /// A change of members or leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum OperatorChange {
     /// Adds the node as a learner, that is, a member without a vote.
     Add,
     /// Promotes the learner to a voter.

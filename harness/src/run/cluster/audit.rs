@@ -7,12 +7,12 @@ use std::io::Write;
 use checkers::history::NodeId;
 use checkers::trace::{SecondResponse, TraceEvent, TraceLine};
 
-use super::Cluster;
+use super::RunningCluster;
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::report::ProgressView;
 
-impl Cluster {
+impl RunningCluster {
     /// Keeps the second responses that a client of this node received, until the end of the run.
     pub fn keep_second_responses(&self, node: NodeId, responses: Vec<SecondResponse>) {
         self.states().second_responses.extend(responses.into_iter().map(|response| (node, response)));

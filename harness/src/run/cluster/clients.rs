@@ -11,7 +11,7 @@ use checkers::history::NodeId;
 use nemesis::cluster::Clients;
 use tokio::sync::watch;
 
-use super::Cluster;
+use super::RunningCluster;
 
 #[derive(Default)]
 pub(super) struct PausedClients(watch::Sender<BTreeSet<NodeId>>);
@@ -33,7 +33,7 @@ impl PausedClients {
     }
 }
 
-impl Clients for Cluster {
+impl Clients for RunningCluster {
     fn pause(&mut self, node: NodeId) {
         self.shared.paused_clients.0.send_if_modified(|paused| paused.insert(node));
     }
@@ -43,7 +43,7 @@ impl Clients for Cluster {
     }
 }
 
-impl Cluster {
+impl RunningCluster {
     /// Runs `work` as a client of this node. While the clients of this node are paused, `work` makes no progress.
     pub async fn as_client<T>(&self, node: NodeId, work: impl Future<Output = T>) -> T {
         self.shared.paused_clients.run(node, work).await

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
 use systems::Observe;
 
-use super::Cluster;
+use super::RunningCluster;
 use super::errors::Errors;
 use super::machine::{NodeEnd, RunningNode};
 use crate::error::Result;
@@ -44,7 +44,7 @@ pub struct Death {
     pub log: Vec<String>,
 }
 
-impl Cluster {
+impl RunningCluster {
     /// Returns the nodes that ended by themselves since the last call. If a system normally runs under a service
     /// manager, this function also restarts ended nodes after a short delay.
     pub fn deaths(&self) -> Vec<Death> {

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
-use nemesis::clock::probe::Probe;
-use nemesis::clock::{Change, Clock, Level, NodeClock};
+use nemesis::clock::probe::ProbeProcess;
+use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
@@ -18,7 +18,7 @@ use nemesis::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
 use nemesis::os::proc::{self, Stat};
 use nix::unistd::Pid;
 
-use super::Cluster;
+use super::RunningCluster;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
@@ -27,13 +27,13 @@ use crate::results::run_dir::RunDir;
 const HOOK_TIMEOUT: Duration = Duration::from_millis(500);
 const HOOK_POLL: Duration = Duration::from_millis(5);
 
-impl Disks for Cluster {
+impl Disks for RunningCluster {
     fn disk(&self, node: NodeId) -> Arc<dyn FaultyDisk> {
         Arc::clone(&self.shared.disks[&node]) as Arc<dyn FaultyDisk>
     }
 }
 
-impl Links for Cluster {
+impl Links for RunningCluster {
     fn set(&mut self, link: Link, rule: Rule) {
         if mutant::is("heal-misses-a-link") && link == Link::new(NodeId(1), NodeId(2)) && !rule.block {
             return;
@@ -72,9 +72,15 @@ impl Links for Cluster {
     }
 }
 
-impl Clocks for Cluster {
-    fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> std::result::Result<(), ClusterError> {
-        let change = if mutant::is("clock-does-nothing") { Change::Step { offset_ns: 0 } } else { change };
+impl Clocks for RunningCluster {
+    fn skew(
+        &mut self,
+        node: NodeId,
+        clock: Clock,
+        change: ClockChange,
+    ) -> std::result::Result<(), ClusterError> {
+        let change =
+            if mutant::is("clock-does-nothing") { ClockChange::Step { offset_ns: 0 } } else { change };
         self.clock(node).skew(clock, change).map_err(|source| os("skew a clock of", node, source))
     }
 
@@ -86,8 +92,9 @@ impl Clocks for Cluster {
         self.clock(node).is_skewed(clock)
     }
 
-    fn probe(&self, node: NodeId) -> std::result::Result<Probe, ClusterError> {
-        Probe::start(self.clock(node)).map_err(|source| os("start a probe of the clocks of", node, source))
+    fn probe(&self, node: NodeId) -> std::result::Result<ProbeProcess, ClusterError> {
+        ProbeProcess::start(self.clock(node))
+            .map_err(|source| os("start a probe of the clocks of", node, source))
     }
 
     fn is_hooked(&self, node: NodeId) -> std::result::Result<bool, ClusterError> {
@@ -109,7 +116,7 @@ impl Clocks for Cluster {
     }
 }
 
-impl Cluster {
+impl RunningCluster {
     /// Whether this process runs without the hook that skews its clocks.
     fn is_unhooked(&self, node: NodeId, pid: Pid) -> std::result::Result<bool, ClusterError> {
         let is_alive = || proc::stat(pid).map(|stat| stat.is_some_and(Stat::is_alive));
@@ -153,10 +160,10 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
     let Some(mut level) = plan.schedule.clock_level() else {
         return Ok(BTreeMap::new());
     };
-    if plan.described.is_some() && nemesis::clock::test(Level::Waits).is_ok() {
+    if plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
         // The command of a system description may be a script, which executes other programs. A newly executed program
         // gets the clock hook only if the harness traces its process, as it does with `Level::Waits`.
-        level = Level::Waits;
+        level = ClockLevel::Waits;
     }
     nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
     let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));

@@ -4,9 +4,9 @@
 use checkers::history::NodeId;
 use nemesis::cluster::{ClusterError, Failpoints};
 
-use super::Cluster;
+use super::RunningCluster;
 
-impl Failpoints for Cluster {
+impl Failpoints for RunningCluster {
     fn points(&self) -> &'static [&'static str] {
         self.shared.system.facts().failpoints.map_or(&[], |points| points.usual)
     }
@@ -35,7 +35,7 @@ impl Failpoints for Cluster {
     }
 }
 
-impl Cluster {
+impl RunningCluster {
     fn write_failpoints(&self, node: NodeId, text: &str) -> Result<(), ClusterError> {
         // If the node has no failpoint file, it was started without failpoints.
         let Some(path) = &self.shared.specs[&node].failpoints else { return Ok(()) };

@@ -12,13 +12,13 @@ use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, Suffrage, V
 use systems::program::Program;
 use systems::{Compaction, NodeSpec};
 
-use super::Cluster;
+use super::RunningCluster;
 use crate::os::clock::monotonic_ns;
 
 /// Time between two comparisons of the configurations.
 const COMPARE_PERIOD: Duration = Duration::from_millis(200);
 
-impl Maintenance for Cluster {
+impl Maintenance for RunningCluster {
     fn compact(&mut self, asked: NodeId) -> Answer<Revision> {
         self.request("compact through", asked, self.system().facts().compaction, Compaction::compact)
     }
@@ -82,7 +82,7 @@ impl Maintenance for Cluster {
     }
 }
 
-impl Cluster {
+impl RunningCluster {
     /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but at most for
     /// the recovery limit. Does nothing if the system cannot list its members.
     ///

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use checkers::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
 use parking_lot::{Condvar, Mutex};
-use systems::{Change, Members, Removed};
+use systems::{MemberAdmin, OperatorChange, Removed};
 
-use super::Cluster;
+use super::RunningCluster;
 
 /// Determines the order in which changes and reads of the membership are sent.
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Drop for ChangeOrder {
     }
 }
 
-impl Membership for Cluster {
+impl Membership for RunningCluster {
     fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>> {
         if self.pid(asked).is_none() {
             return Answer::known(Err(ClusterError::Down(asked)));
@@ -87,7 +87,7 @@ impl Membership for Cluster {
     }
 
     fn add(&mut self, node: NodeId) -> Answer<()> {
-        self.change(Change::Add, "add", node)
+        self.change(OperatorChange::Add, "add", node)
     }
 
     fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()> {
@@ -96,7 +96,7 @@ impl Membership for Cluster {
         {
             return Answer::known(Err(error));
         }
-        self.change(Change::Promote, "promote", node)
+        self.change(OperatorChange::Promote, "promote", node)
     }
 
     fn remove(&mut self, node: NodeId) -> Answer<()> {
@@ -104,16 +104,16 @@ impl Membership for Cluster {
             // Insert the node before the request is sent, because the node may end before the response arrives.
             self.states().removed.insert(node);
         }
-        self.change(Change::Remove, "remove", node)
+        self.change(OperatorChange::Remove, "remove", node)
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {
-        self.change(Change::Transfer, "transfer leadership to", to)
+        self.change(OperatorChange::Transfer, "transfer leadership to", to)
     }
 }
 
-impl Cluster {
-    fn api(&self) -> &'static dyn Members {
+impl RunningCluster {
+    fn api(&self) -> &'static dyn MemberAdmin {
         self.shared
             .system
             .facts()
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Sends the request to the leader, because every other node would forward it to the leader.
-    fn change(&self, change: Change, action: &'static str, node: NodeId) -> Answer<()> {
+    fn change(&self, change: OperatorChange, action: &'static str, node: NodeId) -> Answer<()> {
         let refused = move |reason| ClusterError::Refused { action, node, reason };
         let Some(leader) = nemesis::cluster::Cluster::leader(self) else {
             return Answer::known(Err(refused("no leader is known".to_owned())));
@@ -137,7 +137,7 @@ impl Cluster {
 
     /// Whether a node ended by itself because it was removed from the cluster.
     pub(super) fn exited_because_removed(&self, node: NodeId, status: ExitStatus) -> bool {
-        let Some(Removed::Ends { statuses }) = self.shared.system.facts().members.map(Members::removed)
+        let Some(Removed::Ends { statuses }) = self.shared.system.facts().members.map(MemberAdmin::removed)
         else {
             return false;
         };

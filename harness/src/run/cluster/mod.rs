@@ -47,7 +47,7 @@ pub use deaths::Death;
 
 /// A handle to the cluster of one run. Clones refer to the same cluster.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct RunningCluster {
     shared: Arc<ClusterParts>,
 }
 
@@ -76,7 +76,7 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Deaths of nodes that were detected but not yet returned by [`Cluster::deaths`], each with the length of the log at
+    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`], each with the length of the log at
     /// that time, in bytes. The restarted node appends to the same log.
     unreported: Vec<(Death, u64)>,
     /// Crashes during the boot, which the history does not contain yet.
@@ -99,7 +99,7 @@ struct NodeStates {
     second_responses: Vec<(NodeId, SecondResponse)>,
 }
 
-impl Cluster {
+impl RunningCluster {
     /// Creates the cluster of a plan on this network, without starting the nodes.
     pub fn new(plan: &Admitted<Plan>, run: &RunDir, network: Network) -> Result<Self> {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
@@ -238,7 +238,7 @@ impl Drop for ClusterParts {
     }
 }
 
-impl nemesis::cluster::Cluster for Cluster {
+impl nemesis::cluster::Cluster for RunningCluster {
     fn nodes(&self) -> Vec<NodeId> {
         self.node_ids()
     }

@@ -14,12 +14,12 @@ use nix::unistd::Pid;
 use systems::NodeSpec;
 
 use super::deaths::describe_status;
-use super::{Cluster, RunningNode};
+use super::{RunningCluster, RunningNode};
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
 
-impl Processes for Cluster {
+impl Processes for RunningCluster {
     fn pid(&self, node: NodeId) -> Option<Pid> {
         let pid = self.shared.machines.lock().get_mut(&node)?.pid();
         pid.inspect_err(|error| tracing::warn!(%node, %error, "the processes of a node cannot be listed"))
@@ -116,7 +116,7 @@ impl Processes for Cluster {
     }
 }
 
-impl Cluster {
+impl RunningCluster {
     fn signal(&self, node: NodeId, signal: Signal, action: &'static str) -> Result<(), ClusterError> {
         // Hold the lock while the signal is sent. Otherwise, the process could be reaped and another process could get
         // its pid.

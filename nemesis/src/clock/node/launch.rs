@@ -23,23 +23,23 @@ use super::page::Page;
 use super::tracee::Tracee;
 use super::tracer::{self, Tracer};
 use super::{filter, inject};
-use crate::clock::Level;
+use crate::clock::ClockLevel;
 use crate::clock::child::{Child, Nudger, SharedExitStatus, pid_of};
 use crate::os::Pidfd;
 
 /// Starts a program whose clocks are controlled by the control page `page`.
-pub(super) fn launch(mut command: Command, level: Level, page: &Arc<Page>) -> io::Result<Child> {
+pub(super) fn launch(mut command: Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<Child> {
     match level {
-        Level::Reads => start(&mut command, level, page).map(Child::untraced),
-        Level::Waits => traced(command, page),
+        ClockLevel::Reads => start(&mut command, level, page).map(Child::untraced),
+        ClockLevel::Waits => traced(command, page),
     }
 }
 
-/// Starts a program and hooks it at its first instruction. With [`Level::Reads`], the program then continues without a
+/// Starts a program and hooks it at its first instruction. With [`ClockLevel::Reads`], the program then continues without a
 /// tracer.
-fn start(command: &mut Command, level: Level, page: &Arc<Page>) -> io::Result<std::process::Child> {
+fn start(command: &mut Command, level: ClockLevel, page: &Arc<Page>) -> io::Result<std::process::Child> {
     let descriptor = page.descriptor().as_raw_fd();
-    let mut filter = (level == Level::Waits).then(filter::program);
+    let mut filter = (level == ClockLevel::Waits).then(filter::program);
     let prepare = move || {
         // SAFETY: the call takes only integers. This process has inherited the descriptor of the control page from the
         // harness.
@@ -64,7 +64,7 @@ fn start(command: &mut Command, level: Level, page: &Arc<Page>) -> io::Result<st
     Ok(child)
 }
 
-fn hook(tracee: Tracee, level: Level, descriptor: i32) -> io::Result<()> {
+fn hook(tracee: Tracee, level: ClockLevel, descriptor: i32) -> io::Result<()> {
     match tracee.wait()? {
         WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
         other => {
@@ -73,10 +73,10 @@ fn hook(tracee: Tracee, level: Level, descriptor: i32) -> io::Result<()> {
             )));
         }
     }
-    inject::hook(tracee, descriptor, level == Level::Reads)?;
+    inject::hook(tracee, descriptor, level == ClockLevel::Reads)?;
     match level {
-        Level::Reads => Ok(ptrace::detach(tracee.0, None)?),
-        Level::Waits => tracer::seize(tracee.0),
+        ClockLevel::Reads => Ok(ptrace::detach(tracee.0, None)?),
+        ClockLevel::Waits => tracer::seize(tracee.0),
     }
 }
 
@@ -88,7 +88,7 @@ fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
     thread::Builder::new().name("clock tracer".into()).spawn({
         let exit_status = Arc::clone(&exit_status);
         move || {
-            let child = start(&mut command, Level::Waits, &page).and_then(|child| {
+            let child = start(&mut command, ClockLevel::Waits, &page).and_then(|child| {
                 let pidfd = Pidfd::open(pid_of(&child))?;
                 Ok((Nudger::new(pidfd.try_clone()?), pidfd, child))
             });

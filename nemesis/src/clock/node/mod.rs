@@ -29,7 +29,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::child::{Child, Nudger};
-use super::{Change, Clock, Level};
+use super::{Clock, ClockChange, ClockLevel};
 use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
@@ -38,7 +38,7 @@ use page::Page;
 /// Skews the clocks of a node.
 #[derive(Debug)]
 pub struct NodeClock {
-    level: Level,
+    level: ClockLevel,
     page: Arc<Page>,
     active: Mutex<ActiveChanges>,
     nudger: Mutex<Option<Nudger>>,
@@ -54,7 +54,7 @@ impl NodeClock {
     /// # Errors
     ///
     /// The control page cannot be created.
-    pub fn new(level: Level) -> io::Result<Self> {
+    pub fn new(level: ClockLevel) -> io::Result<Self> {
         Ok(Self { level, page: Arc::new(Page::new()?), active: Mutex::default(), nudger: Mutex::default() })
     }
 
@@ -89,13 +89,13 @@ impl NodeClock {
     ///
     /// # Errors
     ///
-    /// The [`Level`] of the node is too low for this clock, or a system call fails.
+    /// The [`ClockLevel`] of the node is too low for this clock, or a system call fails.
     ///
     /// # Panics
     ///
     /// The change would make MONOTONIC go backward.
-    pub fn skew(&self, clock: Clock, change: Change) -> io::Result<()> {
-        if self.level < Level::needed_by(clock) {
+    pub fn skew(&self, clock: Clock, change: ClockChange) -> io::Result<()> {
+        if self.level < ClockLevel::needed_by(clock) {
             let text = format!(
                 "cannot skew the {clock} clock: the node was started with support for {} only",
                 self.level
@@ -105,16 +105,16 @@ impl NodeClock {
         let mut active = self.active();
         active.remove(&clock);
         let strobe = match change {
-            Change::Step { offset_ns } => {
+            ClockChange::Step { offset_ns } => {
                 assert!(clock == Clock::Realtime || offset_ns >= 0, "a monotonic clock never goes back");
                 self.page.change(clock, offset_ns, RATE_ONE);
                 None
             }
-            Change::Rate { percent } => {
+            ClockChange::Rate { percent } => {
                 self.page.change(clock, 0, rate_of_percent(percent));
                 None
             }
-            Change::Strobe { offset_ns, period } => {
+            ClockChange::Strobe { offset_ns, period } => {
                 assert!(clock == Clock::Realtime, "a monotonic clock never goes back");
                 Some(Strobe::start(Arc::clone(&self.page), offset_ns, period)?)
             }
@@ -155,7 +155,7 @@ impl NodeClock {
     }
 
     /// Whether a process has mapped the control page, according to `/proc`. Only a process with a clock hook maps the
-    /// control page. With [`Level::Reads`], the node's program has a hook, but the programs that it executes have none.
+    /// control page. With [`ClockLevel::Reads`], the node's program has a hook, but the programs that it executes have none.
     ///
     /// # Errors
     ///

@@ -34,7 +34,7 @@ const CLOCKS: usize = 16;
 pub(super) const PAGE_BYTES: usize = 4096;
 
 #[repr(C)]
-struct Entry {
+struct PageEntry {
     base_real_ns: AtomicI64,
     base_fake_ns: AtomicI64,
     rate: AtomicI64,
@@ -46,7 +46,7 @@ struct Layout {
     seq: AtomicU64,
     mask: AtomicU32,
     unused: [AtomicU32; 13],
-    entries: [Entry; CLOCKS],
+    entries: [PageEntry; CLOCKS],
 }
 
 // The assembly of the hook depends on these offsets and sizes.
@@ -54,7 +54,7 @@ const _: () = {
     assert!(
         offset_of!(Layout, seq) == 0 && offset_of!(Layout, mask) == 8 && offset_of!(Layout, entries) == 64
     );
-    assert!(size_of::<Entry>() == 32 && size_of::<Layout>() <= PAGE_BYTES);
+    assert!(size_of::<PageEntry>() == 32 && size_of::<Layout>() <= PAGE_BYTES);
 };
 
 /// A control page in shared memory.
@@ -166,7 +166,7 @@ impl Drop for Page {
     }
 }
 
-impl Entry {
+impl PageEntry {
     fn mapping(&self) -> TimeMapping {
         TimeMapping {
             base_real_ns: self.base_real_ns.load(Ordering::Relaxed),

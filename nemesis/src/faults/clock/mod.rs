@@ -21,8 +21,8 @@ use super::context::{FaultContext, Proof};
 use super::error::{FaultError, FaultResult};
 use super::process::running_target;
 use super::{InjectionParams, Needs};
-use crate::clock::probe::{ClockReading, Probe};
-use crate::clock::{Change, Clock};
+use crate::clock::probe::{ProbeProcess, ClockReading};
+use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Clocks, SkewedClock};
 
 pub(super) mod skews;
@@ -63,7 +63,7 @@ const STOPPED_WAIT: Duration = Duration::from_millis(150);
 pub(super) fn skew(
     cx: &mut FaultContext<'_>,
     injection: &InjectionParams<'_>,
-    changes: &[(Clock, Change)],
+    changes: &[(Clock, ClockChange)],
 ) -> FaultResult {
     for &node in injection.targets {
         let Some(_) = running_target(cx, node)? else { continue };
@@ -147,7 +147,7 @@ fn restore_one(
         Clock::Realtime => {
             let change = skewed.map(|skewed| skewed.change);
             let period =
-                if let Some(Change::Strobe { period, .. }) = change { period } else { Duration::ZERO };
+                if let Some(ClockChange::Strobe { period, .. }) = change { period } else { Duration::ZERO };
             // A strobing clock shows the correct time for one period and the wrong time for the next period. So the
             // clock is checked for two periods, to detect a strobe that is still active. The readings are counted, because a
             // busy machine may stall for both periods.
@@ -186,17 +186,17 @@ fn require_still_skewed(
     let Some(then) = skewed.seen else { return Ok(()) };
     let mut probe = clocks.probe(node)?;
     let (shows, seen) = match skewed.change {
-        Change::Step { offset_ns } => {
+        ClockChange::Step { offset_ns } => {
             let now = probed(node, narrow(&mut probe, clock, offset_ns))?;
             let moved = difference(now.offset_ns(), then.offset_ns());
             (within(moved, 0), format!("off by {} until the heal", in_ms(now.offset_ns())))
         }
-        Change::Rate { percent } => {
+        ClockChange::Rate { percent } => {
             let now = probed(node, probe.read(clock))?;
             let ran = then.rate_percent(now);
             (contains(ran, percent as f64), format!("ran at {} until the heal", in_percent(ran)))
         }
-        Change::Strobe { offset_ns, period } => {
+        ClockChange::Strobe { offset_ns, period } => {
             let states = probed(node, both_states(&mut probe, clock, offset_ns, period))?;
             (states == (true, true), format!("{} until the heal", in_words(states, offset_ns)))
         }
@@ -207,25 +207,25 @@ fn require_still_skewed(
 
 /// Verifies that a clock is skewed. Returns a reading of the clock, with which the heal compares a later reading.
 fn require_skewed(
-    probe: &mut Probe,
+    probe: &mut ProbeProcess,
     clock: Clock,
-    change: Change,
+    change: ClockChange,
     before: ClockReading,
     node: NodeId,
     proof: &mut Proof,
 ) -> std::io::Result<ClockReading> {
     let (shows, what, seen) = match change {
-        Change::Step { offset_ns } => {
+        ClockChange::Step { offset_ns } => {
             let now = narrow(probe, clock, offset_ns)?;
             let moved = difference(now.offset_ns(), before.offset_ns());
             (within(moved, offset_ns) && !within(moved, 0), format!("moved by {}", in_ms(moved)), now)
         }
-        Change::Rate { percent } => {
+        ClockChange::Rate { percent } => {
             let (rate, now) = rate(probe, clock)?;
             let shows = contains(rate, percent as f64) && !contains(rate, 100.0);
             (shows, format!("runs at {}", in_percent(rate)), now)
         }
-        Change::Strobe { offset_ns, period } => {
+        ClockChange::Strobe { offset_ns, period } => {
             let states = both_states(probe, clock, offset_ns, period)?;
             (states == (true, true), in_words(states, offset_ns), before)
         }
@@ -236,20 +236,20 @@ fn require_skewed(
 
 /// Verifies that waits use the skewed clock, if its rate was changed.
 fn require_skewed_wait(
-    mut probe: Probe,
-    change: Change,
+    mut probe: ProbeProcess,
+    change: ClockChange,
     node: NodeId,
     proof: &mut Proof,
 ) -> std::io::Result<()> {
     match change {
-        Change::Rate { percent: 0 } => {
+        ClockChange::Rate { percent: 0 } => {
             let length = STOPPED_WAIT / 10;
             let waits = probe.still_waits(length, STOPPED_WAIT)?;
             let ended = if waits { "had not ended" } else { "had ended" };
             let seen = format!("{length:?} {ended} after {STOPPED_WAIT:?}");
             proof.require(waits, ClockProbe.saw(seen).of("monotonic, a wait").on(node));
         }
-        Change::Rate { percent } => {
+        ClockChange::Rate { percent } => {
             let requested = WAIT.mul_f64(percent as f64 / 100.0);
             let mut took = Duration::MAX;
             for _ in 0..WAITS {
@@ -262,13 +262,13 @@ fn require_skewed_wait(
                 ClockProbe.saw(format!("{requested:.1?} took {took:.1?}")).of("monotonic, a wait").on(node);
             proof.require(in_time, observation);
         }
-        Change::Step { .. } | Change::Strobe { .. } => {}
+        ClockChange::Step { .. } | ClockChange::Strobe { .. } => {}
     }
     Ok(())
 }
 
 /// Repeats a reading until it is precise enough to distinguish this offset from zero, or until the time limit.
-fn narrow(probe: &mut Probe, clock: Clock, offset_ns: i64) -> std::io::Result<ClockReading> {
+fn narrow(probe: &mut ProbeProcess, clock: Clock, offset_ns: i64) -> std::io::Result<ClockReading> {
     let deadline = Instant::now() + MEASURED_MAX;
     loop {
         let seen = probe.read(clock)?;
@@ -280,7 +280,7 @@ fn narrow(probe: &mut Probe, clock: Clock, offset_ns: i64) -> std::io::Result<Cl
 }
 
 /// Measures the rate of a clock. Returns the lower and the upper bound of the rate in percent, and the last reading.
-fn rate(probe: &mut Probe, clock: Clock) -> std::io::Result<((f64, f64), ClockReading)> {
+fn rate(probe: &mut ProbeProcess, clock: Clock) -> std::io::Result<((f64, f64), ClockReading)> {
     let deadline = Instant::now() + MEASURED_MAX;
     let mut first = probe.read(clock)?;
     loop {
@@ -307,7 +307,7 @@ fn is_precise(rate: (f64, f64), percent: f64) -> bool {
 /// Observes a strobing clock. Returns whether any reading showed the correct time, and whether any reading was off by
 /// the offset.
 fn both_states(
-    probe: &mut Probe,
+    probe: &mut ProbeProcess,
     clock: Clock,
     offset_ns: i64,
     period: Duration,

@@ -1,6 +1,6 @@
 //! The clock faults: their parameters, and the changes of the clocks that result from them.
 
-use crate::clock::{Change, Clock, Level};
+use crate::clock::{Clock, ClockChange, ClockLevel};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
 use crate::target::Target;
 
@@ -32,7 +32,7 @@ pub(crate) const CLOCK_STEP: Fault = Fault {
     ],
     mechanism: Mechanism::Skew(|params| {
         let offset_ns = params.number("offset_ms") * 1_000_000;
-        selected(params, Change::Step { offset_ns }, Change::Step { offset_ns: offset_ns.abs() })
+        selected(params, ClockChange::Step { offset_ns }, ClockChange::Step { offset_ns: offset_ns.abs() })
     }),
     ..CLOCKS
 };
@@ -85,17 +85,17 @@ pub(crate) const CLOCK_STROBE: Fault = Fault {
     ],
     mechanism: Mechanism::Skew(|params| {
         let (offset_ns, period) = (params.number("offset_ms") * 1_000_000, params.millis("period_ms"));
-        vec![(Clock::Realtime, Change::Strobe { offset_ns, period })]
+        vec![(Clock::Realtime, ClockChange::Strobe { offset_ns, period })]
     }),
     ..CLOCKS
 };
 
-fn at_rate(params: &Params, percent: i64) -> Vec<(Clock, Change)> {
-    selected(params, Change::Rate { percent }, Change::Rate { percent })
+fn at_rate(params: &Params, percent: i64) -> Vec<(Clock, ClockChange)> {
+    selected(params, ClockChange::Rate { percent }, ClockChange::Rate { percent })
 }
 
 /// The changes of the clocks that the parameter [`CLOCK`] selects.
-fn selected(params: &Params, realtime: Change, monotonic: Change) -> Vec<(Clock, Change)> {
+fn selected(params: &Params, realtime: ClockChange, monotonic: ClockChange) -> Vec<(Clock, ClockChange)> {
     match params.word(CLOCK.name) {
         "realtime" => vec![(Clock::Realtime, realtime)],
         "monotonic" => vec![(Clock::Monotonic, monotonic)],
@@ -104,9 +104,9 @@ fn selected(params: &Params, realtime: Change, monotonic: Change) -> Vec<(Clock,
 }
 
 /// The level of clock control that a fault with these settings requires; `None` if it is not a clock fault.
-pub(crate) fn level(fault: &Fault, params: &Params) -> Option<Level> {
+pub(crate) fn level(fault: &Fault, params: &Params) -> Option<ClockLevel> {
     // If the plan does not specify the clock, the clock is drawn when the step begins, and the choice may be MONOTONIC.
     let is_realtime = fault.name == CLOCK_STROBE.name || params.has_word(CLOCK.name, "realtime");
     let clock = if is_realtime { Clock::Realtime } else { Clock::Monotonic };
-    (fault.needs == Needs::Clocks).then(|| Level::needed_by(clock))
+    (fault.needs == Needs::Clocks).then(|| ClockLevel::needed_by(clock))
 }

@@ -17,12 +17,12 @@ use super::power::lose_power;
 use super::{DISK, MODE, PATH, View, always, arm, changes, disk, look, mode};
 use crate::Rng;
 use crate::cluster::Flip;
-use crate::disk::{Action, Operation, Pattern, Rule, Unsynced};
+use crate::disk::{DiskAction, DiskOperation, DiskRule, Pattern, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::process::kill::{kill, start};
 use crate::faults::process::running;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Params};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params};
 
 /// The time limit within which the nodes must make the required number of syncs.
 const SYNCS_WITHIN: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ pub(crate) const BIT_FLIP: Fault = Fault {
     opt_in_reason: Some("a flipped bit in the last record of a log makes a node lose synced data"),
     params: &[PATH],
     takes_down: false,
-    mechanism: Mechanism::Custom(flip_bits, Some(|_, injection, _| Model::BitFlip(path(injection)))),
+    mechanism: Mechanism::Custom(flip_bits, Some(|_, injection, _| FaultModel::BitFlip(path(injection)))),
     ..DISK
 };
 
@@ -64,13 +64,13 @@ fn path(injection: &InjectionParams<'_>) -> Pattern {
 
 /// The rule that makes syncs write nothing. It affects every sync until the power loss, because a later sync would save
 /// the pages that the node has written again in the meantime.
-fn lie(params: &Params) -> Rule {
-    always(params, Operation::Fsync, Action::Lie)
+fn lie(params: &Params) -> DiskRule {
+    always(params, DiskOperation::Fsync, DiskAction::Lie)
 }
 
-fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Model {
+fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
     let after = Some((lie(injection.params), injection.params.get(SYNCS.name)));
-    Model::PowerLoss { after, mode: mode(injection.params), unsynced: Some(Unsynced::Lost) }
+    FaultModel::PowerLoss { after, mode: mode(injection.params), unsynced: Some(Unsynced::Lost) }
 }
 
 fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {

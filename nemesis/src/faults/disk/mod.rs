@@ -27,7 +27,7 @@ use super::process::kill::start;
 use super::process::running;
 use super::{Fault, Needs, Param, Params, Range};
 use crate::cluster::{ActiveFault, Cluster};
-use crate::disk::{Action, FaultyDisk, FileState, Mode, Operation, Pattern, Rule, RuleId};
+use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, FileState, Mode, Pattern, RuleId};
 use crate::target::Target;
 
 pub(super) mod broken;
@@ -56,18 +56,18 @@ fn mode(params: &Params) -> Mode {
 }
 
 /// A rule that affects every such operation on the files that the parameter [`PATH`] selects.
-fn always(params: &Params, operation: Operation, action: Action) -> Rule {
+fn always(params: &Params, operation: DiskOperation, action: DiskAction) -> DiskRule {
     let path = Pattern::new(params.word(PATH.name));
-    Rule { operations: vec![operation], path, skip: 0, times: None, percent: 100, action, seed: 0 }
+    DiskRule { operations: vec![operation], path, skip: 0, times: None, percent: 100, action, seed: 0 }
 }
 
 /// Like [`always`], but the rule begins with the operation that the parameter [`NTH`] selects.
-fn from_nth(params: &Params, operation: Operation, action: Action, times: Option<u64>) -> Rule {
-    Rule { skip: params.get::<u64>(NTH.name) - 1, times, ..always(params, operation, action) }
+fn from_nth(params: &Params, operation: DiskOperation, action: DiskAction, times: Option<u64>) -> DiskRule {
+    DiskRule { skip: params.get::<u64>(NTH.name) - 1, times, ..always(params, operation, action) }
 }
 
-fn operation(params: &Params) -> Operation {
-    Operation::find(params.word("operation")).expect("the parameter takes only operations")
+fn operation(params: &Params) -> DiskOperation {
+    DiskOperation::find(params.word("operation")).expect("the parameter takes only operations")
 }
 
 fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDisk>> {
@@ -75,7 +75,7 @@ fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDi
 }
 
 /// Arms a rule on the disk of each node, and records it for the heal.
-fn arm(cx: &mut FaultContext<'_>, nodes: &[NodeId], rule: &Rule) -> FaultResult<Vec<(NodeId, RuleId)>> {
+fn arm(cx: &mut FaultContext<'_>, nodes: &[NodeId], rule: &DiskRule) -> FaultResult<Vec<(NodeId, RuleId)>> {
     let arm = |&node: &NodeId| {
         let id = disk(cx.cluster, node)?.arm(rule.clone());
         cx.active.disk_rules.insert((node, id), rule.path.clone());

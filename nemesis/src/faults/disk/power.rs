@@ -18,7 +18,7 @@ use checkers::history::Source::{DiskJournal, DiskLoss, Mount};
 use super::{DISK, MODE, NTH, PATH, View, arm, changes, disk, from_nth, look, mode, operation};
 use crate::Rng;
 use crate::cluster::Cluster;
-use crate::disk::{Action, Losses, Mode, Operation, Rule, Unsynced};
+use crate::disk::{DiskAction, DiskOperation, DiskRule, Losses, Mode, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::process::kill::kill;
@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_millis(2);
 /// How the power of the targets is cut.
 pub(in crate::faults) struct PowerCut {
     /// The rule that freezes the disk before the operation at which a node is killed; `None` to kill it at once.
-    pub(in crate::faults) freeze: Option<Rule>,
+    pub(in crate::faults) freeze: Option<DiskRule>,
     pub(in crate::faults) mode: Mode,
     /// What happens to unsynced data; `None` if it is kept, as with a kill.
     pub(in crate::faults) unsynced: Option<Unsynced>,
@@ -72,7 +72,7 @@ pub(crate) const TORN_WRITE: Fault = Fault {
             "page" => Unsynced::TornPages { survive_percent },
             _ => Unsynced::TornSectors { survive_percent },
         };
-        before(Operation::Fsync, params, Some(unsynced))
+        before(DiskOperation::Fsync, params, Some(unsynced))
     }),
     ..BEFORE_OPERATION
 };
@@ -105,8 +105,8 @@ const OPERATION: Param = Param::choice(
 const UNSYNCED: Param = Param::word("unsynced", &["lost", "kept"])
     .about("lost: unsynced data is lost, as in a power loss; kept: it is kept, as with a kill");
 
-fn before(operation: Operation, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
-    let freeze = Some(from_nth(params, operation, Action::Freeze, Some(1)));
+fn before(operation: DiskOperation, params: &Params, unsynced: Option<Unsynced>) -> PowerCut {
+    let freeze = Some(from_nth(params, operation, DiskAction::Freeze, Some(1)));
     PowerCut { freeze, mode: mode(params), unsynced }
 }
 
@@ -133,7 +133,7 @@ pub(in crate::faults) fn inject(
 }
 
 /// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this operation.
-fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &Rule) -> FaultResult<Vec<NodeId>> {
+fn stop_before(cx: &mut FaultContext<'_>, targets: &[NodeId], freeze: &DiskRule) -> FaultResult<Vec<NodeId>> {
     let armed = arm(cx, targets, freeze)?;
     let mut reached = BTreeMap::new();
     let mut look = |cluster: &mut dyn Cluster| {

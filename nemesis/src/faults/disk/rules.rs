@@ -16,7 +16,7 @@ use rand::RngExt;
 use super::{DISK, NTH, PATH, always, arm, disk, from_nth, operation};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
-use crate::disk::{Action, FaultyDisk, Operation, Pattern, Probe, Rule};
+use crate::disk::{DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, Pattern};
 use crate::faults::context::{FaultContext, Proof};
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
@@ -33,8 +33,8 @@ pub(crate) const DISK_EIO: Fault = Fault {
     about: "make disk operations of the target nodes fail with EIO",
     params: &[PATH, OPERATION, NTH, TIMES, PERCENT],
     mechanism: Mechanism::DiskRule(|params| {
-        let rule = with_occurrences(params, operation(params), Action::Fail(Errno::EIO));
-        Rule { percent: params.get(PERCENT.name), ..rule }
+        let rule = with_occurrences(params, operation(params), DiskAction::Fail(Errno::EIO));
+        DiskRule { percent: params.get(PERCENT.name), ..rule }
     }),
     ..DISK
 };
@@ -44,8 +44,9 @@ pub(crate) const FSYNC_ERROR: Fault = Fault {
     about: "make fsync fail with EIO on the target nodes, and optionally drop the unsynced pages",
     params: &[PATH, NTH, TIMES, PAGES],
     mechanism: Mechanism::DiskRule(|params| {
-        let fail = if params.has_word(PAGES.name, "clean") { Action::FailAndForget } else { Action::Fail };
-        with_occurrences(params, Operation::Fsync, fail(Errno::EIO))
+        let fail =
+            if params.has_word(PAGES.name, "clean") { DiskAction::FailAndForget } else { DiskAction::Fail };
+        with_occurrences(params, DiskOperation::Fsync, fail(Errno::EIO))
     }),
     ..DISK
 };
@@ -55,8 +56,8 @@ pub(crate) const DISK_FULL: Fault = Fault {
     about: "make writes of the target nodes fail with ENOSPC, as on a full disk",
     params: &[PATH],
     mechanism: Mechanism::DiskRule(|params| {
-        let operations = vec![Operation::Write, Operation::Create];
-        Rule { operations, ..always(params, Operation::Write, Action::Fail(Errno::ENOSPC)) }
+        let operations = vec![DiskOperation::Write, DiskOperation::Create];
+        DiskRule { operations, ..always(params, DiskOperation::Write, DiskAction::Fail(Errno::ENOSPC)) }
     }),
     ..DISK
 };
@@ -68,7 +69,7 @@ pub(crate) const SLOW_FSYNC: Fault = Fault {
     // A slow disk does not make a node stop.
     takes_down: false,
     mechanism: Mechanism::DiskRule(|params| {
-        always(params, Operation::Fsync, Action::Delay(params.millis(DELAY.name)))
+        always(params, DiskOperation::Fsync, DiskAction::Delay(params.millis(DELAY.name)))
     }),
     ..DISK
 };
@@ -90,7 +91,7 @@ const PAGES: Param = Param::word("pages", &["clean", "dirty"]).about(
 const DELAY: Param =
     Param::number("delay_ms", [10, 10_000], &[50, 200, 800]).about("the additional time of each fsync");
 
-fn with_occurrences(params: &Params, operation: Operation, action: Action) -> Rule {
+fn with_occurrences(params: &Params, operation: DiskOperation, action: DiskAction) -> DiskRule {
     from_nth(params, operation, action, Some(params.get(TIMES.name)).filter(|&times| times > 0))
 }
 
@@ -98,17 +99,17 @@ fn with_occurrences(params: &Params, operation: Operation, action: Action) -> Ru
 pub(in crate::faults) fn inject(
     cx: &mut FaultContext<'_>,
     targets: &[NodeId],
-    rule: &Rule,
+    rule: &DiskRule,
     rng: &mut Rng,
 ) -> FaultResult {
     cx.active.sync_delay_ms = rule.delay_ms();
     let delay = Duration::from_millis(rule.delay_ms().unwrap_or(0));
     for &node in targets {
-        arm(cx, &[node], &Rule { seed: rng.random(), ..rule.clone() })?;
+        arm(cx, &[node], &DiskRule { seed: rng.random(), ..rule.clone() })?;
         let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
         let mut probe = Answer::of(move || match disk.probe(&path, delay) {
             // When a node ends, all delayed syncs on its disk fail, including that of the probe.
-            Ok(Probe { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => Ok(disk.probe(&path, delay)),
+            Ok(ProbeResults { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => Ok(disk.probe(&path, delay)),
             probe => Ok(probe),
         });
         let Some(probe) = cx.answer(&mut probe) else {
@@ -122,28 +123,31 @@ pub(in crate::faults) fn inject(
 }
 
 /// Whether the result of a probe shows that the rule is in force.
-fn shows(rule: &Rule, probe: &Probe) -> bool {
+fn shows(rule: &DiskRule, probe: &ProbeResults) -> bool {
     match rule.action {
-        Action::Fail(errno) | Action::FailAndForget(errno) => {
-            let fails = |operation: &Operation| outcome(*operation, probe) == Err(errno);
+        DiskAction::Fail(errno) | DiskAction::FailAndForget(errno) => {
+            let fails = |operation: &DiskOperation| outcome(*operation, probe) == Err(errno);
             rule.operations.iter().any(fails)
         }
-        Action::Delay(delay) => probe.sync == Ok(()) && probe.sync_time >= delay,
-        Action::Lie | Action::Freeze => false,
+        DiskAction::Delay(delay) => probe.sync == Ok(()) && probe.sync_time >= delay,
+        DiskAction::Lie | DiskAction::Freeze => false,
     }
 }
 
-fn outcome(operation: Operation, probe: &Probe) -> Result<(), Errno> {
+fn outcome(operation: DiskOperation, probe: &ProbeResults) -> Result<(), Errno> {
     match operation {
-        Operation::Read => probe.read,
-        Operation::Write => probe.write,
-        Operation::Fsync => probe.sync,
-        Operation::Create => probe.create,
-        Operation::Truncate | Operation::FsyncDirectory | Operation::Rename | Operation::Unlink => Ok(()),
+        DiskOperation::Read => probe.read,
+        DiskOperation::Write => probe.write,
+        DiskOperation::Fsync => probe.sync,
+        DiskOperation::Create => probe.create,
+        DiskOperation::Truncate
+        | DiskOperation::FsyncDirectory
+        | DiskOperation::Rename
+        | DiskOperation::Unlink => Ok(()),
     }
 }
 
-fn in_words(probe: &Probe) -> String {
+fn in_words(probe: &ProbeResults) -> String {
     let describe =
         |outcome: Result<(), Errno>| outcome.map_or_else(|errno| format!("{errno:?}"), |()| "ok".to_owned());
     format!(

@@ -37,7 +37,7 @@ pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Memb
 /// Collects the configurations that the nodes report. All nodes are asked independently, so a node that is paused or
 /// cut off does not delay the others.
 #[derive(Default)]
-struct Survey {
+struct MemberSurvey {
     asked: BTreeMap<NodeId, Answer<Members>>,
     asked_at: BTreeMap<NodeId, Duration>,
     reported: BTreeMap<NodeId, Members>,
@@ -45,7 +45,7 @@ struct Survey {
     completed: BTreeSet<NodeId>,
 }
 
-impl Survey {
+impl MemberSurvey {
     /// Handles the answers that have arrived, and sends a new request to each node without a pending request.
     fn poll(&mut self, cluster: &mut dyn Cluster) -> FaultResult {
         let now = cluster.now();
@@ -122,7 +122,7 @@ fn in_words(members: &Members) -> String {
 
 /// Whether a majority of the members report that the node is a voter.
 pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<bool> {
-    let mut survey = Survey::default();
+    let mut survey = MemberSurvey::default();
     let seen = cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
         survey.poll(cluster)?;
         let is_voter = survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter)).is_some();
@@ -168,7 +168,7 @@ pub(in crate::faults) fn make_voter(
 }
 
 /// Finds the voters that report a change of this node as applied, and their configuration.
-type Applied = fn(&Survey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
+type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
 /// Repeats a request until the change is applied, or until the time limit.
 fn until(
@@ -179,7 +179,7 @@ fn until(
     request: &dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
 ) -> FaultResult {
     let began = cx.cluster.now();
-    let (mut survey, mut requested, mut refusal) = (Survey::default(), None::<Answer<()>>, None);
+    let (mut survey, mut requested, mut refusal) = (MemberSurvey::default(), None::<Answer<()>>, None);
     let mut asked = None;
     let mut again_at = began;
     let seen = cx.wait_for(limit, POLL, |cluster| {

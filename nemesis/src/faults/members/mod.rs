@@ -7,7 +7,7 @@ use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
 use super::process::kill::send_sigkill;
 use super::process::running_target;
-use super::{Fault, InjectionParams, Mechanism, Model, Needs, Param};
+use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
 use crate::target::Target;
@@ -53,12 +53,12 @@ pub(crate) const WIPE: Fault = Fault {
     targets: &[Target::One, Target::Leader],
     nodes_min: 3,
     takes_down: true,
-    mechanism: Mechanism::Custom(wipe, Some(|_, _, _| Model::Wipe)),
+    mechanism: Mechanism::Custom(wipe, Some(|_, _, _| FaultModel::Wipe)),
     ..Fault::on(Needs::Membership)
 };
 
-fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Model {
-    if injection.params.has_word(STAY.name, "learner") { Model::Demote } else { Model::Remove }
+fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
+    if injection.params.has_word(STAY.name, "learner") { FaultModel::Demote } else { FaultModel::Remove }
 }
 
 fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {

@@ -19,7 +19,7 @@ use crate::Rng;
 use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
 use crate::target::Target;
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
@@ -27,7 +27,7 @@ pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     about: "transfer leadership from the leader to another node",
     targets: &[Target::Leader],
     nodes_min: 2,
-    mechanism: Mechanism::Custom(transfer, Some(|_, _, _| Model::Transfer)),
+    mechanism: Mechanism::Custom(transfer, Some(|_, _, _| FaultModel::Transfer)),
     ..Fault::on(Needs::Membership)
 };
 

@@ -16,7 +16,7 @@ use checkers::history::Source::{LinkProbe, Nemesis, SwitchRules};
 use super::context::FaultContext;
 use super::error::FaultResult;
 use super::partitions::{all_links, controls, is_among, sample};
-use super::{InjectionParams, Model, Needs, Param, Params, Range};
+use super::{FaultModel, InjectionParams, Needs, Param, Params, Range};
 use crate::cluster::ActiveFault;
 use crate::net::{Link, Rule};
 
@@ -50,10 +50,10 @@ const RAMP: Param = Param::new("ramp_ms", Range::Optional(600_000))
 /// The time between two increases of a delay during its ramp.
 const RAMP_STEP: Duration = Duration::from_millis(20);
 
-pub(super) fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rule: Rule) -> Model {
+pub(super) fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rule: Rule) -> FaultModel {
     let (affected, ramp) =
         (links_of(&all_links(nodes).collect::<Vec<_>>(), injection), ramp(injection.params));
-    if ramp.is_zero() { Model::Links(affected, rule) } else { Model::Ramp(affected, rule, ramp) }
+    if ramp.is_zero() { FaultModel::Links(affected, rule) } else { FaultModel::Ramp(affected, rule, ramp) }
 }
 
 /// Adds the rule `own` to the links of the targets, and verifies its effect.

@@ -23,7 +23,7 @@ use crate::Rng;
 use crate::cluster::ActiveFault;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
 use crate::net::Link;
 use crate::target::Target;
 
@@ -47,9 +47,9 @@ struct CutPhases {
     then: BTreeSet<Link>,
 }
 
-fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> Model {
+fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultModel {
     let CutPhases { first, then } = plan(nodes, injection.targets, rng);
-    Model::CutInTurn(first, injection.params.millis("lag_ms"), then)
+    FaultModel::CutInTurn(first, injection.params.millis("lag_ms"), then)
 }
 
 fn cut_in_turn(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {

@@ -19,7 +19,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Failpoints};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs, Param, Params, Range};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Params, Range};
 use crate::target::Target;
 
 pub(crate) const CRASH_AT: Fault = Fault {
@@ -54,9 +54,9 @@ pub fn failpoint(params: &Params) -> Option<&str> {
     params.optional_word("point").filter(|point| *point != ANY)
 }
 
-fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> Model {
+fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
     let (params, point) = (injection.params, failpoint(injection.params).map(str::to_owned));
-    Model::CrashAt { point, nth: params.get("nth"), wait: params.millis("wait_ms") }
+    FaultModel::CrashAt { point, nth: params.get("nth"), wait: params.millis("wait_ms") }
 }
 
 fn crash_at(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {

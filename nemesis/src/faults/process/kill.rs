@@ -10,7 +10,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Storm};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param};
 use crate::os::proc::Identity;
 use crate::target::Target;
 
@@ -24,7 +24,7 @@ pub(crate) const KILL: Fault = Fault {
     about: "kill the target nodes with SIGKILL, then restart them",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority, Target::All],
     takes_down: true,
-    mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| Model::Kill)),
+    mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| FaultModel::Kill)),
     ..PROCESS
 };
 
@@ -39,7 +39,7 @@ pub(crate) const RESTART_STORM: Fault = Fault {
     params: &[Param::number("period_ms", [50, 60_000], &[200, 500, 1_200])
         .about("the time between two restarts of a node")],
     takes_down: true,
-    mechanism: Mechanism::Custom(begin_storm, Some(|_, _, _| Model::Restart)),
+    mechanism: Mechanism::Custom(begin_storm, Some(|_, _, _| FaultModel::Restart)),
     repeat: Some(continue_storm),
     ..PROCESS
 };

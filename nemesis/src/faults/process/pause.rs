@@ -17,7 +17,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Paused};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
 use crate::os::proc::{self, Stat};
 use crate::target::Target;
 
@@ -25,7 +25,7 @@ pub(crate) const PAUSE: Fault = Fault {
     name: "pause",
     about: "pause the target nodes with SIGSTOP, then resume them with SIGCONT",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
-    mechanism: Mechanism::Custom(pause, Some(|_, _, _| Model::Pause)),
+    mechanism: Mechanism::Custom(pause, Some(|_, _, _| FaultModel::Pause)),
     ..PROCESS
 };
 

@@ -15,7 +15,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster};
 use crate::faults::context::FaultContext;
 use crate::faults::error::{FaultError, FaultResult};
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Needs};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
 use crate::net::{Endpoint, Link};
 use crate::target::Target;
 
@@ -26,7 +26,7 @@ pub(crate) const PAUSE_CLIENTS: Fault = Fault {
     group: "process",
     targets: &[Target::One, Target::Minority],
     affected_nodes: |_, _| 0,
-    mechanism: Mechanism::Custom(pause, Some(|_, _, _| Model::PauseClients)),
+    mechanism: Mechanism::Custom(pause, Some(|_, _, _| FaultModel::PauseClients)),
     ..Fault::on(Needs::Links)
 };
 

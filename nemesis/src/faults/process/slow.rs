@@ -17,7 +17,7 @@ use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Slowed};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
-use crate::faults::{Fault, InjectionParams, Mechanism, Model, Param};
+use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Param};
 use crate::os::Throttle;
 
 pub(crate) const SLOW: Fault = Fault {
@@ -25,7 +25,10 @@ pub(crate) const SLOW: Fault = Fault {
     about: "limit the CPU time of the target nodes by alternating SIGSTOP and SIGCONT many times per second",
     params: &[Param::number("percent", [1, 90], &[10, 25, 50])
         .about("the percentage of the time for which the target nodes run")],
-    mechanism: Mechanism::Custom(slow, Some(|_, injection, _| Model::Slow(injection.params.get("percent")))),
+    mechanism: Mechanism::Custom(
+        slow,
+        Some(|_, injection, _| FaultModel::Slow(injection.params.get("percent"))),
+    ),
     ..PROCESS
 };
 

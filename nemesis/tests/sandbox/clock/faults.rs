@@ -7,8 +7,8 @@ use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use checkers::history::{FaultEffect, NodeId, Outcome};
-use nemesis::clock::probe::Probe;
-use nemesis::clock::{Change, Child, Clock, Level, NodeClock};
+use nemesis::clock::probe::ProbeProcess;
+use nemesis::clock::{Child, Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Clocks, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::{self, FAULTS, FaultError, Needs};
 use nemesis::os::proc::{self, Stat};
@@ -66,7 +66,8 @@ impl TestCluster {
     }
 
     fn running(flaw: Flaw, way: &'static str) -> Self {
-        let clocks = [N1, N2].map(|node| (node, NodeClock::new(Level::Waits).expect("a memfd can be made")));
+        let clocks =
+            [N1, N2].map(|node| (node, NodeClock::new(ClockLevel::Waits).expect("a memfd can be made")));
         let mut cluster = Self { flaw, way, clocks: BTreeMap::from(clocks), children: BTreeMap::new() };
         for node in [N1, N2] {
             cluster.start(node).expect("it starts");
@@ -76,7 +77,7 @@ impl TestCluster {
 
     #[track_caller]
     fn assert_not_skewed(&self, node: NodeId) {
-        let mut probe = Probe::start(&self.clocks[&node]).expect("the program can be hooked");
+        let mut probe = ProbeProcess::start(&self.clocks[&node]).expect("the program can be hooked");
         let (least, most) = probe.read(Clock::Realtime).expect("it is running").offset_ns();
         assert!((least..=most).contains(&0), "{least} to {most}");
         let first = probe.read(Clock::Monotonic).expect("it is running");
@@ -157,7 +158,7 @@ impl Processes for TestCluster {
 }
 
 impl Clocks for TestCluster {
-    fn skew(&mut self, node: NodeId, clock: Clock, change: Change) -> Result<(), ClusterError> {
+    fn skew(&mut self, node: NodeId, clock: Clock, change: ClockChange) -> Result<(), ClusterError> {
         if self.flaw != Flaw::SkewIgnored {
             self.clocks[&node].skew(clock, change).expect("the clock can be skewed");
         }
@@ -175,11 +176,11 @@ impl Clocks for TestCluster {
         self.clocks[&node].is_skewed(clock)
     }
 
-    fn probe(&self, node: NodeId) -> Result<Probe, ClusterError> {
+    fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError> {
         let probe = match self.flaw {
             // Run the probe with another `NodeClock`, which is not skewed.
-            Flaw::HookInert => NodeClock::new(Level::Reads).and_then(|clock| Probe::start(&clock)),
-            Flaw::None | Flaw::SkewIgnored | Flaw::HealIgnored => Probe::start(&self.clocks[&node]),
+            Flaw::HookInert => NodeClock::new(ClockLevel::Reads).and_then(|clock| ProbeProcess::start(&clock)),
+            Flaw::None | Flaw::SkewIgnored | Flaw::HealIgnored => ProbeProcess::start(&self.clocks[&node]),
         };
         Ok(probe.expect("it starts"))
     }

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use nemesis::clock::probe::Probe;
-use nemesis::clock::{Change, Clock, Level, NodeClock, test};
+use nemesis::clock::probe::ProbeProcess;
+use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock, test};
 use nemesis::os::proc;
 use nix::sys::signal::Signal;
 
@@ -36,12 +36,12 @@ tests!(
 
 const HOUR_NS: i64 = 3_600_000_000_000;
 
-fn clock(level: Level) -> NodeClock {
+fn clock(level: ClockLevel) -> NodeClock {
     NodeClock::new(level).expect("a memfd can be made")
 }
 
 #[track_caller]
-fn assert_offset(probe: &mut Probe, clock: Clock, offset_ns: i64) {
+fn assert_offset(probe: &mut ProbeProcess, clock: Clock, offset_ns: i64) {
     let (least, most) = probe.read(clock).expect("it is running").offset_ns();
     assert!(
         (least..=most).contains(&offset_ns),
@@ -50,18 +50,18 @@ fn assert_offset(probe: &mut Probe, clock: Clock, offset_ns: i64) {
 }
 
 fn this_machine_can_skew_reads_and_waits() {
-    for level in [Level::Reads, Level::Waits] {
+    for level in [ClockLevel::Reads, ClockLevel::Waits] {
         test(level).expect("the runner has tested it");
     }
 }
 
 fn a_step_is_visible_until_the_heal() {
-    for level in [Level::Reads, Level::Waits] {
+    for level in [ClockLevel::Reads, ClockLevel::Waits] {
         let clock = clock(level);
-        let mut probe = Probe::start(&clock).expect("the program can be hooked");
+        let mut probe = ProbeProcess::start(&clock).expect("the program can be hooked");
         assert_offset(&mut probe, Clock::Realtime, 0);
         for offset_ns in [HOUR_NS, -24 * HOUR_NS] {
-            clock.skew(Clock::Realtime, Change::Step { offset_ns }).expect("the clock can be skewed");
+            clock.skew(Clock::Realtime, ClockChange::Step { offset_ns }).expect("the clock can be skewed");
         }
         assert_offset(&mut probe, Clock::Realtime, -23 * HOUR_NS);
         clock.restore(Clock::Realtime).expect("healed");
@@ -70,24 +70,28 @@ fn a_step_is_visible_until_the_heal() {
 }
 
 fn each_clock_is_skewed_independently() {
-    let clock = clock(Level::Waits);
-    let mut probe = Probe::start(&clock).expect("the program can be hooked");
-    clock.skew(Clock::Monotonic, Change::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
+    let clock = clock(ClockLevel::Waits);
+    let mut probe = ProbeProcess::start(&clock).expect("the program can be hooked");
+    clock.skew(Clock::Monotonic, ClockChange::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
     assert_offset(&mut probe, Clock::Realtime, 0);
     assert_offset(&mut probe, Clock::Monotonic, HOUR_NS);
 }
 
 fn monotonic_time_never_goes_back() {
-    let clock = clock(Level::Waits);
-    let mut probe = Probe::start(&clock).expect("the program can be hooked");
+    let clock = clock(ClockLevel::Waits);
+    let mut probe = ProbeProcess::start(&clock).expect("the program can be hooked");
     let mut last_ns = 0;
     for turn in 0..200 {
         match turn % 4 {
             0 => clock
-                .skew(Clock::Monotonic, Change::Rate { percent: 1_500 })
+                .skew(Clock::Monotonic, ClockChange::Rate { percent: 1_500 })
                 .expect("the clock can be skewed"),
-            1 => clock.skew(Clock::Monotonic, Change::Rate { percent: 10 }).expect("the clock can be skewed"),
-            2 => clock.skew(Clock::Monotonic, Change::Rate { percent: 0 }).expect("the clock can be skewed"),
+            1 => clock
+                .skew(Clock::Monotonic, ClockChange::Rate { percent: 10 })
+                .expect("the clock can be skewed"),
+            2 => clock
+                .skew(Clock::Monotonic, ClockChange::Rate { percent: 0 })
+                .expect("the clock can be skewed"),
             _ => clock.restore(Clock::Monotonic).expect("healed"),
         }
         let now_ns = probe.read(Clock::Monotonic).expect("it is running").fake_ns;
@@ -97,14 +101,14 @@ fn monotonic_time_never_goes_back() {
 }
 
 fn waits_last_as_long_as_on_the_skewed_clock() {
-    let clock = clock(Level::Waits);
+    let clock = clock(ClockLevel::Waits);
     clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
     for way in WAYS {
         let fake = Waiter::start(&clock, way).end();
         assert!(fake >= LENGTH, "{way}: ended early on its own clock: {fake:?}");
     }
-    clock.skew(Clock::Monotonic, Change::Rate { percent: 10 }).expect("the clock can be skewed");
-    let mut probe = Probe::start(&clock).expect("the program can be hooked");
+    clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 10 }).expect("the clock can be skewed");
+    let mut probe = ProbeProcess::start(&clock).expect("the program can be hooked");
     let took = probe.wait(Duration::from_millis(40)).expect("it is running");
     assert!(took >= Duration::from_millis(400), "too short for a tenth of the rate: {took:?}");
     clock.restore(Clock::Monotonic).expect("healed");
@@ -114,7 +118,7 @@ fn waits_last_as_long_as_on_the_skewed_clock() {
 
 fn current_waits_are_adjusted_after_a_change() {
     for way in WAYS {
-        let clock = clock(Level::Waits);
+        let clock = clock(ClockLevel::Waits);
         let mut waiter = Waiter::waiting(&clock, way);
         clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
         let fake = waiter.end();
@@ -124,8 +128,8 @@ fn current_waits_are_adjusted_after_a_change() {
 
 fn a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate() {
     for way in WAYS {
-        let clock = clock(Level::Waits);
-        clock.skew(Clock::Monotonic, Change::Rate { percent: 0 }).expect("the clock can be skewed");
+        let clock = clock(ClockLevel::Waits);
+        clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 0 }).expect("the clock can be skewed");
         let mut waiter = Waiter::waiting(&clock, way);
         clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
         waiter.end();
@@ -133,7 +137,7 @@ fn a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate() {
 }
 
 fn monotonic_cannot_be_skewed_if_waits_are_not_traced() {
-    let refused = clock(Level::Reads).skew(Clock::Monotonic, Change::Rate { percent: 200 });
+    let refused = clock(ClockLevel::Reads).skew(Clock::Monotonic, ClockChange::Rate { percent: 200 });
     let text = refused.expect_err("its waits would not match its clock").to_string();
     assert_eq!(
         text,
@@ -150,7 +154,7 @@ fn through_a_shell(way: &str) -> Command {
 }
 
 fn a_program_that_is_executed_by_another_is_hooked() {
-    let clock = clock(Level::Waits);
+    let clock = clock(ClockLevel::Waits);
     let mut waiter = Waiter::of(&clock, through_a_shell("park"));
     assert!(clock.is_mapped_by(waiter.child.pid()).expect("readable"));
     clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
@@ -158,7 +162,7 @@ fn a_program_that_is_executed_by_another_is_hooked() {
 }
 
 fn a_program_without_inherited_descriptors_is_hooked() {
-    let (clock, waiter) = (clock(Level::Waits), waiter::command("read"));
+    let (clock, waiter) = (clock(ClockLevel::Waits), waiter::command("read"));
     let script =
         r#"for path in /proc/self/fd/*; do fd=${path##*/}; ((fd > 2)) && exec {fd}>&-; done; exec "$@""#;
     let mut command = Command::new("bash");
@@ -168,7 +172,7 @@ fn a_program_without_inherited_descriptors_is_hooked() {
 }
 
 fn an_exec_removes_a_hook_without_traced_waits() {
-    let clock = clock(Level::Reads);
+    let clock = clock(ClockLevel::Reads);
     let direct = Waiter::start(&clock, "read");
     assert!(clock.is_mapped_by(direct.child.pid()).expect("readable"));
     let executed = Waiter::of(&clock, through_a_shell("read"));
@@ -176,7 +180,7 @@ fn an_exec_removes_a_hook_without_traced_waits() {
 }
 
 fn a_traced_process_can_be_stopped_and_continued() {
-    let clock = clock(Level::Waits);
+    let clock = clock(ClockLevel::Waits);
     let waiter = Waiter::start(&clock, "spin");
     let pid = waiter.child.pid();
     let state = || proc::stat(pid).expect("readable").expect("it is running");
@@ -186,7 +190,7 @@ fn a_traced_process_can_be_stopped_and_continued() {
         let before = state().cpu_ticks;
         thread::sleep(Duration::from_millis(50));
         // A change of the clock must not resume the stopped process.
-        clock.skew(Clock::Monotonic, Change::Rate { percent: 50 }).expect("the clock can be skewed");
+        clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 50 }).expect("the clock can be skewed");
         thread::sleep(Duration::from_millis(50));
         assert_eq!((state().state, state().cpu_ticks), ('t', before), "it stays stopped");
         waiter.child.signal(Signal::SIGCONT).expect("it is our child");
@@ -197,7 +201,7 @@ fn a_traced_process_can_be_stopped_and_continued() {
 }
 
 fn exit_statuses_are_reported() {
-    let clock = clock(Level::Waits);
+    let clock = clock(ClockLevel::Waits);
     let shell = |script: &str| {
         let mut command = Command::new("sh");
         command.args(["-c", script]).stdout(Stdio::null());
@@ -219,25 +223,25 @@ fn exit_statuses_are_reported() {
 }
 
 fn a_new_process_starts_with_the_current_clock() {
-    let clock = clock(Level::Waits);
-    let offset = |probe: &mut Probe| probe.read(Clock::Monotonic).expect("it is running").offset_ns();
-    clock.skew(Clock::Monotonic, Change::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
+    let clock = clock(ClockLevel::Waits);
+    let offset = |probe: &mut ProbeProcess| probe.read(Clock::Monotonic).expect("it is running").offset_ns();
+    clock.skew(Clock::Monotonic, ClockChange::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
     drop(Waiter::start(&clock, "read"));
     assert!(
-        offset(&mut Probe::start(&clock).expect("the program can be hooked")).1 >= HOUR_NS,
+        offset(&mut ProbeProcess::start(&clock).expect("the program can be hooked")).1 >= HOUR_NS,
         "a restart heals nothing"
     );
     clock.restore(Clock::Monotonic).expect("healed");
     assert!(
-        offset(&mut Probe::start(&clock).expect("the program can be hooked")).1 >= HOUR_NS,
+        offset(&mut ProbeProcess::start(&clock).expect("the program can be hooked")).1 >= HOUR_NS,
         "it never goes back"
     );
     drop(Waiter::start(&clock, "read"));
-    assert_offset(&mut Probe::start(&clock).expect("the program can be hooked"), Clock::Monotonic, 0);
+    assert_offset(&mut ProbeProcess::start(&clock).expect("the program can be hooked"), Clock::Monotonic, 0);
 }
 
 fn many_processes_start_and_end() {
-    let clock = clock(Level::Waits);
+    let clock = clock(ClockLevel::Waits);
     for _ in 0..40 {
         let mut waiter = Waiter::start(&clock, "sleep");
         waiter.child.kill().expect("it is our child");

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use nemesis::clock::{Change, Clock, Level, NodeClock};
+use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
 
 use crate::runner::tests;
 use crate::support::Directory;
@@ -77,9 +77,11 @@ fn interpreted(interpreter: &str, arguments: &[&str], name: &str) {
 
 /// Runs a program whose realtime clock is an hour ahead and whose monotonic clock runs at 10,000 times the normal rate.
 fn run(mut command: Command) {
-    let clock = NodeClock::new(Level::Waits).expect("a memfd can be made");
-    clock.skew(Clock::Realtime, Change::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
-    clock.skew(Clock::Monotonic, Change::Rate { percent: SPEED_PERCENT }).expect("the clock can be skewed");
+    let clock = NodeClock::new(ClockLevel::Waits).expect("a memfd can be made");
+    clock.skew(Clock::Realtime, ClockChange::Step { offset_ns: HOUR_NS }).expect("the clock can be skewed");
+    clock
+        .skew(Clock::Monotonic, ClockChange::Rate { percent: SPEED_PERCENT })
+        .expect("the clock can be skewed");
     let after = Clock::Realtime.now_ns().expect("a clock");
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = clock.spawn(command).expect("the program can be hooked");

@@ -10,7 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nemesis::clock::{Change, Child, NodeClock};
+use nemesis::clock::{Child, ClockChange, NodeClock};
 use nemesis::os::proc;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
@@ -23,7 +23,7 @@ pub(crate) const ROLE: &str = "waiter";
 pub(crate) const LENGTH: Duration = Duration::from_secs(3_600);
 
 /// A clock rate at which a wait of [`LENGTH`] takes 36 ms.
-pub(crate) const FAST: Change = Change::Rate { percent: 10_000_000 };
+pub(crate) const FAST: ClockChange = ClockChange::Rate { percent: 10_000_000 };
 
 /// The ways to wait: a relative sleep, two futex waits with a deadline, two system calls with a timeout in
 /// milliseconds, and three settings of a timer.

@@ -14,8 +14,8 @@ use checkers::history::{NodeId, Outcome};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{
-    Action, Counts, FaultyDisk, FileId, FileState, Losses, Mode, Operation, Pattern, Probe, Rule, RuleId,
-    Unsynced,
+    Counts, DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, FileId, FileState, Losses, Mode,
+    Pattern, RuleId, Unsynced,
 };
 use nemesis::faults::{FAULTS, FaultError, Needs, heal};
 use nemesis::net::Sandbox;
@@ -68,7 +68,7 @@ struct FlawedDisk {
 }
 
 impl FaultyDisk for FlawedDisk {
-    fn arm(&self, rule: Rule) -> RuleId {
+    fn arm(&self, rule: DiskRule) -> RuleId {
         let id = self.mounted.disk.arm(rule);
         if self.flaw == Flaw::ArmIgnored {
             self.mounted.disk.disarm(id);
@@ -122,10 +122,10 @@ impl FaultyDisk for FlawedDisk {
     fn byte(&self, path: &str, offset: u64) -> io::Result<u8> {
         self.mounted.disk.byte(path, offset)
     }
-    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<Probe> {
+    fn probe(&self, pattern: &Pattern, delay: Duration) -> io::Result<ProbeResults> {
         self.mounted.disk.probe(pattern, delay)
     }
-    fn wait_until_frozen(&self, limit: Duration) -> Option<(Operation, String)> {
+    fn wait_until_frozen(&self, limit: Duration) -> Option<(DiskOperation, String)> {
         self.mounted.disk.wait_until_frozen(limit)
     }
     fn thaw(&self) {
@@ -264,7 +264,7 @@ fn a_power_loss_without_unsynced_data_is_recorded_as_a_kill(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
     // Stop the node before its next write. At that time, the node has synced its previous write.
-    disk.arm(Rule { times: Some(1), ..rule(Operation::Write, "*", Action::Freeze) });
+    disk.arm(DiskRule { times: Some(1), ..rule(DiskOperation::Write, "*", DiskAction::Freeze) });
     assert!(disk.wait_until_frozen(Duration::from_secs(10)).is_some());
     let (receipt, _) = injected(&mut cluster, "power-loss:mode=ext4", &[1]);
     assert_outcome(&receipt, Outcome::Installed, "n1 disk journal: no unsynced data");
@@ -415,7 +415,7 @@ fn a_node_in_a_slow_sync_is_killed_at_once(_: &Sandbox) {
     let disk = Arc::clone(&cluster.disks[&NodeId(1)]);
     // Arm the rule of `slow-fsync` directly, with a delay of an hour. The injection of `slow-fsync` would itself wait
     // for a slow sync.
-    let id = disk.arm(rule(Operation::Fsync, "log", Action::Delay(HOUR)));
+    let id = disk.arm(rule(DiskOperation::Fsync, "log", DiskAction::Delay(HOUR)));
     let mut active = ActiveFault::default();
     active.disk_rules.insert((NodeId(1), id), Pattern::new("log"));
     eventually("a slow sync", || disk.hits(id) > 0);

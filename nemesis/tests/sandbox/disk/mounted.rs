@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nemesis::Rng;
-use nemesis::disk::{Action, FaultyDisk, Mode, Operation, Pattern, Rule, Unsynced};
+use nemesis::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Mode, Pattern, Unsynced};
 use nemesis::net::Sandbox;
 use nix::errno::Errno;
 
@@ -76,10 +76,10 @@ fn mappings_locks_and_preallocation_work(_: &Sandbox) {
 fn a_full_disk_does_not_lose_mapped_pages(_: &Sandbox) {
     let mounted = Mounted::new();
     mounted.run("allocate log 4096");
-    mounted.disk.arm(rule(Operation::Write, "*", Action::Fail(Errno::ENOSPC)));
+    mounted.disk.arm(rule(DiskOperation::Write, "*", DiskAction::Fail(Errno::ENOSPC)));
     assert_eq!(mounted.run("map log mapped; append log x"), "append log x: ENOSPC");
     assert_eq!(mounted.run("cat log").trim_end_matches('\0'), "mapped");
-    mounted.disk.arm(rule(Operation::Write, "*", Action::Fail(Errno::EIO)));
+    mounted.disk.arm(rule(DiskOperation::Write, "*", DiskAction::Fail(Errno::EIO)));
     assert_eq!(mounted.run("map log again"), "map log again: EIO");
 }
 
@@ -118,8 +118,9 @@ fn a_rule_affects_only_its_operation_and_path(_: &Sandbox) {
     mounted.run("write a.wal 0 1; write b 0 2");
     let probe =
         |pattern: &str| mounted.disk.probe(&Pattern::new(pattern), Duration::ZERO).expect("it answers");
-    let id =
-        mounted.disk.arm(Rule { skip: 1, ..rule(Operation::Write, "*.wal", Action::Fail(Errno::ENOSPC)) });
+    let id = mounted
+        .disk
+        .arm(DiskRule { skip: 1, ..rule(DiskOperation::Write, "*.wal", DiskAction::Fail(Errno::ENOSPC)) });
     assert_eq!(probe("*.wal").write, Err(Errno::ENOSPC));
     assert_eq!((probe("*.wal").sync, probe("*.wal").create, probe("other").write), (Ok(()), Ok(()), Ok(())));
     let output = mounted.run("write b 0 3; write a.wal 0 4; write a.wal 0 5; sync a.wal; cat a.wal");
@@ -131,7 +132,7 @@ fn a_rule_affects_only_its_operation_and_path(_: &Sandbox) {
     assert_eq!(mounted.disk.disarm(id), 1);
     assert_eq!(probe("*.wal").write, Ok(()));
     assert_eq!(mounted.run("write a.wal 0 6; cat a.wal"), "6");
-    mounted.disk.arm(rule(Operation::Read, "*", Action::Fail(Errno::EIO)));
+    mounted.disk.arm(rule(DiskOperation::Read, "*", DiskAction::Fail(Errno::EIO)));
     assert_eq!(mounted.run("cat b"), "cat b: EIO");
     assert_eq!(probe("*").read, Err(Errno::EIO));
     assert_eq!(mounted.disk.disarm_all(), 1);
@@ -140,7 +141,8 @@ fn a_rule_affects_only_its_operation_and_path(_: &Sandbox) {
 
 fn data_of_a_lying_sync_is_lost_at_the_next_power_loss(_: &Sandbox) {
     let mounted = Mounted::new();
-    let id = mounted.disk.arm(Rule { times: Some(1), ..rule(Operation::Fsync, "*", Action::Lie) });
+    let id =
+        mounted.disk.arm(DiskRule { times: Some(1), ..rule(DiskOperation::Fsync, "*", DiskAction::Lie) });
     assert_eq!(mounted.run("write log 0 one; sync log; cat log"), "one");
     assert_eq!(mounted.disk.counts().dropped_pages, 1);
     assert_eq!(mounted.disk.disarm(id), 1);
@@ -150,9 +152,11 @@ fn data_of_a_lying_sync_is_lost_at_the_next_power_loss(_: &Sandbox) {
 }
 
 fn a_sync_after_a_failed_sync_does_not_save_its_pages(_: &Sandbox) {
-    for (action, left) in [(Action::FailAndForget(Errno::EIO), "\0\0\0"), (Action::Fail(Errno::EIO), "one")] {
+    for (action, left) in
+        [(DiskAction::FailAndForget(Errno::EIO), "\0\0\0"), (DiskAction::Fail(Errno::EIO), "one")]
+    {
         let mounted = Mounted::new();
-        mounted.disk.arm(Rule { times: Some(1), ..rule(Operation::Fsync, "*", action) });
+        mounted.disk.arm(DiskRule { times: Some(1), ..rule(DiskOperation::Fsync, "*", action) });
         assert_eq!(mounted.run("write log 0 one; sync log; sync log; cat log"), "sync log: EIO\none");
         lose(&mounted, Mode::Ext4);
         assert_eq!(mounted.run("cat log"), left, "{action:?}");
@@ -162,12 +166,12 @@ fn a_sync_after_a_failed_sync_does_not_save_its_pages(_: &Sandbox) {
 fn a_slow_sync_takes_the_requested_time_and_blocks_no_other_operation(_: &Sandbox) {
     let mounted = Mounted::new();
     let delay = Duration::from_millis(100);
-    let id = mounted.disk.arm(rule(Operation::Fsync, "*", Action::Delay(delay)));
+    let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(delay)));
     let slow = mounted.disk.probe(&Pattern::new("*"), delay).expect("it answers");
     assert!(slow.sync_time >= delay, "{:?}", slow.sync_time);
     mounted.disk.disarm(id);
 
-    let id = mounted.disk.arm(rule(Operation::Fsync, "*", Action::Delay(HOUR)));
+    let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));
     let mut child = mounted.spawn("write log 0 x; print wrote; sync log; print synced");
     let mut output = wait_for(&mut child, "wrote");
     eventually("the sync", || mounted.disk.hits(id) > 0);
@@ -183,7 +187,7 @@ fn a_slow_sync_takes_the_requested_time_and_blocks_no_other_operation(_: &Sandbo
 
 fn a_process_that_waits_for_a_slow_sync_can_be_killed(_: &Sandbox) {
     let mounted = Mounted::new();
-    mounted.disk.arm(rule(Operation::Fsync, "*", Action::Delay(HOUR)));
+    mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));
     let mut child = mounted.spawn("write log 0 x; print wrote; sync log");
     wait_for(&mut child, "wrote");
     child.kill().expect("it is our child");
@@ -197,12 +201,16 @@ fn a_process_that_waits_for_a_slow_sync_can_be_killed(_: &Sandbox) {
 fn a_freeze_stops_its_operation_and_all_later_ones(_: &Sandbox) {
     let mounted = Mounted::new();
     mounted.run("write log 0 old; sync log; sync .");
-    mounted.disk.arm(Rule { skip: 1, times: Some(1), ..rule(Operation::Rename, "*.tmp", Action::Freeze) });
+    mounted.disk.arm(DiskRule {
+        skip: 1,
+        times: Some(1),
+        ..rule(DiskOperation::Rename, "*.tmp", DiskAction::Freeze)
+    });
     assert_eq!(mounted.disk.wait_until_frozen(Duration::from_millis(20)), None);
     let mut child =
         mounted.spawn("write a.tmp 0 1; mv a.tmp a; write b.tmp 0 2; sync b.tmp; mv b.tmp b; write c 0 3");
     let frozen = mounted.disk.wait_until_frozen(Duration::from_secs(10));
-    assert_eq!(frozen, Some((Operation::Rename, "b.tmp".to_owned())));
+    assert_eq!(frozen, Some((DiskOperation::Rename, "b.tmp".to_owned())));
     // Until the rename ends, no other process can access the directory, because the kernel keeps the directory locked.
     child.kill().expect("it is our child");
     eventually("its end", || {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use nemesis::disk::{Action, CAPACITY_BYTES, DEVICE, Disk, FaultyDisk, Operation, Pattern, Rule};
+use nemesis::disk::{CAPACITY_BYTES, DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
 use nemesis::net::{Request, enter};
 
 use crate::common::eventually;
@@ -79,7 +79,7 @@ pub(crate) fn killed_harness(end: &str) -> ExitCode {
     let _sandbox = enter(&request).unwrap_or_else(|error| panic!("{error}; {}", error.help()));
     let mounted = Mounted::new();
     println!("{}", mounted.at.0.display());
-    let id = mounted.disk.arm(rule(Operation::Fsync, "*", Action::Delay(HOUR)));
+    let id = mounted.disk.arm(rule(DiskOperation::Fsync, "*", DiskAction::Delay(HOUR)));
     // This child keeps the pipe to the test open until the child exits.
     let mut child = program(&mounted.disk.data(), "write log 0 x; sync log").spawn().expect("its own binary");
     eventually("the sync", || mounted.disk.hits(id) > 0);
@@ -96,9 +96,9 @@ pub(crate) fn killed_harness(end: &str) -> ExitCode {
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A rule that affects every operation of this type on this path.
-pub(crate) fn rule(operation: Operation, path: &str, action: Action) -> Rule {
+pub(crate) fn rule(operation: DiskOperation, path: &str, action: DiskAction) -> DiskRule {
     let (operations, path) = (vec![operation], Pattern::new(path));
-    Rule { operations, path, skip: 0, times: None, percent: 100, action, seed: 1 }
+    DiskRule { operations, path, skip: 0, times: None, percent: 100, action, seed: 1 }
 }
 
 fn errno(number: i32) -> String {

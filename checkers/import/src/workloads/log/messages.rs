@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// A message that an operation sent or polled.
 #[derive(Clone, Copy)]
-pub(super) struct Message<'a> {
+pub(super) struct LogMessage<'a> {
     /// The position of the log in [`Logs::all`].
     pub(super) log: usize,
     /// The offset; `None` if the operation did not return it.
@@ -19,17 +19,17 @@ pub(super) struct Message<'a> {
 }
 
 /// An operation of a client. A single send or poll is a transaction with one step.
-pub(super) struct Transaction<'a> {
+pub(super) struct LogTransaction<'a> {
     pub(super) operation: &'a Operation,
-    pub(super) sent: Vec<Message<'a>>,
+    pub(super) sent: Vec<LogMessage<'a>>,
     /// The messages that each poll returned.
-    pub(super) polls: Vec<Vec<Message<'a>>>,
+    pub(super) polls: Vec<Vec<LogMessage<'a>>>,
     /// The logs that the client reads from now on, if the operation is an `assign` or a `subscribe`.
     pub(super) assigned: Option<Vec<usize>>,
 }
 
-impl<'a> Transaction<'a> {
-    pub(super) fn polled(&self) -> impl Iterator<Item = &Message<'a>> {
+impl<'a> LogTransaction<'a> {
+    pub(super) fn polled(&self) -> impl Iterator<Item = &LogMessage<'a>> {
         self.polls.iter().flatten()
     }
 
@@ -52,7 +52,7 @@ pub(super) struct Places {
 
 /// The contents of one log, as far as operations saw them.
 #[derive(Default)]
-pub(super) struct Log<'a> {
+pub(super) struct LogContents<'a> {
     pub(super) name: String,
     /// The values at each offset, each with the first operation that saw the value at this offset.
     pub(super) offsets: BTreeMap<i128, Vec<(&'a Edn, usize)>>,
@@ -61,10 +61,10 @@ pub(super) struct Log<'a> {
     order: Vec<i128>,
 }
 
-impl<'a> Log<'a> {
+impl<'a> LogContents<'a> {
     /// Returns the position of a message among the messages of the log. Returns `None` if the position is unknown or if
     /// the message may not have been stored.
-    pub(super) fn position(&self, message: &Message<'_>) -> Option<usize> {
+    pub(super) fn position(&self, message: &LogMessage<'_>) -> Option<usize> {
         let offset = message.offset.or_else(|| self.values.get(message.value)?.offsets.first().copied())?;
         self.order.binary_search(&offset).ok()
     }
@@ -78,8 +78,8 @@ impl<'a> Log<'a> {
 /// All logs of a recording.
 #[derive(Default)]
 pub(super) struct Logs<'a> {
-    pub(super) all: Vec<Log<'a>>,
-    pub(super) transactions: Vec<Transaction<'a>>,
+    pub(super) all: Vec<LogContents<'a>>,
+    pub(super) transactions: Vec<LogTransaction<'a>>,
     names: HashMap<String, usize>,
 }
 
@@ -93,7 +93,7 @@ impl<'a> Logs<'a> {
                 "assign" | "subscribe" if !operation.failed() => {
                     let names = operation.request().elements().unwrap_or_default();
                     let assigned = Some(names.iter().map(|name| logs.log(name)).collect());
-                    Transaction { operation, sent: Vec::new(), polls: Vec::new(), assigned }
+                    LogTransaction { operation, sent: Vec::new(), polls: Vec::new(), assigned }
                 }
                 // Other operations, such as `crash`, neither send nor poll messages.
                 _ => continue,
@@ -109,12 +109,12 @@ impl<'a> Logs<'a> {
         // In JSON, a log that is named by a number has this name as a string in the results of polls.
         let name = key.name();
         *self.names.entry(name.clone()).or_insert_with(|| {
-            self.all.push(Log { name, ..Log::default() });
+            self.all.push(LogContents { name, ..LogContents::default() });
             self.all.len() - 1
         })
     }
 
-    fn transaction(&mut self, operation: &'a Operation) -> Option<Transaction<'a>> {
+    fn transaction(&mut self, operation: &'a Operation) -> Option<LogTransaction<'a>> {
         // An operation that failed or timed out can also have polled messages before.
         let partial = if let Op::Other(other) = &operation.op { other.partial.as_ref() } else { None };
         let result = operation.result().or(partial);
@@ -122,7 +122,8 @@ impl<'a> Logs<'a> {
         let is_single = steps.first().is_some_and(|first| first.word().is_some());
         let steps: Vec<&'a [Edn]> =
             if is_single { vec![steps] } else { steps.iter().map(Edn::elements).collect::<Option<_>>()? };
-        let mut transaction = Transaction { operation, sent: Vec::new(), polls: Vec::new(), assigned: None };
+        let mut transaction =
+            LogTransaction { operation, sent: Vec::new(), polls: Vec::new(), assigned: None };
         for step in steps {
             match (step.first()?.word()?, &step[1..]) {
                 ("send", [log, message]) => {
@@ -131,7 +132,7 @@ impl<'a> Logs<'a> {
                         Some((offset, value)) if result.is_some() => offset_and_value(offset, value)?,
                         _ => (None, message),
                     };
-                    transaction.sent.push(Message { log, offset, value });
+                    transaction.sent.push(LogMessage { log, offset, value });
                 }
                 ("poll", [] | [Edn::Nil]) => {}
                 ("poll", [Edn::Map(logs)]) => {
@@ -141,7 +142,7 @@ impl<'a> Logs<'a> {
                         for message in messages.elements()? {
                             let (offset, value) = message.pair()?;
                             let (offset, value) = offset_and_value(offset, value)?;
-                            polled.push(Message { log, offset, value });
+                            polled.push(LogMessage { log, offset, value });
                         }
                     }
                     transaction.polls.push(polled);
@@ -192,8 +193,9 @@ impl<'a> Logs<'a> {
     /// Returns whether the messages of a transaction were certainly stored: the transaction succeeded, or its outcome is
     /// unknown and a successful poll returned one of its messages.
     pub(super) fn was_stored(&self, transaction: usize) -> bool {
-        let Transaction { operation, sent, .. } = &self.transactions[transaction];
-        let is_read = |message: &Message<'_>| self.all[message.log].values[message.value].read_by.is_some();
+        let LogTransaction { operation, sent, .. } = &self.transactions[transaction];
+        let is_read =
+            |message: &LogMessage<'_>| self.all[message.log].values[message.value].read_by.is_some();
         operation.result().is_some() || (operation.is_uncertain() && sent.iter().any(is_read))
     }
 }

@@ -22,7 +22,7 @@ use checkers::history::History;
 use checkers::text::count;
 use std::collections::HashSet;
 
-use messages::{Log, Logs, Message};
+use messages::{LogContents, LogMessage, Logs};
 
 /// The maximum number of messages that one line of a text lists.
 const SHOWN_MAX: usize = 5;
@@ -66,7 +66,7 @@ pub(crate) fn check(history: &History) -> Finding {
 }
 
 /// Finds offsets at which operations saw several messages.
-fn shared_offsets(logs: &Logs<'_>, log: &Log<'_>, report: &mut FindingBuilder<'_>) {
+fn shared_offsets(logs: &Logs<'_>, log: &LogContents<'_>, report: &mut FindingBuilder<'_>) {
     for (offset, values) in log.offsets.iter().filter(|(_, values)| values.len() > 1) {
         let operations: Vec<_> =
             values.iter().take(SHOWN_MAX).map(|(_, seen_by)| logs.transactions[*seen_by].operation).collect();
@@ -79,7 +79,7 @@ fn shared_offsets(logs: &Logs<'_>, log: &Log<'_>, report: &mut FindingBuilder<'_
 
 /// Finds messages that were stored but never polled, although a successful poll returned a later message. Returns the
 /// number of other messages that were stored but never polled.
-fn lost_writes(logs: &Logs<'_>, log: &Log<'_>, report: &mut FindingBuilder<'_>) -> usize {
+fn lost_writes(logs: &Logs<'_>, log: &LogContents<'_>, report: &mut FindingBuilder<'_>) -> usize {
     // A value with several offsets was polled at one of them, so only its first offset is certain.
     let read = log.values.iter().filter_map(|(value, places)| {
         places.read_by.and_then(|reader| Some((*places.offsets.first()?, *value, reader)))
@@ -113,7 +113,7 @@ fn lost_writes(logs: &Logs<'_>, log: &Log<'_>, report: &mut FindingBuilder<'_>) 
 }
 
 /// Finds messages that were stored at several offsets.
-fn duplicates(logs: &Logs<'_>, log: &Log<'_>, report: &mut FindingBuilder<'_>) {
+fn duplicates(logs: &Logs<'_>, log: &LogContents<'_>, report: &mut FindingBuilder<'_>) {
     for (offset, values) in &log.offsets {
         for (value, _) in values {
             let offsets = &log.values[value].offsets;
@@ -199,7 +199,7 @@ fn circular(logs: &Logs<'_>, report: &mut FindingBuilder<'_>) {
 }
 
 /// Describes a message with its offset.
-fn shown(message: &Message<'_>) -> String {
+fn shown(message: &LogMessage<'_>) -> String {
     let value = message.value.shown();
     message.offset.map_or_else(|| value.clone(), |offset| format!("{value} (offset {offset})"))
 }

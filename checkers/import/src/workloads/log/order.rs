@@ -1,7 +1,7 @@
 //! Checks that each client sends and polls the messages of a log in the order of their offsets, and that polls skip no
 //! message.
 
-use super::messages::{Logs, Message, Transaction};
+use super::messages::{LogMessage, LogTransaction, Logs};
 use super::{list, shown};
 use crate::workloads::RecordedValues;
 use checkers::finding::{AnomalyKind, FindingBuilder};
@@ -13,27 +13,27 @@ use std::collections::HashMap;
 struct Last<'a> {
     /// The position of the message in the log; `None` if it is unknown.
     position: Option<usize>,
-    message: Message<'a>,
+    message: LogMessage<'a>,
     operation: &'a Operation,
 }
 
 /// The last messages that a client sent or polled, by log.
 #[derive(Default)]
-struct Client<'a> {
+struct ClientOffsets<'a> {
     sent: HashMap<usize, Last<'a>>,
     polled: HashMap<usize, Last<'a>>,
 }
 
 pub(super) fn check<'a>(logs: &Logs<'a>, report: &mut FindingBuilder<'_>) {
     let subscribes = report.history.operations().iter().any(|operation| operation.op.name() == "subscribe");
-    let mut clients: HashMap<u32, Client<'a>> = HashMap::new();
-    for Transaction { operation, sent, polls, assigned } in &logs.transactions {
+    let mut clients: HashMap<u32, ClientOffsets<'a>> = HashMap::new();
+    for LogTransaction { operation, sent, polls, assigned } in &logs.transactions {
         let client = clients.entry(operation.process.0).or_default();
         if let Some(assigned) = assigned {
             client.sent.retain(|log, _| assigned.contains(log));
             client.polled.retain(|log, _| assigned.contains(log));
         }
-        let last = |message: &Message<'a>| {
+        let last = |message: &LogMessage<'a>| {
             let position = logs.all[message.log].position(message);
             Last { position, message: *message, operation }
         };

@@ -1,7 +1,7 @@
 //! Checks operations that return the values of several keys, which only increase.
 
 use crate::workloads::RecordedValues;
-use crate::workloads::progress::{Precedence, Reads};
+use crate::workloads::progress::{KeyReads, Precedence};
 use checkers::finding::{AnomalyKind, FindingBuilder};
 use checkers::history::{Edn, Operation};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,7 +17,7 @@ pub(super) fn check(operations: &[&Operation], report: &mut FindingBuilder<'_>) 
     for (key, value) in operations.iter().flat_map(|operation| values(operation)) {
         keys.entry(key).or_default().insert(value);
     }
-    let mut graph = Reads::default();
+    let mut graph = KeyReads::default();
     let mut levels: HashMap<(Edn, i128), usize> = HashMap::new();
     let mut names = Vec::new();
     for (key, values) in keys {

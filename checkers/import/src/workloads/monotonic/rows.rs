@@ -66,7 +66,7 @@ pub(super) fn check_stamped(operations: &[&Operation], report: &mut FindingBuild
 }
 
 /// A row of the table that the test reads at the end.
-pub(super) struct Row<'a> {
+pub(super) struct TableRow<'a> {
     timestamp: Timestamp,
     value: i128,
     /// The process that inserted the row, if its rows are compared only with each other.
@@ -74,13 +74,13 @@ pub(super) struct Row<'a> {
 }
 
 /// Returns the row of a reply such as `{:val 7, :sts 15}`.
-pub(super) fn row(form: &Edn) -> Option<Row<'_>> {
+pub(super) fn row(form: &Edn) -> Option<TableRow<'_>> {
     let timestamp = Timestamp::of(form.get("sts")?)?;
-    Some(Row { timestamp, value: form.get("val")?.integer()?, process: form.get("proc") })
+    Some(TableRow { timestamp, value: form.get("val")?.integer()?, process: form.get("proc") })
 }
 
 /// Returns the rows of a reply such as `[{:val 7, :sts 15} {:val 8, :sts 17}]`.
-pub(super) fn rows(reply: &Edn) -> Option<Vec<Row<'_>>> {
+pub(super) fn rows(reply: &Edn) -> Option<Vec<TableRow<'_>>> {
     reply.elements()?.iter().map(row).collect()
 }
 

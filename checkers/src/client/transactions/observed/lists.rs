@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashSet;
 
 use super::{
-    Effect, Observed, Read, ReadAnomaly, ReadAnomalyKind, ReadRules, Seen, Version, VersionId, Write, Writes,
+    Effect, Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, ReadValue, TxnWrite, Version, VersionId,
+    VersionRead, Writes,
 };
-use crate::client::transactions::transaction::{Key, Step, TransactionId, Transactions, Value};
+use crate::client::transactions::transaction::{Key, TransactionId, Transactions, TxnStep, Value};
 
 /// A read of a list that agrees with the transaction's own earlier appends.
 struct ListRead<'a> {
@@ -22,7 +23,7 @@ struct ListRead<'a> {
 }
 
 pub(super) fn observe(
-    observed: &mut Observed,
+    observed: &mut Observations,
     transactions: &Transactions,
     writes: &Writes,
     rules: ReadRules,
@@ -46,7 +47,7 @@ pub(super) fn observe(
 }
 
 struct Lists<'a> {
-    observed: &'a mut Observed,
+    observed: &'a mut Observations,
     transactions: &'a Transactions,
     writes: &'a Writes,
     rules: ReadRules,
@@ -56,9 +57,9 @@ impl<'a> Lists<'a> {
     /// Returns the lists to which an element was appended more than once.
     fn repeated(&mut self) -> FxHashSet<Key> {
         let mut keys = FxHashSet::default();
-        let is_list = |write: &Write| {
+        let is_list = |write: &TxnWrite| {
             let steps = &self.transactions.list[write.transaction].steps;
-            steps.contains(&Step::Append { key: write.key, value: write.value })
+            steps.contains(&TxnStep::Append { key: write.key, value: write.value })
         };
         for pair in self.writes.0.windows(2) {
             let is_same = (pair[0].key, pair[0].value) == (pair[1].key, pair[1].value);
@@ -71,7 +72,7 @@ impl<'a> Lists<'a> {
         keys
     }
 
-    fn writer(&self, key: Key, value: Value) -> Option<Write> {
+    fn writer(&self, key: Key, value: Value) -> Option<TxnWrite> {
         self.writes.of_value(key, value).first().copied()
     }
 
@@ -86,8 +87,8 @@ impl<'a> Lists<'a> {
         let mut known: BTreeMap<Key, (Option<Vec<Value>>, Vec<Value>)> = BTreeMap::new();
         for (position, step) in self.transactions.list[reader].steps.iter().enumerate() {
             match step {
-                Step::Append { key, value } => known.entry(*key).or_default().1.push(*value),
-                Step::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
+                TxnStep::Append { key, value } => known.entry(*key).or_default().1.push(*value),
+                TxnStep::ReadList { key, elements: Some(elements) } if !repeated.contains(key) => {
                     let (before, own) = known.entry(*key).or_default();
                     let seen: Cow<'a, [Value]> = if self.rules.dirty {
                         elements.iter().copied().filter(|&element| self.is_committed(*key, element)).collect()
@@ -100,7 +101,7 @@ impl<'a> Lists<'a> {
                             reader,
                             other: None,
                             key: *key,
-                            seen: Seen::List(elements.clone()),
+                            seen: ReadValue::List(elements.clone()),
                             value,
                             expected,
                         });
@@ -121,7 +122,7 @@ impl<'a> Lists<'a> {
                     *before = Some(seen[..external].to_vec());
                     reads.entry(*key).or_default().push(ListRead { reader, step: position, seen, external });
                 }
-                Step::ReadList { .. } | Step::Write { .. } | Step::Read { .. } => {}
+                TxnStep::ReadList { .. } | TxnStep::Write { .. } | TxnStep::Read { .. } => {}
             }
         }
     }
@@ -141,7 +142,7 @@ impl<'a> Lists<'a> {
         let before = self.observed.anomalies.len();
         self.judge_elements(key, longest);
         let is_clean = self.observed.anomalies.len() == before;
-        let writers: Option<Vec<Write>> =
+        let writers: Option<Vec<TxnWrite>> =
             longest.seen.iter().map(|&element| self.writer(key, element)).collect();
         let mut agree = longest.seen.iter().collect::<FxHashSet<_>>().len() == longest.seen.len();
         for read in reads {
@@ -173,7 +174,7 @@ impl<'a> Lists<'a> {
         true
     }
 
-    fn add_versions(&mut self, key: Key, reads: &[ListRead<'_>], elements: &[Value], writers: &[Write]) {
+    fn add_versions(&mut self, key: Key, reads: &[ListRead<'_>], elements: &[Value], writers: &[TxnWrite]) {
         let first: VersionId = self.observed.versions.len();
         for (&value, writer) in elements.iter().zip(writers) {
             self.observed.versions.push(Version { key, writer: writer.transaction, value });
@@ -181,7 +182,7 @@ impl<'a> Lists<'a> {
         self.observed.keys[key].ordered = (first..first + elements.len()).collect();
         for read in reads {
             let source = read.external.checked_sub(1).map(|last| first + last);
-            self.observed.reads.push(Read {
+            self.observed.reads.push(VersionRead {
                 reader: read.reader,
                 step: read.step,
                 key,
@@ -217,10 +218,10 @@ impl<'a> Lists<'a> {
     }
 
     /// Checks a read whose elements were all checked as part of a longer result.
-    fn judge_end(&mut self, key: Key, read: &ListRead<'_>, writers: &[Write]) {
+    fn judge_end(&mut self, key: Key, read: &ListRead<'_>, writers: &[TxnWrite]) {
         let others = &read.seen[..read.external];
         for step in &self.transactions.list[read.reader].steps {
-            if let Step::Append { key: appended_to, value } = step
+            if let TxnStep::Append { key: appended_to, value } = step
                 && *appended_to == key
                 && others.contains(value)
             {
@@ -233,7 +234,7 @@ impl<'a> Lists<'a> {
     }
 
     /// Reports a read that returned an intermediate state of the transaction that appended the last element.
-    fn judge_last(&mut self, key: Key, read: &ListRead<'_>, last: Write) {
+    fn judge_last(&mut self, key: Key, read: &ListRead<'_>, last: TxnWrite) {
         if !self.rules.dirty && !last.is_last && !last.aborted && last.transaction != read.reader {
             let (kind, other) = (ReadAnomalyKind::IntermediateRead, Some(last.transaction));
             self.report(kind, key, read, Some(last.value), other, Vec::new());
@@ -243,7 +244,7 @@ impl<'a> Lists<'a> {
     /// Checks that the appends of each transaction are in the order in which it made them. If only the last appends of a
     /// transaction are missing, they are not reordered: either the read returned an intermediate state, or the
     /// transaction itself read the list before its last append.
-    fn appends_are_in_order(&mut self, key: Key, longest: &ListRead<'_>, writers: &[Write]) -> bool {
+    fn appends_are_in_order(&mut self, key: Key, longest: &ListRead<'_>, writers: &[TxnWrite]) -> bool {
         let mut shown: BTreeMap<TransactionId, Vec<Value>> = BTreeMap::new();
         for writer in writers {
             shown.entry(writer.transaction).or_default().push(writer.value);
@@ -261,7 +262,7 @@ impl<'a> Lists<'a> {
 
     /// Adds the appends that took effect but whose elements no read returned.
     fn add_unseen(&mut self, judged: &FxHashSet<Key>, repeated: &FxHashSet<Key>) {
-        let Observed { versions, keys, effects, anomalies, .. } = &mut *self.observed;
+        let Observations { versions, keys, effects, anomalies, .. } = &mut *self.observed;
         let seen: FxHashSet<(Key, Value)> =
             versions.iter().map(|version| (version.key, version.value)).collect();
         let mut contradictory: FxHashSet<Key> = anomalies.iter().map(|anomaly| anomaly.key).collect();
@@ -271,7 +272,7 @@ impl<'a> Lists<'a> {
                 continue;
             }
             for step in &transaction.steps {
-                let &Step::Append { key, value } = step else { continue };
+                let &TxnStep::Append { key, value } = step else { continue };
                 let is_known = seen.contains(&(key, value))
                     || keys[key].unordered.last().is_some_and(|&last| versions[last].writer == writer);
                 if !is_known && !repeated.contains(&key) && !contradictory.contains(&key) {
@@ -291,7 +292,7 @@ impl<'a> Lists<'a> {
         other: Option<TransactionId>,
         expected: Vec<Value>,
     ) {
-        let seen = Seen::List(read.seen.to_vec());
+        let seen = ReadValue::List(read.seen.to_vec());
         let reader = read.reader;
         self.observed.anomalies.push(ReadAnomaly { kind, reader, other, key, seen, value, expected });
     }
@@ -300,7 +301,7 @@ impl<'a> Lists<'a> {
 /// Returns the elements that a transaction appended to a list, in order.
 fn appends(transactions: &Transactions, transaction: TransactionId, key: Key) -> Vec<Value> {
     let appended = transactions.list[transaction].steps.iter().filter_map(|step| match step {
-        Step::Append { key: appended_to, value } if *appended_to == key => Some(*value),
+        TxnStep::Append { key: appended_to, value } if *appended_to == key => Some(*value),
         _ => None,
     });
     appended.collect()

@@ -4,23 +4,23 @@
 mod lists;
 mod registers;
 
-use super::transaction::{Key, Outcome, TransactionId, Transactions, Value};
+use super::transaction::{CommitOutcome, Key, TransactionId, Transactions, Value};
 use crate::evidence::level::Isolation;
 
-/// The position of a version in [`Observed::versions`].
+/// The position of a version in [`Observations::versions`].
 pub(super) type VersionId = usize;
-/// The position of a read in [`Observed::reads`].
+/// The position of a read in [`Observations::reads`].
 pub(super) type ReadId = usize;
 
 /// The result of evaluating the reads.
 #[derive(Debug, Default)]
-pub(super) struct Observed {
+pub(super) struct Observations {
     pub(super) versions: Vec<Version>,
     /// The versions of each key.
     pub(super) keys: Vec<Versions>,
     /// The reads of committed transactions, except reads of the transaction's own writes. The reads of one transaction
     /// follow each other in their order.
-    pub(super) reads: Vec<Read>,
+    pub(super) reads: Vec<VersionRead>,
     /// For each transaction, whether it took effect.
     pub(super) effects: Vec<Effect>,
     /// Anomalies that the results of reads prove without a cycle of transactions.
@@ -50,7 +50,7 @@ pub(super) struct Versions {
 
 /// A read of a version that another transaction installed, or of the initial version.
 #[derive(Clone, Debug)]
-pub(super) struct Read {
+pub(super) struct VersionRead {
     pub(super) reader: TransactionId,
     /// The position of the read among the steps of its transaction.
     pub(super) step: usize,
@@ -81,7 +81,7 @@ pub(super) struct ReadAnomaly {
     /// The other transaction that the anomaly concerns, if there is one.
     pub(super) other: Option<TransactionId>,
     pub(super) key: Key,
-    pub(super) seen: Seen,
+    pub(super) seen: ReadValue,
     /// The wrong value or element, or the first element that differs from the other result.
     pub(super) value: Option<Value>,
     /// The correct result, or the result of the other transaction.
@@ -90,7 +90,7 @@ pub(super) struct ReadAnomaly {
 
 /// The result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum ReadValue {
     List(Vec<Value>),
     Register(Value),
 }
@@ -117,13 +117,13 @@ pub(super) enum ReadAnomalyKind {
     Reordered,
 }
 
-impl Observed {
-    pub(super) fn of(transactions: &Transactions, isolation: Isolation) -> Observed {
-        let effect = |outcome| if outcome == Outcome::Committed { Effect::Yes } else { Effect::No };
-        let mut observed = Observed {
+impl Observations {
+    pub(super) fn of(transactions: &Transactions, isolation: Isolation) -> Observations {
+        let effect = |outcome| if outcome == CommitOutcome::Committed { Effect::Yes } else { Effect::No };
+        let mut observed = Observations {
             keys: vec![Versions::default(); transactions.keys.len()],
             effects: transactions.list.iter().map(|transaction| effect(transaction.outcome)).collect(),
-            ..Observed::default()
+            ..Observations::default()
         };
         let writes = Writes::of(transactions);
         let rules = ReadRules::of(isolation);
@@ -154,7 +154,7 @@ impl ReadRules {
 
 /// One write or append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Write {
+struct TxnWrite {
     key: Key,
     value: Value,
     /// Whether the transaction failed. Other transactions come first.
@@ -165,18 +165,18 @@ struct Write {
 }
 
 /// All writes and appends, sorted by key and value.
-struct Writes(Vec<Write>);
+struct Writes(Vec<TxnWrite>);
 
 impl Writes {
     fn of(transactions: &Transactions) -> Writes {
-        use super::transaction::Step;
-        let mut writes: Vec<Write> = Vec::new();
+        use super::transaction::TxnStep;
+        let mut writes: Vec<TxnWrite> = Vec::new();
         for (index, transaction) in transactions.list.iter().enumerate() {
             let first = writes.len();
-            let aborted = transaction.outcome == Outcome::Aborted;
+            let aborted = transaction.outcome == CommitOutcome::Aborted;
             for step in &transaction.steps {
-                if let &(Step::Append { key, value } | Step::Write { key, value }) = step {
-                    writes.push(Write { key, value, aborted, transaction: index, is_last: true });
+                if let &(TxnStep::Append { key, value } | TxnStep::Write { key, value }) = step {
+                    writes.push(TxnWrite { key, value, aborted, transaction: index, is_last: true });
                 }
             }
             // Transactions are short, except in histories that consist of one long transaction.
@@ -190,7 +190,7 @@ impl Writes {
     }
 
     /// Returns all writes of a value to a key.
-    fn of_value(&self, key: Key, value: Value) -> &[Write] {
+    fn of_value(&self, key: Key, value: Value) -> &[TxnWrite] {
         let start = self.0.partition_point(|write| (write.key, write.value) < (key, value));
         let count =
             self.0[start..].iter().take_while(|write| (write.key, write.value) == (key, value)).count();

@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{
-    Effect, Observed, Read, ReadAnomaly, ReadAnomalyKind, ReadRules, Seen, Version, VersionId, Writes,
+    Effect, Observations, ReadAnomaly, ReadAnomalyKind, ReadRules, ReadValue, Version, VersionId,
+    VersionRead, Writes,
 };
-use crate::client::transactions::transaction::{Key, Outcome, Step, TransactionId, Transactions, Value};
+use crate::client::transactions::transaction::{
+    CommitOutcome, Key, TransactionId, Transactions, TxnStep, Value,
+};
 
 /// A read of a register before the first write of its transaction to the same register.
 struct RegisterRead {
@@ -19,7 +22,7 @@ struct RegisterRead {
 }
 
 pub(super) fn observe(
-    observed: &mut Observed,
+    observed: &mut Observations,
     transactions: &Transactions,
     writes: &Writes,
     rules: ReadRules,
@@ -57,7 +60,7 @@ pub(super) fn observe(
             report(observed, &read, writes, rules);
         } else if !rules.dirty {
             let RegisterRead { reader, step, key, .. } = read;
-            observed.reads.push(Read { reader, step, key, sources });
+            observed.reads.push(VersionRead { reader, step, key, sources });
         }
     }
 }
@@ -65,7 +68,7 @@ pub(super) fn observe(
 /// Collects the reads of a transaction that return values of other transactions. Reports reads that contradict the
 /// transaction's own writes.
 fn own_reads(
-    observed: &mut Observed,
+    observed: &mut Observations,
     transactions: &Transactions,
     reader: TransactionId,
     rules: ReadRules,
@@ -75,10 +78,10 @@ fn own_reads(
     let mut known: BTreeMap<Key, (Value, bool)> = BTreeMap::new();
     for (position, step) in transactions.list[reader].steps.iter().enumerate() {
         match *step {
-            Step::Write { key, value } => {
+            TxnStep::Write { key, value } => {
                 known.insert(key, (value, true));
             }
-            Step::Read { key, value: Some(value) } => {
+            TxnStep::Read { key, value: Some(value) } => {
                 let before = known.get(&key).copied();
                 let is_own = before.is_some_and(|(_, is_own)| is_own);
                 let is_expected = before.is_some_and(|(expected, _)| expected == value);
@@ -91,7 +94,7 @@ fn own_reads(
                         reader,
                         other: None,
                         key,
-                        seen: Seen::Register(value),
+                        seen: ReadValue::Register(value),
                         value: is_own.then_some(expected),
                         expected: vec![expected],
                     });
@@ -101,7 +104,7 @@ fn own_reads(
                     reads.push(RegisterRead { reader, step: position, key, value });
                 }
             }
-            Step::Read { value: None, .. } | Step::Append { .. } | Step::ReadList { .. } => {}
+            TxnStep::Read { value: None, .. } | TxnStep::Append { .. } | TxnStep::ReadList { .. } => {}
         }
     }
 }
@@ -109,7 +112,7 @@ fn own_reads(
 /// Adds the last value that each transaction wrote to each register. Of the transactions with an unknown outcome, adds
 /// only those in `can_be_read`.
 fn add_versions(
-    observed: &mut Observed,
+    observed: &mut Observations,
     transactions: &Transactions,
     writes: &Writes,
     can_be_read: &FxHashSet<TransactionId>,
@@ -119,8 +122,8 @@ fn add_versions(
     for write in last_writes {
         let transaction = &transactions.list[write.transaction];
         let version = Version { key: write.key, writer: write.transaction, value: write.value };
-        let is_register = transaction.steps.contains(&Step::Write { key: write.key, value: write.value });
-        let is_unknown = transaction.outcome == Outcome::Unknown;
+        let is_register = transaction.steps.contains(&TxnStep::Write { key: write.key, value: write.value });
+        let is_unknown = transaction.outcome == CommitOutcome::Unknown;
         if !is_register || (is_unknown && !can_be_read.contains(&write.transaction)) {
             continue;
         }
@@ -133,7 +136,7 @@ fn add_versions(
 }
 
 /// Reports a read whose value no other transaction can have written.
-fn report(observed: &mut Observed, read: &RegisterRead, writes: &Writes, rules: ReadRules) {
+fn report(observed: &mut Observations, read: &RegisterRead, writes: &Writes, rules: ReadRules) {
     let same_value = writes.of_value(read.key, read.value);
     let own = same_value.iter().find(|write| write.transaction == read.reader);
     let aborted = same_value.iter().find(|write| write.aborted);
@@ -150,7 +153,7 @@ fn report(observed: &mut Observed, read: &RegisterRead, writes: &Writes, rules: 
         reader: read.reader,
         other,
         key: read.key,
-        seen: Seen::Register(read.value),
+        seen: ReadValue::Register(read.value),
         value: Some(read.value),
         expected: Vec::new(),
     });

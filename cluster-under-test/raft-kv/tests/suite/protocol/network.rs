@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft_kv::raft::rules::Rules;
 use raft_kv::raft::{
-    Change, Config, Envelope, Input, NodeId, Output, Payload, Raft, Recovered, RequestId, Term, Write,
+    Config, Envelope, Input, MemberChange, NodeId, Output, Payload, Raft, Recovered, RequestId, Term, Write,
 };
 
 use super::monitor::SafetyMonitor;
@@ -187,7 +187,7 @@ impl Network {
     }
 
     /// Requests a membership change as a client of node `id`.
-    pub(crate) fn change(&mut self, id: NodeId, name: &str, change: Change) {
+    pub(crate) fn change(&mut self, id: NodeId, name: &str, change: MemberChange) {
         let request = self.request(id, name);
         self.step(id, Input::Change { request, change });
     }

@@ -26,7 +26,7 @@ use std::error::Error;
 use goldenscript::{ArgumentConsumer, Command, Context};
 use raft_kv::bugs;
 use raft_kv::raft::rules::{PAPER, Rules};
-use raft_kv::raft::{Change, Config, Envelope, Input, Member, Message, NodeId, Suffrage};
+use raft_kv::raft::{Config, Envelope, Input, Member, MemberChange, Message, NodeId, Suffrage};
 
 use super::monitor::name;
 use super::network::{Event, Network, Node, TICK_MS};
@@ -298,10 +298,10 @@ fn change(network: &mut Network, args: &mut ArgumentConsumer<'_>) -> CommandResu
     let node = node(args)?;
     let member = |suffrage| Member { suffrage, address: String::new() };
     let change = match what {
-        "add" => Change::Add { node, member: member(Suffrage::Voter) },
-        "add-learner" => Change::Add { node, member: member(Suffrage::Learner) },
-        "promote" => Change::Promote { node },
-        "remove" => Change::Remove { node },
+        "add" => MemberChange::Add { node, member: member(Suffrage::Voter) },
+        "add-learner" => MemberChange::Add { node, member: member(Suffrage::Learner) },
+        "promote" => MemberChange::Promote { node },
+        "remove" => MemberChange::Remove { node },
         unknown => return Err(format!("there is no change {unknown}").into()),
     };
     network.change(id, &format!("{what} n{node}"), change);

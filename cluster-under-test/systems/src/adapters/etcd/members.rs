@@ -10,7 +10,7 @@ use nemesis::cluster::Suffrage;
 use serde_json::{Value as Json, json};
 
 use super::admin::post;
-use crate::{Change, Members, NodeSpec, Removed};
+use crate::{MemberAdmin, NodeSpec, OperatorChange, Removed};
 
 /// The ports of the nodes, and what a node does after it was removed from the cluster.
 pub(crate) struct EtcdMembers {
@@ -19,7 +19,7 @@ pub(crate) struct EtcdMembers {
     pub(crate) removed: Removed,
 }
 
-impl Members for EtcdMembers {
+impl MemberAdmin for EtcdMembers {
     fn removed(&self) -> Removed {
         self.removed
     }
@@ -29,28 +29,28 @@ impl Members for EtcdMembers {
         Ok(members.into_iter().map(|member| (member.node, member.suffrage)).collect())
     }
 
-    fn change(&self, asked: &NodeSpec, change: Change, node: &NodeSpec) -> Result<(), String> {
+    fn change(&self, asked: &NodeSpec, change: OperatorChange, node: &NodeSpec) -> Result<(), String> {
         let id = || {
             let member = self.members(asked)?.into_iter().find(|member| member.node == node.id);
             member.map(|member| member.id).ok_or_else(|| format!("{} is not a member", node.id))
         };
         let (path, body) = match change {
-            Change::Add => {
+            OperatorChange::Add => {
                 let urls = [format!("http://{}:{}", node.address, self.peer_port)];
                 // etcd ignores the ID in a request to add a member, but raft-kv uses it as member ID.
                 let id = node.id.0.to_string();
                 ("/v3/cluster/member/add", json!({ "ID": id, "peerURLs": urls, "isLearner": true }))
             }
-            Change::Promote => ("/v3/cluster/member/promote", json!({ "ID": id()? })),
-            Change::Remove => ("/v3/cluster/member/remove", json!({ "ID": id()? })),
-            Change::Transfer => ("/v3/maintenance/transfer-leadership", json!({ "targetID": id()? })),
+            OperatorChange::Promote => ("/v3/cluster/member/promote", json!({ "ID": id()? })),
+            OperatorChange::Remove => ("/v3/cluster/member/remove", json!({ "ID": id()? })),
+            OperatorChange::Transfer => ("/v3/maintenance/transfer-leadership", json!({ "targetID": id()? })),
         };
         post(asked, self.client_port, path, &body).map(drop)
     }
 }
 
 impl EtcdMembers {
-    fn members(&self, asked: &NodeSpec) -> Result<Vec<Member>, String> {
+    fn members(&self, asked: &NodeSpec) -> Result<Vec<EtcdMember>, String> {
         let response = post(asked, self.client_port, "/v3/cluster/member/list", &json!({}))?;
         let members = response["members"].as_array().ok_or("the response contains no members")?;
         let read = |member| {
@@ -62,7 +62,7 @@ impl EtcdMembers {
 
 /// A member of the cluster, as the gateway reports it.
 #[derive(Debug, PartialEq, Eq)]
-struct Member {
+struct EtcdMember {
     node: NodeId,
     /// The member ID, as text.
     id: String,
@@ -71,14 +71,14 @@ struct Member {
 
 /// Finds the node of a member by the name or the address of the member. A member that was added but has not started yet
 /// has no name. A founding member of raft-kv may have no address.
-fn read_member(member: &Json, asked: &NodeSpec) -> Option<Member> {
+fn read_member(member: &Json, asked: &NodeSpec) -> Option<EtcdMember> {
     let (name, url) = (&member["name"], &member["peerURLs"][0]);
     let is_meant = |&&(id, address): &&(NodeId, std::net::Ipv4Addr)| {
         *name == id.to_string() || url.as_str().is_some_and(|url| url.contains(&format!("//{address}:")))
     };
     let (node, _) = asked.members.iter().find(is_meant)?;
     let suffrage = if member["isLearner"] == true { Suffrage::Learner } else { Suffrage::Voter };
-    Some(Member { node: *node, id: member["ID"].as_str()?.to_owned(), suffrage })
+    Some(EtcdMember { node: *node, id: member["ID"].as_str()?.to_owned(), suffrage })
 }
 
 #[cfg(test)]

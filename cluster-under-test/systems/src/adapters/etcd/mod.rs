@@ -19,7 +19,7 @@ use crate::node::settings::{Reads, Settings};
 use crate::node::version::{VersionChanges, release};
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Observe, Removed, System};
-use log::Log;
+use log::EtcdLog;
 pub(crate) use log::stamp_ns;
 use members::EtcdMembers;
 
@@ -176,7 +176,7 @@ impl System for Etcd {
     }
 
     fn observe(&self, node: &NodeSpec) -> Observe {
-        Observe::Log { log: node.stderr(), translator: Box::new(Log::new(node)) }
+        Observe::Log { log: node.stderr(), translator: Box::new(EtcdLog::new(node)) }
     }
 }
 

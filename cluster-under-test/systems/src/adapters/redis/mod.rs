@@ -35,7 +35,7 @@ use crate::node::version::VersionChanges;
 use crate::node::write_file;
 use crate::protocol::redis::{self as client, RedisClient, SERVER_PORT, Server};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Observe, System};
-use log::Log;
+use log::RedisLog;
 
 mod files;
 mod log;
@@ -182,7 +182,7 @@ impl System for Redis {
     fn observe(&self, node: &NodeSpec) -> Observe {
         // The server and the sentinel of a node write to the same log. Each line of the log shows which of them wrote
         // the line.
-        Observe::Log { log: node.stdout(), translator: Box::new(Log::new(node)) }
+        Observe::Log { log: node.stdout(), translator: Box::new(RedisLog::new(node)) }
     }
 }
 

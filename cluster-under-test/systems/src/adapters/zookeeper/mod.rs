@@ -31,7 +31,7 @@ use crate::node::settings::Settings;
 use crate::node::write_file;
 use crate::protocol::zookeeper::{self as client, SESSION_MS, ZooKeeperClient};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Observe, System};
-use log::Log;
+use log::ZooKeeperLog;
 
 mod log;
 
@@ -193,7 +193,7 @@ impl System for ZooKeeper {
     }
 
     fn observe(&self, node: &NodeSpec) -> Observe {
-        Observe::Log { log: node.stderr(), translator: Box::new(Log::default()) }
+        Observe::Log { log: node.stderr(), translator: Box::new(ZooKeeperLog::default()) }
     }
 }
 

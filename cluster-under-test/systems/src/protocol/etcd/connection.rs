@@ -16,7 +16,7 @@ use crate::protocol::http::{self, REFUSED};
 const NOT_TRIED: &str = "rpc not supported for learner";
 
 /// The way to a gateway.
-pub(super) enum Connection {
+pub(super) enum GatewayConnection {
     Http(http::Connection),
     /// The simulation delivers the requests, and also ends those that time out.
     Simulated {
@@ -36,7 +36,7 @@ pub struct Posted {
     pub respond: oneshot::Sender<Result<(u16, Json), RequestError>>,
 }
 
-impl Connection {
+impl GatewayConnection {
     /// Returns a unique token for the owner of a lock. A counter is sufficient, because all clients of a cluster are in the
     /// same OS process. A simulated client has its own counter, so that a run does not depend on other runs.
     pub(super) fn fresh_token(&mut self) -> u64 {
@@ -53,14 +53,14 @@ impl Connection {
 
 /// Sends a request. Returns the body of the response if the status is 200, and an error otherwise.
 pub(super) async fn post(
-    connection: &mut Connection,
+    connection: &mut GatewayConnection,
     path: &'static str,
     body: Json,
     deadline: Instant,
 ) -> Result<Json, RequestError> {
     let (status, body) = match connection {
-        Connection::Http(connection) => post_http(connection, path, &body, deadline).await?,
-        Connection::Simulated { requests, .. } => {
+        GatewayConnection::Http(connection) => post_http(connection, path, &body, deadline).await?,
+        GatewayConnection::Simulated { requests, .. } => {
             let (respond, response) = oneshot::channel();
             requests.send(Posted { path, body, respond }).expect("the simulation outlives its clients");
             response.await.expect("the simulation answers every request")?

@@ -46,7 +46,7 @@ use tokio::time::Instant;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, OpResult, apply, fail, http, info};
 pub use connection::Posted;
-use connection::{Connection, post};
+use connection::{GatewayConnection, post};
 use lease::HeldLock;
 use wire::StoredValue;
 pub(crate) use wire::revision;
@@ -79,7 +79,7 @@ pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
 
 /// A client that sends all requests to the gateway of one node.
 pub(crate) struct EtcdGateway {
-    connection: Connection,
+    connection: GatewayConnection,
     options: ClientOptions,
     deadline: Instant,
     /// The token of each lock that this client holds.
@@ -98,17 +98,17 @@ pub fn simulated_client(
     options: ClientOptions,
 ) -> Box<dyn Client> {
     Box::new(EtcdGateway::over(
-        Connection::Simulated { requests, last_token: u64::from(number) << 32 },
+        GatewayConnection::Simulated { requests, last_token: u64::from(number) << 32 },
         options,
     ))
 }
 
 impl EtcdGateway {
     pub(crate) fn new(address: SocketAddr, options: ClientOptions) -> Self {
-        Self::over(Connection::Http(http::Connection::new(address)), options)
+        Self::over(GatewayConnection::Http(http::Connection::new(address)), options)
     }
 
-    fn over(connection: Connection, options: ClientOptions) -> Self {
+    fn over(connection: GatewayConnection, options: ClientOptions) -> Self {
         Self {
             connection,
             options,

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::connection::{Connection, request};
+use super::connection::{GatewayConnection, request};
 use super::{EtcdGateway, OpResult, fail, wire};
 
 /// The time for which an operation collects further events after its first one.
@@ -51,7 +51,7 @@ impl EtcdGateway {
     }
 
     async fn open(&mut self, from: Revision) -> OpResult<Stream> {
-        let Connection::Http(connection) = &self.connection else {
+        let GatewayConnection::Http(connection) = &self.connection else {
             return fail("the simulation has no watches");
         };
         // The range from a zero byte to a zero byte stands for all keys.

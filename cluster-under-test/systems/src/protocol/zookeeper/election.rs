@@ -16,7 +16,7 @@
 
 use checkers::history::{Completion, Reply, Value};
 
-use super::session::RequestError;
+use super::session::SessionError;
 use super::wire::{Rejection, ZkRequest};
 use super::{OpResult, ZooKeeperClient, fail, path, read_failure};
 
@@ -39,7 +39,7 @@ impl ZooKeeperClient {
                 Ok(Some(token)) => return Ok(Reply::Elected { token }),
                 Ok(None) => (),
                 // ZooKeeper has deleted the znode of this candidate, because the session has expired.
-                Err(RequestError::Expired | RequestError::Rejected(_)) => drop(self.candidacies.remove(key)),
+                Err(SessionError::Expired | SessionError::Rejected(_)) => drop(self.candidacies.remove(key)),
                 // After any other error, the campaign is a `fail`, because a client counts as elected only after it has
                 // received the confirmation.
                 Err(error) => return Err(read_failure(error)),
@@ -49,12 +49,12 @@ impl ZooKeeperClient {
 
     /// Checks once whether this client leads. If another candidate leads, waits until the znode with the next lower
     /// number is deleted.
-    async fn check_leadership(&mut self, key: &str) -> Result<Option<Value>, RequestError> {
+    async fn check_leadership(&mut self, key: &str) -> Result<Option<Value>, SessionError> {
         let own_number = match self.candidacies.get(key) {
             Some(&own_number) => own_number,
             None => self.create_candidate(key).await?,
         };
-        let unreadable = || RequestError::Lost("invalid response".to_owned());
+        let unreadable = || SessionError::Lost("invalid response".to_owned());
         let names = self.ask(&ZkRequest::children(&path(key))).await?.names().ok_or_else(unreadable)?;
         let predecessor =
             names.iter().filter_map(|name| number(name)).filter(|&other| other < own_number).max();
@@ -64,30 +64,30 @@ impl ZooKeeperClient {
         };
         match self.ask(&ZkRequest::watch(&node(key, predecessor))).await {
             Ok(_) => self.session.wait_for_notification(self.deadline).await.map(|()| None),
-            Err(RequestError::Rejected(Rejection::NoNode)) => Ok(None),
+            Err(SessionError::Rejected(Rejection::NoNode)) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// Creates the candidate's znode and returns its number.
-    async fn create_candidate(&mut self, key: &str) -> Result<Value, RequestError> {
+    async fn create_candidate(&mut self, key: &str) -> Result<Value, SessionError> {
         let request = ZkRequest::create_numbered(&format!("/{key}/n_"));
         let mut made = self.ask(&request).await;
-        if let Err(RequestError::Rejected(Rejection::NoNode)) = made {
+        if let Err(SessionError::Rejected(Rejection::NoNode)) = made {
             made = match self.ask(&ZkRequest::create(&path(key), b"")).await {
-                Ok(_) | Err(RequestError::Rejected(Rejection::NodeExists)) => self.ask(&request).await,
+                Ok(_) | Err(SessionError::Rejected(Rejection::NodeExists)) => self.ask(&request).await,
                 failed => failed,
             };
         }
         let made = made.and_then(|answer| {
             let number = answer.path().and_then(|path| number(&path));
-            number.ok_or_else(|| RequestError::Lost("invalid response".to_owned()))
+            number.ok_or_else(|| SessionError::Lost("invalid response".to_owned()))
         });
         match made {
             Ok(number) => drop(self.candidacies.insert(key.to_owned(), number)),
             // ZooKeeper may have created a znode whose number the client does not know. Without a new session, the
             // client would wait for this old znode in its next campaign.
-            Err(RequestError::Lost(_)) => self.abandon_session(),
+            Err(SessionError::Lost(_)) => self.abandon_session(),
             Err(_) => (),
         }
         made
@@ -103,12 +103,12 @@ impl ZooKeeperClient {
                 self.candidacies.remove(key);
                 Ok(Reply::Resigned)
             }
-            Err(RequestError::Expired | RequestError::Rejected(_)) => {
+            Err(SessionError::Expired | SessionError::Rejected(_)) => {
                 self.candidacies.remove(key);
                 Ok(Reply::Deposed)
             }
-            Err(RequestError::Unsent(reason)) => fail(reason),
-            Err(RequestError::Lost(reason)) => {
+            Err(SessionError::Unsent(reason)) => fail(reason),
+            Err(SessionError::Lost(reason)) => {
                 self.abandon_session();
                 Err(Completion::Info { reason })
             }

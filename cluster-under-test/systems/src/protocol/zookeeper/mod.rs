@@ -47,7 +47,7 @@ use tokio::time::Instant;
 
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, SESSION, apply, fail};
-use session::{RequestError, Session};
+use session::{Session, SessionError};
 use wire::{Rejection, ZkReply, ZkRequest, Znode};
 
 mod election;
@@ -95,20 +95,20 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 }
 
 /// Returns the completion for a failed request that cannot have changed anything: always `fail`.
-fn read_failure(error: RequestError) -> Completion {
+fn read_failure(error: SessionError) -> Completion {
     let reason = match error {
-        RequestError::Rejected(rejection) => format!("the server rejected the request: {rejection:?}"),
-        RequestError::Expired => "the session has expired".to_owned(),
-        RequestError::Unsent(reason) | RequestError::Lost(reason) => reason,
+        SessionError::Rejected(rejection) => format!("the server rejected the request: {rejection:?}"),
+        SessionError::Expired => "the session has expired".to_owned(),
+        SessionError::Unsent(reason) | SessionError::Lost(reason) => reason,
     };
     Completion::Fail { reason }
 }
 
 /// Returns the completion for a failed write: `info` if the write may have taken effect, otherwise `fail`.
-fn write_failure(error: RequestError) -> Completion {
+fn write_failure(error: SessionError) -> Completion {
     match error {
-        RequestError::Lost(reason) => Completion::Info { reason },
-        RequestError::Rejected(_) | RequestError::Unsent(_) | RequestError::Expired => read_failure(error),
+        SessionError::Lost(reason) => Completion::Info { reason },
+        SessionError::Rejected(_) | SessionError::Unsent(_) | SessionError::Expired => read_failure(error),
     }
 }
 
@@ -156,7 +156,7 @@ impl ZooKeeperClient {
         }
     }
 
-    async fn ask(&mut self, request: &ZkRequest) -> Result<ZkReply, RequestError> {
+    async fn ask(&mut self, request: &ZkRequest) -> Result<ZkReply, SessionError> {
         self.session.ask(request, self.deadline).await
     }
 
@@ -181,7 +181,7 @@ impl ZooKeeperClient {
                 Some(node) => held(key, Some(node)),
                 None => fail(INVALID_RESPONSE),
             },
-            Err(RequestError::Rejected(Rejection::NoNode)) => held(key, None),
+            Err(SessionError::Rejected(Rejection::NoNode)) => held(key, None),
             Err(error) => Err(read_failure(error)),
         }
     }
@@ -203,7 +203,7 @@ impl ZooKeeperClient {
             Object::Set => {
                 let names = match self.ask(&ZkRequest::children(&path(key))).await {
                     Ok(answer) => answer.names(),
-                    Err(RequestError::Rejected(Rejection::NoNode)) => Some(Vec::new()),
+                    Err(SessionError::Rejected(Rejection::NoNode)) => Some(Vec::new()),
                     Err(error) => return Err(read_failure(error)),
                 };
                 let elements = names.and_then(|names| names.iter().map(|name| name.parse().ok()).collect());
@@ -215,7 +215,7 @@ impl ZooKeeperClient {
     async fn write(&mut self, key: &str, value: Option<Value>) -> OpResult<()> {
         match self.ask(&ZkRequest::set(&path(key), &json(&value), None)).await {
             Ok(_) => Ok(()),
-            Err(RequestError::Rejected(Rejection::NoNode)) => self.replace(key, None, &value).await,
+            Err(SessionError::Rejected(Rejection::NoNode)) => self.replace(key, None, &value).await,
             Err(error) => Err(write_failure(error)),
         }
     }
@@ -260,13 +260,13 @@ impl ZooKeeperClient {
         let element = ZkRequest::create(&format!("{set}/{value}"), b"");
         match self.ask(&element).await {
             Ok(_) => return Ok(Reply::Add),
-            Err(RequestError::Rejected(Rejection::NoNode)) => (),
+            Err(SessionError::Rejected(Rejection::NoNode)) => (),
             Err(error) => return Err(write_failure(error)),
         }
         // A missing set is the same as an empty set, so creating the set has no visible effect. Another client may have
         // created the set in the meantime.
         match self.ask(&ZkRequest::create(&set, b"")).await {
-            Ok(_) | Err(RequestError::Rejected(_)) => self.update(&element).await.map(|()| Reply::Add),
+            Ok(_) | Err(SessionError::Rejected(_)) => self.update(&element).await.map(|()| Reply::Add),
             Err(error) => Err(read_failure(error)),
         }
     }

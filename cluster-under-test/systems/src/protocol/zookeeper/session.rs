@@ -43,7 +43,7 @@ struct ZkConnection {
 
 /// The reason why a request failed.
 #[derive(Debug)]
-pub(super) enum RequestError {
+pub(super) enum SessionError {
     /// The request was not sent.
     Unsent(String),
     /// The server has rejected the request without executing it.
@@ -55,12 +55,12 @@ pub(super) enum RequestError {
 }
 
 /// Converts the error code in a response to an error.
-fn request_error(error: i32) -> RequestError {
+fn request_error(error: i32) -> SessionError {
     if error == wire::SESSION_EXPIRED {
-        return RequestError::Expired;
+        return SessionError::Expired;
     }
     wire::rejection(error)
-        .map_or_else(|| RequestError::Lost(format!("error {error}")), RequestError::Rejected)
+        .map_or_else(|| SessionError::Lost(format!("error {error}")), SessionError::Rejected)
 }
 
 impl Session {
@@ -86,24 +86,24 @@ impl Session {
     }
 
     /// Returns the open connection, or opens a new connection and a session.
-    async fn connection(&mut self, deadline: Instant) -> Result<ZkConnection, RequestError> {
+    async fn connection(&mut self, deadline: Instant) -> Result<ZkConnection, SessionError> {
         if let Some(connection) = self.open.take_if(ZkConnection::is_open) {
             return Ok(connection);
         }
         let known = self.id.clone().unwrap_or_default();
         let opened = timeout_at(deadline, ZkConnection::open(self.server, self.timeout_ms, &known)).await;
-        let unsent = |error: io::Error| RequestError::Unsent(format!("cannot open a session: {error}"));
+        let unsent = |error: io::Error| SessionError::Unsent(format!("cannot open a session: {error}"));
         match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(unsent)? {
             (connection, Some(id)) => {
                 self.id = self.id.take().map(|_| id);
                 Ok(connection)
             }
             (_, None) if known == SessionId::default() => {
-                Err(RequestError::Unsent("cannot open a session: the server has rejected it".to_owned()))
+                Err(SessionError::Unsent("cannot open a session: the server has rejected it".to_owned()))
             }
             (_, None) => {
                 self.reset_id();
-                Err(RequestError::Expired)
+                Err(SessionError::Expired)
             }
         }
     }
@@ -113,19 +113,19 @@ impl Session {
         &mut self,
         request: &ZkRequest,
         deadline: Instant,
-    ) -> Result<ZkReply, RequestError> {
+    ) -> Result<ZkReply, SessionError> {
         let mut connection = self.connection(deadline).await?;
         self.number = self.number.wrapping_add(1).max(1);
         let number = self.number;
-        let lost = |error: io::Error| RequestError::Lost(error.to_string());
+        let lost = |error: io::Error| SessionError::Lost(error.to_string());
         let sent = timeout_at(deadline, connection.send(&request.numbered(number))).await;
         sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(lost)?;
         match timeout_at(deadline, connection.response_to(number)).await {
             Ok(Ok((error, answer))) => {
                 let ended = if error == 0 { Ok(answer) } else { Err(request_error(error)) };
                 match ended {
-                    Err(RequestError::Expired) => self.reset_id(),
-                    Err(RequestError::Lost(_)) => (),
+                    Err(SessionError::Expired) => self.reset_id(),
+                    Err(SessionError::Lost(_)) => (),
                     _ => self.open = Some(connection),
                 }
                 ended
@@ -133,24 +133,24 @@ impl Session {
             Ok(Err(error)) => Err(lost(error)),
             Err(_) => {
                 self.open = Some(connection);
-                Err(RequestError::Lost("timeout".to_owned()))
+                Err(SessionError::Lost("timeout".to_owned()))
             }
         }
     }
 
     /// Waits until the server reports that a znode that this client watches was changed or deleted.
-    pub(super) async fn wait_for_notification(&mut self, deadline: Instant) -> Result<(), RequestError> {
+    pub(super) async fn wait_for_notification(&mut self, deadline: Instant) -> Result<(), SessionError> {
         let Some(mut connection) = self.open.take() else {
-            return Err(RequestError::Unsent("the connection has ended".to_owned()));
+            return Err(SessionError::Unsent("the connection has ended".to_owned()));
         };
         let notification = timeout_at(deadline, connection.response_to(wire::NOTIFICATION)).await;
         if let Ok(Err(error)) = notification {
-            return Err(RequestError::Lost(error.to_string()));
+            return Err(SessionError::Lost(error.to_string()));
         }
         self.open = Some(connection);
         notification
             .map(drop)
-            .map_err(|_| RequestError::Lost("timeout: another candidate has a lower number".to_owned()))
+            .map_err(|_| SessionError::Lost("timeout: another candidate has a lower number".to_owned()))
     }
 
     /// Sends several writes as one atomic transaction.
@@ -158,16 +158,16 @@ impl Session {
         &mut self,
         steps: &[ZkRequest],
         deadline: Instant,
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), SessionError> {
         match self.ask(&ZkRequest::write_all(steps), deadline).await?.all_written() {
             Some(written) => written.map_err(|error| {
                 let request_error = request_error(error);
-                if matches!(request_error, RequestError::Expired) {
+                if matches!(request_error, SessionError::Expired) {
                     self.abandon();
                 }
                 request_error
             }),
-            None => Err(RequestError::Lost("invalid response".to_owned())),
+            None => Err(SessionError::Lost("invalid response".to_owned())),
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{LogLine, NodeSpec, Translator};
 /// The fields that this module reads from a line of the log.
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Line {
+struct EtcdLogLine {
     ts: String,
     msg: String,
     local_member_id: Option<String>,
@@ -28,7 +28,7 @@ struct Line {
 }
 
 /// The translator for the log that a node writes over all of its restarts.
-pub(super) struct Log {
+pub(super) struct EtcdLog {
     node: NodeId,
     /// The address of each node, as it appears in a URL.
     addresses: Vec<(NodeId, String)>,
@@ -39,14 +39,14 @@ pub(super) struct Log {
     term: Term,
 }
 
-impl Log {
+impl EtcdLog {
     pub(super) fn new(node: &NodeSpec) -> Self {
         let url = |&(id, address): &(NodeId, std::net::Ipv4Addr)| (id, format!("//{address}:"));
         let addresses = node.members.iter().map(url).collect();
         Self { node: node.id, addresses, members: HashMap::new(), is_starting: true, term: 0 }
     }
 
-    fn learn_member_ids(&mut self, line: &Line) {
+    fn learn_member_ids(&mut self, line: &EtcdLogLine) {
         if let Some(id) = &line.local_member_id {
             self.members.insert(id.clone(), self.node);
         }
@@ -79,7 +79,7 @@ impl Log {
     }
 
     /// Parses the line with which a leader begins to send a snapshot to a follower.
-    fn snapshot_sent(&self, line: &Line) -> Option<TraceEvent> {
+    fn snapshot_sent(&self, line: &EtcdLogLine) -> Option<TraceEvent> {
         let index = line.snapshot_index.filter(|_| line.msg == "sending database snapshot")?;
         let to = *self.members.get(line.remote_peer_id.as_ref()?)?;
         Some(TraceEvent::SnapshotSent { index, to })
@@ -157,10 +157,10 @@ fn log_end(text: &str) -> Option<(Term, u64)> {
     Some((term.parse().ok()?, rest.split([',', ']']).next()?.parse().ok()?))
 }
 
-impl Translator for Log {
+impl Translator for EtcdLog {
     fn read(&mut self, line: &str) -> LogLine {
         // When etcd panics, it writes lines that are not JSON.
-        let Ok(line) = serde_json::from_str::<Line>(line) else { return LogLine::default() };
+        let Ok(line) = serde_json::from_str::<EtcdLogLine>(line) else { return LogLine::default() };
         self.learn_member_ids(&line);
         let mut events = self.events(&line.msg);
         events.extend(self.snapshot_sent(&line));
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn first_start_without_pre_vote() {
-        let events = events_of(Log::new(&node(2)), include_str!("first_life_3_4.jsonl"));
+        let events = events_of(EtcdLog::new(&node(2)), include_str!("first_life_3_4.jsonl"));
         let expected = [
             "Boot { term: 0, vote: None, snapshot_index: 0, last_index: 0, last_term: 0, torn_bytes: 0 }",
             "Role { role: Follower, term: 0 }",
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn restart_and_vote_for_another_node() {
-        let events = events_of(Log::new(&node(2)), include_str!("second_life_3_4.jsonl"));
+        let events = events_of(EtcdLog::new(&node(2)), include_str!("second_life_3_4.jsonl"));
         let expected = [
             "Boot { term: 2, vote: None, snapshot_index: 102, last_index: 128, last_term: 2, torn_bytes: 0 }",
             "Role { role: Follower, term: 2 }",
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn pre_vote_in_etcd_3_5() {
-        let events = events_of(Log::new(&node(2)), include_str!("pre_vote_3_5.jsonl"));
+        let events = events_of(EtcdLog::new(&node(2)), include_str!("pre_vote_3_5.jsonl"));
         let expected = [
             "Boot { term: 2, vote: None, snapshot_index: 102, last_index: 128, last_term: 2, torn_bytes: 0 }",
             "Role { role: Follower, term: 2 }",
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_pre_vote_is_rejected_if_the_log_is_behind() {
-        let mut log = Log::new(&node(3));
+        let mut log = EtcdLog::new(&node(3));
         log.members.insert("27f6149fe1377152".to_owned(), NodeId(2));
         let refused = |from: &str| {
             let own = "ca0da426652b0826 [logterm: 3, index: 1091, vote: ca0da426652b0826]";
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_pre_vote_is_rejected_while_a_leader_is_alive() {
-        let events = events_of(Log::new(&node(1)), include_str!("refusal_3_4.jsonl"));
+        let events = events_of(EtcdLog::new(&node(1)), include_str!("refusal_3_4.jsonl"));
         let refused = "PreVoteAnswer { term: 4, candidate: NodeId(3), answer: LeaderAlive }";
         assert!(events.contains(&refused.to_owned()), "{events:?}");
         assert_eq!(events.last().map(String::as_str), Some("Role { role: Follower, term: 4 }"));

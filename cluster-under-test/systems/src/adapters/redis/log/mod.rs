@@ -22,7 +22,7 @@ use crate::protocol::redis::SERVER_PORT;
 use crate::{LogLine, NodeSpec, Translator};
 
 /// The translator for the log that a node writes over all of its restarts.
-pub(super) struct Log {
+pub(super) struct RedisLog {
     /// The address and port of the server, as sentinels log them.
     server: String,
     /// The role that was last reported for the node. `None` before the first start of the node.
@@ -37,7 +37,7 @@ pub(super) struct Log {
     is_pending: bool,
 }
 
-impl Log {
+impl RedisLog {
     pub(super) fn new(node: &NodeSpec) -> Self {
         let server = format!("{} {SERVER_PORT}", node.address);
         Self { server, role: None, term: FIRST_EPOCH, epoch: FIRST_EPOCH, vote: None, is_pending: false }
@@ -117,13 +117,13 @@ fn ends_candidacy(event: &str) -> bool {
     event == "+elected-leader" || event.starts_with("-failover-abort")
 }
 
-impl Translator for Log {
+impl Translator for RedisLog {
     fn read(&mut self, line: &str) -> LogLine {
         read(self, line).unwrap_or_default()
     }
 }
 
-fn read(log: &mut Log, line: &str) -> Option<LogLine> {
+fn read(log: &mut RedisLog, line: &str) -> Option<LogLine> {
     let (_, line) = line.split_once(':')?;
     let mut words = line.splitn(7, ' ');
     let (writer, day, month, year) = (words.next()?, words.next()?, words.next()?, words.next()?);
@@ -158,14 +158,14 @@ mod tests {
             "Boot { term: 2, vote: None, snapshot_index: 0, last_index: 0, last_term: 0, torn_bytes: 0 }",
             "Role { role: Leader, term: 2 }",
         ];
-        assert_eq!(events_of(Log::new(&node(3)), include_str!("promoted.txt")), expected);
+        assert_eq!(events_of(RedisLog::new(&node(3)), include_str!("promoted.txt")), expected);
     }
 
     #[test]
     fn a_master_without_a_vote_in_the_log_is_reported_when_its_epoch_is_known() {
         let text = include_str!("promoted.txt");
         let without_votes = text.lines().filter(|line| !line.contains("+vote-for-leader"));
-        let events = events_of(Log::new(&node(3)), &without_votes.collect::<Vec<_>>().join("\n"));
+        let events = events_of(RedisLog::new(&node(3)), &without_votes.collect::<Vec<_>>().join("\n"));
         assert_eq!(events[1..3], ["Role { role: Follower, term: 1 }", "Role { role: Leader, term: 2 }"]);
     }
 
@@ -179,7 +179,7 @@ mod tests {
             "Vote { term: 2, candidate: NodeId(2) }",
             "Role { role: Follower, term: 2 }",
         ];
-        assert_eq!(events_of(Log::new(&node(1)), include_str!("returning_master.txt")), expected);
+        assert_eq!(events_of(RedisLog::new(&node(1)), include_str!("returning_master.txt")), expected);
     }
 
     #[test]
@@ -194,13 +194,13 @@ mod tests {
             "Role { role: Follower, term: 2 }",
             "Role { role: Follower, term: 2 }",
         ];
-        assert_eq!(events_of(Log::new(&node(2)), include_str!("elected_sentinel.txt")), expected);
+        assert_eq!(events_of(RedisLog::new(&node(2)), include_str!("elected_sentinel.txt")), expected);
     }
 
     #[test]
     fn timestamps_are_parsed() {
-        let mut log = Log::new(&node(1));
-        let stamp_ns = |log: &mut Log, line: &str| log.read(line).stamp_ns;
+        let mut log = RedisLog::new(&node(1));
+        let stamp_ns = |log: &mut RedisLog, line: &str| log.read(line).stamp_ns;
         let line = "31:M 24 Nov 2026 10:15:00.500 * Ready to accept connections";
         assert_eq!(stamp_ns(&mut log, line), Some(1_795_515_300_500_000_000));
         assert_eq!(stamp_ns(&mut log, "                _._"), None);

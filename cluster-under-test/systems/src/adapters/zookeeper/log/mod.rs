@@ -13,7 +13,7 @@ use crate::{LogLine, Translator};
 
 /// The translator for the log that a node writes over all of its restarts.
 #[derive(Default)]
-pub(super) struct Log {
+pub(super) struct ZooKeeperLog {
     /// Whether the node is starting and has not yet logged the state that it loaded from disk.
     is_starting: bool,
     /// The newest epoch in the log.
@@ -21,7 +21,7 @@ pub(super) struct Log {
     is_leader: bool,
 }
 
-impl Log {
+impl ZooKeeperLog {
     fn events(&mut self, message: &str) -> Vec<TraceEvent> {
         if message.starts_with("Starting quorum peer") {
             self.is_starting = true;
@@ -71,7 +71,7 @@ fn epoch(zxid: u64) -> Term {
     zxid >> 32
 }
 
-impl Translator for Log {
+impl Translator for ZooKeeperLog {
     /// The format of a message in the log is `2026-11-24T18:43:27.899Z INFO Leader - message`. Lines in any other
     /// format belong to stack traces and banners.
     fn read(&mut self, line: &str) -> LogLine {
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_killed_leader_restarts_as_follower() {
-        let events = events_of(Log::default(), include_str!("killed_leader.txt"));
+        let events = events_of(ZooKeeperLog::default(), include_str!("killed_leader.txt"));
         let expected = [
             BOOT,
             "Role { role: Follower, term: 0 }",
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_leader_that_was_paused_steps_down() {
-        let events = events_of(Log::default(), include_str!("woken_leader.txt"));
+        let events = events_of(ZooKeeperLog::default(), include_str!("woken_leader.txt"));
         let expected = [
             BOOT,
             "Role { role: Follower, term: 0 }",
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_epoch_is_the_upper_half_of_the_newest_transaction_id() {
-        let mut log = Log { is_starting: true, ..Log::default() };
+        let mut log = ZooKeeperLog { is_starting: true, ..ZooKeeperLog::default() };
         let line = "2026-11-24T10:15:00.500Z INFO ZKDatabase - Snapshot loaded in 15 ms, highest zxid is 0x30000001a, digest is 7";
         let LogLine { stamp_ns, events } = log.read(line);
         assert_eq!(stamp_ns, Some(1_795_515_300_500_000_000));
