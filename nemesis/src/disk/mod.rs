@@ -36,7 +36,7 @@ use crate::Rng;
 pub use journal::Counts;
 pub use mount::{CAPACITY_BYTES, Disk, MountError};
 pub use power::{FileLoss, Losses, Mode, Unsynced};
-pub use probe::{ProbeResults, FileState};
+pub use probe::{FileState, ProbeResults};
 pub use rules::{ArmedRules, DiskAction, DiskOperation, DiskRule, Pattern, RuleId};
 pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;

@@ -26,7 +26,7 @@ use super::FaultyDisk;
 use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
-use super::probe::{self, ProbeResults, FileState};
+use super::probe::{self, FileState, ProbeResults};
 use super::rules::{DiskOperation, DiskRule, Pattern, RuleId};
 use super::serve::FuseServer;
 use super::state::{DATA, PROBES, SharedDisk, UNPOISONED};

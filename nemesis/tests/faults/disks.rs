@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use nemesis::Rng;
 use nemesis::disk::{
-    Counts, DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, FileId, FileLoss, FileState, Losses,
-    Mode, Pattern, RuleId, Unsynced,
+    Counts, DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, FileLoss, FileState, Losses, Mode,
+    Pattern, ProbeResults, RuleId, Unsynced,
 };
 
 /// The only file on the disk.
@@ -110,7 +110,13 @@ impl FaultyDisk for TestDisk {
     }
 
     fn probe(&self, _pattern: &Pattern, _delay: Duration) -> io::Result<ProbeResults> {
-        Ok(ProbeResults { create: Ok(()), write: Ok(()), sync: Ok(()), read: Ok(()), sync_time: Duration::ZERO })
+        Ok(ProbeResults {
+            create: Ok(()),
+            write: Ok(()),
+            sync: Ok(()),
+            read: Ok(()),
+            sync_time: Duration::ZERO,
+        })
     }
 
     fn wait_until_frozen(&self, _limit: Duration) -> Option<(DiskOperation, String)> {

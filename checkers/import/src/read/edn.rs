@@ -63,8 +63,45 @@ impl<'a> EdnReader<'a> {
     pub(crate) fn inner_form(&mut self) -> Result<(Edn, &'a str), Unreadable> {
         self.skip_blank(1)?;
         let before = self.rest;
-        let form = self.form(1)?;
+        let form = self.small_number().map_or_else(|| self.form(1), Ok)?;
         Ok((form, &before[..before.len() - self.rest.len()]))
+    }
+
+    /// Returns the text of the next form. Vectors of numbers and words are skipped without building them.
+    pub(crate) fn inner_text(&mut self) -> Result<&'a str, Unreadable> {
+        self.skip_blank(1)?;
+        let mut depth = 0;
+        for (position, byte) in self.rest.bytes().enumerate() {
+            match byte {
+                b'0'..=b'9' | b'a'..=b'z' | b' ' | b',' | b':' | b'-' if depth > 0 => {}
+                b'[' if depth < DEPTH_MAX / 2 => depth += 1,
+                b']' if depth > 1 => depth -= 1,
+                b']' if depth == 1 => {
+                    let text;
+                    (text, self.rest) = self.rest.split_at(position + 1);
+                    return Ok(text);
+                }
+                _ => break,
+            }
+        }
+        Ok(self.inner_form()?.1)
+    }
+
+    /// Reads the most frequent form quickly: at most 18 digits before a space, a comma or `]`.
+    #[inline(always)]
+    fn small_number(&mut self) -> Option<Edn> {
+        let mut number = 0;
+        for (length, byte) in self.rest.bytes().enumerate().take(19) {
+            match byte {
+                b'0'..=b'9' => number = number * 10 + u64::from(byte - b'0'),
+                b' ' | b',' | b']' if length > 0 => {
+                    self.rest = &self.rest[length..];
+                    return Some(Edn::Integer(number.into()));
+                }
+                _ => break,
+            }
+        }
+        None
     }
 
     /// Returns the next key of a map as a name. Nearly all keys are keywords, which need no copy.
@@ -88,6 +125,7 @@ impl<'a> EdnReader<'a> {
     }
 
     /// Consumes the expected character if it comes next. Returns whether the character was consumed.
+    #[inline]
     pub(crate) fn accept(&mut self, expected: char) -> Result<bool, Unreadable> {
         self.closes(expected, 0)
     }
@@ -114,11 +152,12 @@ impl<'a> EdnReader<'a> {
         Ok(None)
     }
 
+    #[inline(always)]
     fn closes(&mut self, expected: char, depth: usize) -> Result<bool, Unreadable> {
         self.skip_blank(depth)?;
         let found = self.rest.starts_with(expected);
         if found {
-            self.advance();
+            self.rest = &self.rest[expected.len_utf8()..];
         }
         Ok(found)
     }
@@ -190,7 +229,10 @@ impl<'a> EdnReader<'a> {
         self.advance();
         let mut forms = Vec::new();
         while !self.closes(close, depth)? {
-            forms.push(self.form(depth + 1)?);
+            forms.push(match self.small_number() {
+                Some(number) => number,
+                None => self.form(depth + 1)?,
+            });
         }
         Ok(forms)
     }
@@ -302,19 +344,34 @@ impl<'a> EdnReader<'a> {
     fn token(&mut self) -> &'a str {
         let is_json = self.notation == Notation::Json;
         let ends = |character: char| match character {
-            '0'..='9' | 'a'..='z' => false,
             ',' | ';' | '"' | '(' | ')' | '[' | ']' | '{' | '}' | '\\' => true,
             ':' => is_json,
             other => other.is_whitespace(),
         };
-        let end = self.rest.find(ends).unwrap_or(self.rest.len());
+        // Bytes are several times faster than characters, and most tokens end at one of the first other bytes.
+        let plain = self.rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
+        let end = match self.rest.as_bytes().get(plain) {
+            Some(b' ' | b',' | b']') => plain,
+            _ => self.rest[plain..].find(ends).map_or(self.rest.len(), |end| plain + end),
+        };
         let (token, rest) = self.rest.split_at(end);
         self.rest = rest;
         token
     }
 
     /// Skips whitespace, separators, comments, and each form that follows `#_`.
+    #[inline(always)]
     fn skip_blank(&mut self, depth: usize) -> Result<(), Unreadable> {
+        self.rest = &self.rest[self.rest.bytes().take_while(|byte| matches!(byte, b' ' | b',')).count()..];
+        match self.rest.as_bytes().first() {
+            Some(b'0'..=b'9' | b'A'..=b'~') => Ok(()),
+            Some(b':') if self.notation == Notation::Edn => Ok(()),
+            _ => self.skip_any_blank(depth),
+        }
+    }
+
+    /// The slower part of [`EdnReader::skip_blank`], for everything but spaces and commas.
+    fn skip_any_blank(&mut self, depth: usize) -> Result<(), Unreadable> {
         loop {
             match self.rest.chars().next() {
                 Some(blank) if blank.is_whitespace() || blank == ',' => {

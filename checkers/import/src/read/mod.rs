@@ -88,7 +88,10 @@ impl Recording {
             field: None,
             problem: problem.to_owned(),
         };
-        let lines = |bytes: &[u8]| bytes.iter().filter(|byte| **byte == b'\n').count();
+        // Counting in bytes lets the compiler use vector instructions.
+        let in_chunk =
+            |chunk: &[u8]| chunk.iter().fold(0_u8, |sum, byte| sum.wrapping_add((*byte == b'\n').into()));
+        let lines = |bytes: &[u8]| bytes.chunks(128).map(|chunk| usize::from(in_chunk(chunk))).sum::<usize>();
         let (mut bytes, mut line, mut begun, mut workload) = (Vec::new(), 1, None, None);
         loop {
             // The part grows if one event is longer than it.

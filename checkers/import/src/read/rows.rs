@@ -221,6 +221,12 @@ impl RowList {
                 is_test = true;
                 continue;
             }
+            if name == "value" {
+                if value.replace(reader.inner_text()?).is_some() {
+                    wrong = Some((":value", "occurs twice".to_owned()));
+                }
+                continue;
+            }
             match (&*name, reader.inner_form()?) {
                 ("type", (form, _)) => {
                     kind = form.word().and_then(RowKind::of);
@@ -228,8 +234,6 @@ impl RowList {
                         || format!("`{}` is not a type; expected :invoke, :ok, :fail or :info", form.shown());
                     wrong = wrong.or(kind.is_none().then(|| (":type", problem())));
                 }
-                ("value", _) if value.is_some() => wrong = Some((":value", "occurs twice".to_owned())),
-                ("value", (_, text)) => value = Some(text),
                 ("process", (form, _)) => process = form,
                 ("f", (form, _)) => function = form.word().map(|word| self.store.function(word)),
                 ("index", (Edn::Integer(number), _)) => index = i64::try_from(number).ok(),

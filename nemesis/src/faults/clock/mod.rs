@@ -21,7 +21,7 @@ use super::context::{FaultContext, Proof};
 use super::error::{FaultError, FaultResult};
 use super::process::running_target;
 use super::{InjectionParams, Needs};
-use crate::clock::probe::{ProbeProcess, ClockReading};
+use crate::clock::probe::{ClockReading, ProbeProcess};
 use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Clocks, SkewedClock};
 

@@ -16,7 +16,7 @@ use rand::RngExt;
 use super::{DISK, NTH, PATH, always, arm, disk, from_nth, operation};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
-use crate::disk::{DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, Pattern};
+use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern, ProbeResults};
 use crate::faults::context::{FaultContext, Proof};
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
@@ -109,7 +109,9 @@ pub(in crate::faults) fn inject(
         let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
         let mut probe = Answer::of(move || match disk.probe(&path, delay) {
             // When a node ends, all delayed syncs on its disk fail, including that of the probe.
-            Ok(ProbeResults { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => Ok(disk.probe(&path, delay)),
+            Ok(ProbeResults { sync: Err(Errno::EIO), .. }) if !delay.is_zero() => {
+                Ok(disk.probe(&path, delay))
+            }
             probe => Ok(probe),
         });
         let Some(probe) = cx.answer(&mut probe) else {

@@ -179,7 +179,9 @@ impl Clocks for TestCluster {
     fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError> {
         let probe = match self.flaw {
             // Run the probe with another `NodeClock`, which is not skewed.
-            Flaw::HookInert => NodeClock::new(ClockLevel::Reads).and_then(|clock| ProbeProcess::start(&clock)),
+            Flaw::HookInert => {
+                NodeClock::new(ClockLevel::Reads).and_then(|clock| ProbeProcess::start(&clock))
+            }
             Flaw::None | Flaw::SkewIgnored | Flaw::HealIgnored => ProbeProcess::start(&self.clocks[&node]),
         };
         Ok(probe.expect("it starts"))

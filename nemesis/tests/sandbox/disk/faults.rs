@@ -14,8 +14,8 @@ use checkers::history::{NodeId, Outcome};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{
-    Counts, DiskAction, DiskOperation, ProbeResults, DiskRule, FaultyDisk, FileId, FileState, Losses, Mode,
-    Pattern, RuleId, Unsynced,
+    Counts, DiskAction, DiskOperation, DiskRule, FaultyDisk, FileId, FileState, Losses, Mode, Pattern,
+    ProbeResults, RuleId, Unsynced,
 };
 use nemesis::faults::{FAULTS, FaultError, Needs, heal};
 use nemesis::net::Sandbox;
