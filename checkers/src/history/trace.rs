@@ -347,6 +347,45 @@ pub enum TraceEvent {
 }
 
 impl TraceEvent {
+    /// Returns the name of the event in a trace file.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Boot { .. } => "boot",
+            Self::Term { .. } => "term",
+            Self::Role { .. } => "role",
+            Self::Vote { .. } => "vote",
+            Self::Append { .. } => "append",
+            Self::Truncate { .. } => "truncate",
+            Self::Durable { .. } => "durable",
+            Self::Commit { .. } => "commit",
+            Self::Apply { .. } => "apply",
+            Self::Snapshot { .. } => "snapshot",
+            Self::Restore { .. } => "restore",
+            Self::Members { .. } => "members",
+            Self::PreVote { .. } => "pre_vote",
+            Self::PreVoteAnswer { .. } => "pre_vote_answer",
+            Self::CampaignLost { .. } => "campaign_lost",
+            Self::Read { .. } => "read",
+            Self::MembersCommitted { .. } => "members_committed",
+            Self::Matched { .. } => "matched",
+            Self::SnapshotSent { .. } => "snapshot_sent",
+            Self::SnapshotChunk { .. } => "snapshot_chunk",
+            Self::Transfer { .. } => "transfer",
+            Self::Messages { .. } => "messages",
+            Self::VoteStored { .. } => "vote_stored",
+            Self::State { .. } => "state",
+            Self::Configuration(_) => "configuration",
+            Self::GroupRole { .. } => "group_role",
+            Self::Logged { .. } => "logged",
+            Self::SecondResponse(_) => "second_response",
+            Self::Failpoint { .. } => "failpoint",
+            Self::Reset => "reset",
+            Self::OlderTerm { .. } => "older_term",
+            Self::LeaderWithoutTerm => "leader_without_term",
+            Self::Exit => "exit",
+        }
+    }
+
     /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of the node.
     pub(crate) fn changes_state(&self) -> bool {
         use TraceEvent::{Append, Apply, Commit, Durable, Members, Restore, Snapshot, Truncate, Vote};

@@ -122,16 +122,18 @@ fn no_dependency_is_a_member_of_the_workspace() {
 
 #[test]
 fn a_checker_that_panics_is_unknown_and_the_others_still_report() {
-    let broken = history_checker::Checker {
-        name: "broken",
-        ..history_checker::Checker::new(|_, _| panic!("index {} is out of range", 7))
-    };
+    let mut broken = history_checker::linearizable::CHECKER;
+    broken.name = "broken";
+    broken.applies = |_| panic!("index {} is out of range", 7);
     let story = history_checker::story::Story::read(
         "a stale read",
         "0 invoke write x 1\n0 ok write x 1\n0 invoke read x\n0 ok read x nil",
     );
-    let findings =
-        history_checker::check(&[&broken, &history_checker::linearizable::CHECKER], &story.evidence, story.budget);
+    let findings = history_checker::check(
+        &[&broken, &history_checker::linearizable::CHECKER],
+        &story.evidence,
+        story.budget,
+    );
     assert_eq!(
         findings.iter().map(|finding| finding.verdict).collect::<Vec<_>>(),
         [Verdict::Unknown, Verdict::Invalid]

@@ -18,29 +18,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use serde::Serialize;
+use checkers::trace::TraceLine;
 
-use crate::raft::events::node_name;
-pub use crate::raft::events::{Digest, MemberIds, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
+use crate::raft::events::traced;
+pub use crate::raft::events::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
 use crate::raft::{NodeId, Recovered};
-
-/// The version of the trace format.
-pub const FORMAT: u32 = 1;
-
-/// A line of the trace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct TracedLine {
-    /// The version of the format, [`FORMAT`].
-    pub format: u32,
-    /// The node that recorded the event.
-    #[serde(serialize_with = "node_name")]
-    pub node: NodeId,
-    /// The time in nanoseconds of `CLOCK_MONOTONIC`.
-    pub at: u64,
-    /// The event.
-    #[serde(flatten)]
-    pub event: TraceEvent,
-}
 
 /// Writes the trace of one node.
 #[derive(Debug)]
@@ -72,9 +54,7 @@ impl TraceWriter {
         if self.file.is_none() {
             return;
         }
-        let line = TracedLine { format: FORMAT, node: self.node, at: monotonic_ns(), event };
-        serde_json::to_writer(&mut self.lines, &line).expect("a trace line has only string keys");
-        self.lines.push(b'\n');
+        self.lines.extend(TraceLine { at_ns: monotonic_ns(), event }.to_json(traced(self.node)).bytes());
     }
 
     /// Writes all added lines, with one `write` call unless the kernel accepts fewer bytes.
@@ -117,21 +97,12 @@ pub fn monotonic_ns() -> u64 {
 }
 
 /// Returns the event of a node that has started with this state.
-pub(crate) fn boot(
-    bug: Option<&str>,
-    pre_vote: bool,
-    check_quorum: bool,
-    recovered: &Recovered,
-    torn_bytes: u64,
-) -> TraceEvent {
+pub(crate) fn boot(recovered: &Recovered, torn_bytes: u64) -> TraceEvent {
     let snapshot = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index, snapshot.term));
     let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
     TraceEvent::Boot {
-        bug: bug.map(str::to_owned),
-        pre_vote,
-        check_quorum,
         term: recovered.hard_state.term,
-        vote: recovered.hard_state.vote,
+        vote: recovered.hard_state.vote.map(traced),
         snapshot_index: snapshot.0,
         last_index: last.0,
         last_term: last.1,
@@ -143,35 +114,20 @@ pub(crate) fn boot(
 mod tests {
     use super::*;
 
-    fn boot(vote: Option<NodeId>) -> TraceEvent {
-        TraceEvent::Boot {
-            bug: None,
-            pre_vote: true,
-            check_quorum: true,
-            term: 3,
-            vote,
-            snapshot_index: 0,
-            last_index: 7,
-            last_term: 2,
-            torn_bytes: 0,
-        }
-    }
-
     #[test]
     fn nodes_are_written_by_name_and_hashes_in_hexadecimal() {
-        let line =
-            TracedLine { format: FORMAT, node: 1, at: 5, event: TraceEvent::Vote { term: 2, candidate: 3 } };
-        let text = serde_json::to_string(&line).unwrap();
-        assert_eq!(text, r#"{"format":1,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#);
-
+        let line = TraceLine { at_ns: 5, event: TraceEvent::Vote { term: 2, candidate: traced(3) } };
+        let text = r#"{"format":1,"node":"n1","at":5,"event":"vote","term":2,"candidate":"n3"}"#;
+        assert_eq!(line.to_json(traced(1)).trim_end(), text);
         assert_eq!(serde_json::to_string(&Digest(0xab)).unwrap(), r#""00000000000000ab""#);
     }
 
     #[test]
     fn the_vote_at_boot_is_a_name_or_null() {
         for (vote, written) in [(None, r#""vote":null"#), (Some(2), r#""vote":"n2""#)] {
-            let line = TracedLine { format: FORMAT, node: 1, at: 5, event: boot(vote) };
-            let text = serde_json::to_string(&line).unwrap();
+            let mut recovered = Recovered::default();
+            recovered.hard_state.vote = vote;
+            let text = serde_json::to_string(&boot(&recovered, 0)).unwrap();
             assert!(text.contains(written), "{text}");
         }
     }
@@ -181,7 +137,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("raft-kv-trace-{}.jsonl", std::process::id()));
         std::fs::write(&path, "{\"whole\":1}\n{\"half").unwrap();
         let mut trace = TraceWriter::open(&path, 1).unwrap();
-        trace.push(boot(None));
+        trace.push(boot(&Recovered::default(), 0));
         trace.flush().unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
         std::fs::remove_file(&path).unwrap();

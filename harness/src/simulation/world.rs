@@ -73,7 +73,7 @@ pub(super) fn index(node: NodeId) -> usize {
 
 /// Runs all phases of a plan. If `with_files` is true, the recording also contains the text of the files.
 pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
-    let mut world = World::new(plan, with_files)?;
+    let mut world = World::new(plan)?;
     let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + PHASE_POLL);
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
     let knows_leader = |machine: &SimMachine| machine.raft().is_some_and(|raft| raft.leader().is_some());
@@ -129,7 +129,7 @@ fn inject_faults(plan: &Plan, world: World) -> Result<World> {
 }
 
 impl World {
-    fn new(plan: &Plan, with_files: bool) -> Result<Self> {
+    fn new(plan: &Plan) -> Result<Self> {
         let environment = plan.simulation.expect("only a simulated plan is simulated");
         let mut counted = Vec::new();
         for step in &plan.schedule.steps {
@@ -140,8 +140,7 @@ impl World {
                 .chain(step.until.iter().map(|until| &until.when));
             conditions.for_each(|condition| traced_events(condition, &mut counted));
         }
-        let machine =
-            |node| SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted, with_files));
+        let machine = |node| SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted));
         Ok(Self {
             shared: SimContext {
                 agenda: Agenda::default(),
@@ -262,12 +261,12 @@ impl World {
             let lines = std::iter::once(header.to_line()).chain(history.iter().map(write_line));
             files.push(("history.jsonl".to_owned(), lines.map(|line| line + "\n").collect()));
         }
-        for SimTracer { node, lines, text, .. } in
-            self.machines.into_iter().map(|machine| machine.devices.tracer)
-        {
+        for SimTracer { node, lines, .. } in self.machines.into_iter().map(|machine| machine.devices.tracer) {
             let name = format!("nodes/{node}/trace.jsonl");
+            if with_files {
+                files.push((name.clone(), lines.iter().map(|line| line.to_json(node)).collect()));
+            }
             traces.push(Trace::new(&name, node, lines));
-            files.extend(text.map(|lines| (name, lines.concat())));
         }
         let history = History::new(header, history).expect("the simulation records well-formed histories");
         let evidence = Evidence { history, traces, expectations: plan.expectations.clone() };

@@ -206,7 +206,7 @@ fn workspace_members_have_only_allowed_dependencies() {
     let members = [
         ("checkers", "checkers", &[][..]),
         ("history-import", "checkers/import", &["checkers"]),
-        ("raft-kv", "cluster-under-test/raft-kv", &[]),
+        ("raft-kv", "cluster-under-test/raft-kv", &["checkers"]),
         ("nemesis", "nemesis", &["checkers"]),
         ("systems", "cluster-under-test/systems", &["checkers", "nemesis", "raft-kv"]),
         ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),

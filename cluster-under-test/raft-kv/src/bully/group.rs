@@ -123,7 +123,7 @@ impl BullyNode {
     pub(super) fn start(settings: BullySettings, trace: TraceWriter) -> Self {
         let status = GroupStatus::Halted { by: settings.id };
         let mut state = BullyState { status, group: 0, members: BTreeSet::new(), kv: Kv::default(), trace };
-        state.write_trace(crate::trace::boot(None, false, false, &Recovered::default(), 0));
+        state.write_trace(crate::trace::boot(&Recovered::default(), 0));
         let (peers, requests) = (Peers::new(&settings), Peers::new(&settings));
         Self { settings, peers, requests, state: Mutex::new(state), writing: tokio::sync::Mutex::default() }
     }

@@ -4,9 +4,11 @@ use super::{Host, Node, NodeEffect, NodeError, Waiting};
 use crate::api::Done;
 use crate::failpoint;
 use crate::kv::{Kv, Txn};
+use crate::raft::events::entry_digest;
+use crate::raft::events::request_digest;
 use crate::raft::{Entry, Input, Payload, RequestId, Role, Snapshot};
 use crate::storage::{self, Files, StorageError};
-use crate::trace::{Digest, TraceEvent};
+use crate::trace::TraceEvent;
 
 /// A copy of the store that must be encoded and written as a snapshot.
 pub struct SnapshotJob {
@@ -48,7 +50,7 @@ impl Node {
                     self.retries_writes && self.rules.detects_duplicates && !self.kv.admit(*request);
                 if !is_duplicate && (self.raft.role() == Role::Leader || self.rules.followers_apply) {
                     self.execute(*request, command);
-                    executed = Some(Digest::of_request(*request));
+                    executed = Some(request_digest(*request));
                 }
             }
         }
@@ -62,7 +64,7 @@ impl Node {
         host.trace(TraceEvent::Apply {
             index: entry.index,
             entry_term: entry.term,
-            digest: Digest::of_entry(entry),
+            digest: entry_digest(entry),
             state: self.kv.digest(),
             request: executed,
         });

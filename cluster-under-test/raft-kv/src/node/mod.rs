@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use crate::api::{Done, KnownMembers};
 use crate::failpoint::{self, ArmedFailpoints};
 use crate::kv::{Kv, Txn};
+use crate::raft::events::traced;
 use crate::raft::rules::{LeaseClock, Rules};
 use crate::raft::{
     AppendOutcome, Entry, Envelope, Index, Input, Members, Message, NodeId, Output, Payload, Raft, Recovered,
@@ -154,8 +155,7 @@ impl Node {
         failpoints: ArmedFailpoints,
         host: &mut dyn Host,
     ) -> Result<Self, NodeError> {
-        let bug = settings.bug.map(|bug| bug.name);
-        host.trace(boot(bug, settings.pre_vote, settings.check_quorum, &recovered, torn_bytes));
+        host.trace(boot(&recovered, torn_bytes));
         host.flush_trace()?;
         failpoints.hit(failpoint::AFTER_RECOVERY);
         let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
@@ -306,7 +306,10 @@ impl Node {
                 let count = self.untraced_messages.entry(envelope.to).or_default();
                 *count += 1;
                 if *count == MESSAGES_PER_EVENT {
-                    host.trace(TraceEvent::Messages { to: envelope.to, count: std::mem::take(count) });
+                    host.trace(TraceEvent::Messages {
+                        to: traced(envelope.to),
+                        count: std::mem::take(count),
+                    });
                 }
                 self.effects.push(NodeEffect::Send(envelope));
             }

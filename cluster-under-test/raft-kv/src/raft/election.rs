@@ -12,7 +12,7 @@ use rand::Rng;
 use rand_pcg::Pcg32;
 
 use super::durability::Promise;
-use super::events::TraceEvent;
+use super::events::{TraceEvent, traced};
 use super::replication::LeaderState;
 use super::rules::LogEnd;
 use super::{HardState, Members, Message, NodeId, Raft, RejectReason, RoleState, Term};
@@ -150,7 +150,7 @@ impl Raft {
     /// Counts the node's own vote, which is now durable, and requests the votes of the other nodes.
     pub(super) fn request_votes(&mut self) {
         let RoleState::Candidate(_) = self.state else { return };
-        self.trace(TraceEvent::Vote { term: self.term, candidate: self.id() });
+        self.trace(TraceEvent::Vote { term: self.term, candidate: traced(self.id()) });
         for peer in self.other_voters() {
             self.send_vote_request(peer);
         }
@@ -210,7 +210,7 @@ impl Raft {
 
     /// Sends this node's vote to `candidate`. The vote must already be durable.
     pub(super) fn send_vote(&mut self, candidate: NodeId) {
-        self.trace(TraceEvent::Vote { term: self.term, candidate });
+        self.trace(TraceEvent::Vote { term: self.term, candidate: traced(candidate) });
         self.send(candidate, Message::VoteReply { granted: true });
     }
 

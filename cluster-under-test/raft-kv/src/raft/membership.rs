@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::events::TraceEvent;
+use super::events::{MemberIds, TraceEvent, member_ids};
 use super::progress::FollowerProgress;
 use super::{Index, NodeId, Output, Payload, Raft, RejectReason, RequestId, RoleState};
 
@@ -290,11 +290,8 @@ impl Raft {
     /// new member.
     pub(super) fn members_changed(&mut self) {
         let members = self.members().clone();
-        self.trace(TraceEvent::Members {
-            index: self.configurations.latest_index(),
-            voters: members.voters(),
-            learners: members.learners(),
-        });
+        let MemberIds { voters, learners } = member_ids(&members);
+        self.trace(TraceEvent::Members { index: self.configurations.latest_index(), voters, learners });
         let (id, next) = (self.id(), self.log.last_index() + 1);
         if let RoleState::Leader(leader) = &mut self.state {
             for &node in members.0.keys().filter(|&&node| node != id) {

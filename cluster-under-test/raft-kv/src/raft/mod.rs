@@ -76,7 +76,8 @@ use rand_pcg::Pcg32;
 
 use self::durability::PendingWrites;
 use self::election::{ElectionTimer, Votes};
-use self::events::{Digest, TraceEvent};
+use self::events::TraceEvent;
+use self::events::entry_digest;
 use self::log::MemoryLog;
 use self::membership::Configurations;
 use self::read::ForwardedReads;
@@ -491,7 +492,7 @@ impl Raft {
             term: self.term,
             prev_term: self.log.end().term,
             first_index: first.index,
-            entries: entries.iter().map(|entry| (entry.term, Digest::of_entry(entry))).collect(),
+            entries: entries.iter().map(|entry| (entry.term, entry_digest(entry))).collect(),
         });
         self.log.append(entries);
         self.disk.append(entries);

@@ -12,7 +12,7 @@
 //! Otherwise, a node with a longer log and a node with a newer term could refuse each other forever.
 
 use super::election::Votes;
-use super::events::{PreVoteAnswer, TraceEvent};
+use super::events::{PreVoteAnswer, TraceEvent, traced};
 use super::rules::LogEnd;
 use super::{Envelope, Message, NodeId, Output, Raft, RoleState, Term};
 
@@ -73,7 +73,7 @@ impl Raft {
     }
 
     fn trace_answer(&mut self, candidate: NodeId, term: Term, answer: PreVoteAnswer) {
-        self.trace(TraceEvent::PreVoteAnswer { term, candidate, answer });
+        self.trace(TraceEvent::PreVoteAnswer { term, candidate: traced(candidate), answer });
     }
 
     /// Handles a granted reply to the `PreVote` request for `term`.

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use super::durability::Promise;
-use super::events::TraceEvent;
+use super::events::{TraceEvent, traced};
 use super::lease::ReadLease;
 use super::progress::{FollowerProgress, ReplicationMode};
 use super::read::Rounds;
@@ -189,7 +189,7 @@ impl Raft {
             AppendOutcome::Matched { index } => {
                 let is_first = progress.matched == 0;
                 if progress.match_to(index.min(last_index)) && is_first {
-                    self.trace(TraceEvent::Matched { term: self.term, follower: from });
+                    self.trace(TraceEvent::Matched { term: self.term, follower: traced(from) });
                 }
                 self.invariant(index <= last_index, "a follower acknowledges only entries that it received");
                 self.advance_commit();

@@ -10,7 +10,7 @@
 //! index.
 
 use super::durability::Promise;
-use super::events::{MemberIds, SnapshotOrigin, TraceEvent};
+use super::events::{SnapshotOrigin, TraceEvent, member_ids, traced};
 use super::membership::Configurations;
 use super::progress::{FollowerProgress, ReplicationMode};
 use super::rules::LogEnd;
@@ -90,10 +90,7 @@ impl Raft {
             entry_term: snapshot.term,
             origin,
             data: snapshot.data.digest(),
-            members: Box::new(MemberIds {
-                voters: snapshot.members.voters(),
-                learners: snapshot.members.learners(),
-            }),
+            members: Some(Box::new(member_ids(&snapshot.members))),
         };
         self.promise(self.disk.latest_seq(), Promise::Trace(event));
     }
@@ -110,7 +107,7 @@ impl Raft {
         self.invariant(index >= self.log.base.index, "what is compacted is in a snapshot");
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.progress.get_mut(&to).expect("there is a progress for every peer").begin_snapshot(index);
-        self.trace(TraceEvent::SnapshotSent { index, to });
+        self.trace(TraceEvent::SnapshotSent { index, to: traced(to) });
         self.send_chunk(to, 0);
     }
 

@@ -9,7 +9,7 @@
 //! transfer, these followers do vote, so the leader's lease ends when a client requests the transfer. The leader gets
 //! no new lease in this term, because `TimeoutNow` may arrive late.
 
-use super::events::{TraceEvent, TransferPhase};
+use super::events::{TraceEvent, TransferPhase, traced};
 use super::{Message, NodeId, Output, Raft, RejectReason, RequestId, RoleState, Term};
 
 /// A transfer that is in progress and whose client still waits for the reply.
@@ -103,6 +103,6 @@ impl Raft {
     }
 
     fn trace_transfer(&mut self, to: NodeId, term: Term, phase: TransferPhase) {
-        self.trace(TraceEvent::Transfer { term, to, phase });
+        self.trace(TraceEvent::Transfer { term, to: traced(to), phase });
     }
 }

@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::events::bytes_digest;
 use super::events::{Digest, TraceEvent};
 use super::{MemberChange, Members};
+pub use checkers::trace::Role;
 
 /// The id of a node, counted from 1 and printed as `n1`, `n2`, ….
 pub type NodeId = u64;
@@ -92,7 +94,7 @@ impl EncodedState {
 
 impl From<Vec<u8>> for EncodedState {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { digest: Digest::of_bytes(&bytes), bytes: bytes.into() }
+        Self { digest: bytes_digest(&bytes), bytes: bytes.into() }
     }
 }
 
@@ -265,20 +267,6 @@ pub enum RejectReason {
     Transferring,
     /// The target of a leadership transfer was not elected in time, but may still be elected later.
     TransferTimedOut,
-}
-
-/// The role of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Role {
-    /// The node follows a leader or waits for a leader.
-    Follower,
-    /// The node asks whether it could win an election (thesis, §9.6).
-    PreCandidate,
-    /// Asks for votes.
-    Candidate,
-    /// Leads its term.
-    Leader,
 }
 
 /// A message between two nodes.

@@ -64,8 +64,9 @@ impl SafetyMonitor {
                 self.leader_has_all(id, node.raft.as_ref().expect("it has just stepped"));
             }
             Output::Trace(TraceEvent::Vote { term, candidate }) => {
-                let other = *self.votes.entry((id, *term)).or_insert(*candidate);
-                if other != *candidate {
+                let candidate = NodeId::from(candidate.0);
+                let other = *self.votes.entry((id, *term)).or_insert(candidate);
+                if other != candidate {
                     let what = format!("n{id} votes for n{other} and n{candidate} in term {term}");
                     self.anomaly("durable-votes", &what);
                 }

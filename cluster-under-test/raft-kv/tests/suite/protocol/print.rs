@@ -95,6 +95,9 @@ impl Printer {
             Output::Transferred { .. } | Output::Members(_) => return None,
             Output::AckEarly { .. } => "does not wait for the commit".to_owned(),
             Output::Trace(TraceEvent::Members { voters, learners, .. }) => {
+                let nodes = |ids: &[checkers::history::NodeId]| {
+                    nodes(&ids.iter().map(|id| id.0.into()).collect::<Vec<NodeId>>())
+                };
                 let mut what = format!("uses voters {}", nodes(voters));
                 if !learners.is_empty() {
                     what += &format!(", learners {}", nodes(learners));
@@ -115,7 +118,7 @@ impl Printer {
 fn trace(event: &TraceEvent, slow_disk: bool) -> Option<String> {
     Some(match event {
         TraceEvent::Role { role, .. } => format!("is {}", role_name(*role)),
-        TraceEvent::Vote { candidate, .. } => format!("votes for n{candidate}"),
+        TraceEvent::Vote { candidate, .. } => format!("votes for {candidate}"),
         TraceEvent::Append { first_index, entries, .. } => {
             let names: Vec<_> =
                 (*first_index..).zip(entries).map(|(index, (term, _))| format!("{index}@{term}")).collect();
@@ -131,31 +134,17 @@ fn trace(event: &TraceEvent, slow_disk: bool) -> Option<String> {
             format!("{how} snapshot {index}@{entry_term}")
         }
         TraceEvent::MembersCommitted { index } => format!("commits the configuration of entry {index}"),
-        TraceEvent::Read { lease_age_ms: Some(age), .. } => format!("reads under a lease that is {age} ms old"),
+        TraceEvent::Read { lease_age_ms: Some(age), .. } => {
+            format!("reads under a lease that is {age} ms old")
+        }
         TraceEvent::Transfer { to, phase, .. } => match phase {
-            TransferPhase::Requested => format!("starts a transfer to n{to}"),
+            TransferPhase::Requested => format!("starts a transfer to {to}"),
             TransferPhase::Sent => return None,
-            TransferPhase::Done => format!("has transferred its leadership to n{to}"),
-            TransferPhase::Abandoned => format!("abandons the transfer to n{to}"),
+            TransferPhase::Done => format!("has transferred its leadership to {to}"),
+            TransferPhase::Abandoned => format!("abandons the transfer to {to}"),
         },
         TraceEvent::Durable { index, .. } if slow_disk => format!("is durable up to {index}"),
-        TraceEvent::Durable { .. }
-        | TraceEvent::Boot { .. }
-        | TraceEvent::Term { .. }
-        | TraceEvent::Apply { .. }
-        | TraceEvent::Restore { .. }
-        // Other lines of the story already show the effect of these events.
-        | TraceEvent::PreVote { .. }
-        | TraceEvent::PreVoteAnswer { .. }
-        | TraceEvent::CampaignLost { .. }
-        | TraceEvent::Read { .. }
-        | TraceEvent::Members { .. }
-        | TraceEvent::Matched { .. }
-        | TraceEvent::SnapshotChunk { .. }
-        | TraceEvent::SnapshotSent { .. }
-        | TraceEvent::Messages { .. }
-        | TraceEvent::VoteStored { .. }
-        | TraceEvent::Failpoint { .. } => return None,
+        _ => return None,
     })
 }
 
