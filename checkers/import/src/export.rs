@@ -228,7 +228,7 @@ impl Exporter<'_> {
 
     fn error(&self, completion: &Completion) -> Option<Edn> {
         match completion {
-            Completion::Fail { reason } | Completion::Info { reason } => Some(Edn::Text(reason.clone())),
+            Completion::Fail { reason } | Completion::Info { reason } => Some(Edn::Text(reason.text.clone())),
             Completion::Ok(Reply::Mismatch) => Some(keyword(NOT_SWAPPED)),
             Completion::Ok(Reply::NotSwapped { seen }) => {
                 Some(Edn::Sequence(vec![keyword(NOT_SWAPPED), self.values.form(*seen)]))

@@ -8,8 +8,8 @@
 //! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership      (which events the traces contain; default: all)
-//! expect consistency sequential (or: exclusive, at-least-once, or stale-within 500, in milliseconds)
-//! expect raft 100 1000 pre-vote check-quorum punctual   (heartbeat and election timeout in milliseconds, and what is on)
+//! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
+//! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
 //! workload append-list          (determines the model of each key; default: register)
 //! budget 100                    (maximum number of configurations)
 //!
@@ -20,7 +20,7 @@
 //! 3 ok     read x [1 2]         (a list or set)
 //! 4 ok     txn append x 1, r y [] (invoked as: txn append x 1, r y)
 //! 5 ok     events 3 x 1, 4 x nil  (revision, key, value; or: compacted 7; invoked as: watch 3)
-//! 2 info   timeout
+//! 2 info   timeout              (or: fail invalid-response 200 -17)
 //! phase recovery
 //! fault kill inject installed since 2.9 n1   (`since`: the time in seconds when the effect began; default: the time of the line)
 //! fault kill#2 inject installed n1    (`#2`: number of the injection, repeated by its heal)
@@ -35,7 +35,7 @@
 //! n1: term 2 | role leader 2 | vote 2 n1 | truncate 3 | durable 3@1 | commit 3@1 in 2
 //! n1: apply 3@1 a state f request c | snapshot 3@1 taken members n1 n2 learners n3
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
-//! n1: members 5 n1 n2 | members-committed 5 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
+//! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
 //! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
@@ -48,17 +48,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::value::Error;
+use serde::de::{DeserializeOwned, IntoDeserializer};
+
 use crate::history::trace::{
-    Configuration, Digest, LogIndex, Members, PreVoteAnswer, Role, SecondResponse, SnapshotOrigin, Term,
-    TraceEvent, TraceLine, TransferPhase,
+    Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
 use crate::history::{
-    Backup, Completion, Event, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op, OpKind, Outcome, Phase,
+    Backup, Completion, Event, FailureReason, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op,
     ProcessId, Receipt, Reply, WatchEvent,
 };
 use crate::{
-    Bound, Budget, Consistency, Evidence, Expectations, ExpectedFault, History, MajorityService,
-    RaftSettings, ServiceTimes, Trace, TraceCoverage,
+    Bound, Budget, Evidence, Expectations, ExpectedFault, History, MajorityService, RaftSettings,
+    ServiceTimes, Trace,
 };
 
 /// The input of a story.
@@ -92,41 +94,32 @@ impl Story {
             text.split_whitespace().filter_map(|word| word.trim_end_matches(':').parse().ok()).collect();
         for line in text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let words = line.split_whitespace().collect();
-            let mut words = Words { name, line, words, nodes: &nodes };
-            if let Some(seconds) = words.peek().strip_prefix('@') {
-                time = (seconds.parse::<f64>().expect("seconds") * 1e9) as u64;
-                words.next();
+            let mut words = StoryLine { name, line, words, nodes: &nodes };
+            let timed = words
+                .peek()
+                .strip_prefix('@')
+                .map(|seconds| (seconds.parse::<f64>().expect("seconds") * 1e9) as u64);
+            words.words.drain(..usize::from(timed.is_some()));
+            if words.accept("check") || words.accept("look") {
+                subject = words.rest();
+            } else if words.accept("workload") {
+                workload = words.rest();
+            } else if words.accept("budget") {
+                budget.configurations = words.number();
+            } else if words.accept("expect") {
+                words.expectation(&mut expectations);
             } else {
-                time += 100_000_000;
-            }
-            match words.peek() {
-                "check" | "look" => {
-                    words.next();
-                    time -= 100_000_000;
-                    subject = words.next().to_owned();
+                time = timed.unwrap_or(time + 100_000_000);
+                match words.peek().strip_suffix(':').map(|node| node.parse().expect("a node")) {
+                    Some(node) => {
+                        words.next();
+                        traces
+                            .entry(node)
+                            .or_default()
+                            .push(TraceLine { at_ns: time, event: words.trace_event() });
+                    }
+                    None => events.push(words.event(time)),
                 }
-                "workload" => {
-                    words.next();
-                    time -= 100_000_000;
-                    workload = words.next().to_owned();
-                }
-                "budget" => {
-                    words.next();
-                    time -= 100_000_000;
-                    budget.configurations = words.number();
-                }
-                "expect" => {
-                    words.next();
-                    time -= 100_000_000;
-                    words.expectation(&mut expectations);
-                }
-                word if word.ends_with(':') => {
-                    let node = word.trim_end_matches(':').parse().expect("a node");
-                    words.next();
-                    let event = words.trace_event();
-                    traces.entry(node).or_default().push(TraceLine { at_ns: time, event });
-                }
-                _ => events.push(words.event(time)),
             }
         }
         let header = Header { origin_ns: 0, system: "story".into(), workload, seed: 0 };
@@ -139,7 +132,7 @@ impl Story {
     }
 }
 
-struct Words<'a> {
+struct StoryLine<'a> {
     name: &'a str,
     line: &'a str,
     words: std::collections::VecDeque<&'a str>,
@@ -147,7 +140,7 @@ struct Words<'a> {
     nodes: &'a BTreeSet<NodeId>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> StoryLine<'a> {
     fn fail(&self, expected: &str) -> ! {
         panic!("{}: expected {expected} in `{}`", self.name, self.line)
     }
@@ -168,34 +161,47 @@ impl<'a> Words<'a> {
         self.parse("a number")
     }
 
+    fn node(&mut self) -> NodeId {
+        self.parse("a node")
+    }
+
     fn time(&mut self) -> u64 {
         (self.parse::<f64>("seconds") * 1e9) as u64
     }
 
-    fn skip(&mut self, word: &str) {
-        if self.next() != word {
-            self.fail(word);
-        }
+    /// Parses the name of a variant, as it is written in JSON.
+    fn named<T: DeserializeOwned>(&mut self) -> T {
+        T::deserialize(self.next().into_deserializer())
+            .unwrap_or_else(|error: Error| self.fail(&error.to_string()))
+    }
+
+    /// Skips the next word if it is `word`, and returns whether it did.
+    fn accept(&mut self, word: &str) -> bool {
+        self.words.pop_front_if(|next| *next == word).is_some()
+    }
+
+    /// Skips a word that must come next.
+    fn after(&mut self, word: &str) -> &mut Self {
+        if self.accept(word) { self } else { self.fail(word) }
     }
 
     fn rest(&mut self) -> String {
         self.words.drain(..).collect::<Vec<_>>().join(" ")
     }
 
+    /// Parses nodes until another word comes.
     fn nodes(&mut self) -> Vec<NodeId> {
-        self.words.drain(..).map(|word| word.parse().expect("a node")).collect()
+        let nodes: Vec<_> = self.words.iter().map_while(|word| word.parse().ok()).collect();
+        self.words.drain(..nodes.len());
+        nodes
     }
 
     /// Parses the nodes of a fault and, for a partition, the links that the partition cuts.
     fn nodes_and_cut(&mut self, fault: &str) -> (Vec<NodeId>, BTreeSet<(NodeId, NodeId)>) {
-        let words = self.words.drain(..).collect::<Vec<_>>();
-        let read =
-            |words: &[&str]| words.iter().map(|word| word.parse().expect("a node")).collect::<Vec<_>>();
-        if let Some(at) = words.iter().position(|word| *word == "cut") {
-            let cut = read(&words[at + 1..]).chunks(2).map(|link| (link[0], link[1])).collect();
-            return (read(&words[..at]), cut);
+        let nodes = self.nodes();
+        if self.accept("cut") {
+            return (nodes, self.nodes().chunks(2).map(|link| (link[0], link[1])).collect());
         }
-        let nodes: Vec<NodeId> = read(&words);
         if !fault.starts_with("partition") {
             return (nodes, BTreeSet::new());
         }
@@ -210,14 +216,7 @@ impl<'a> Words<'a> {
     fn expectation(&mut self, expectations: &mut Expectations) {
         match self.next() {
             "nodes" => expectations.nodes = self.nodes(),
-            "kinds" => {
-                let kind = |word: &str| match word {
-                    "read" => OpKind::Read,
-                    "write" => OpKind::Write,
-                    _ => OpKind::Cas,
-                };
-                expectations.operation_kinds = self.words.drain(..).map(kind).collect();
-            }
+            "kinds" => expectations.operation_kinds = (0..self.words.len()).map(|_| self.named()).collect(),
             "ok" => expectations.ok_operations_min = self.number(),
             "fault" => {
                 let name = self.next().to_owned();
@@ -235,98 +234,45 @@ impl<'a> Words<'a> {
                 let is_most = self.next() == "at-most";
                 let limit = Some(u32::try_from(self.number()).expect("a bound of 32 bits"));
                 let (at_most, at_least) = if is_most { (limit, None) } else { (None, limit) };
-                let required = self.peek() == "required";
-                if required {
-                    self.next();
-                }
-                expectations.bounds.push(Bound {
-                    measure,
-                    at_most,
-                    at_least,
-                    required,
-                    because: "the story requires it".into(),
-                });
+                let (required, because) = (self.accept("required"), "the story requires it".into());
+                expectations.bounds.push(Bound { measure, at_most, at_least, required, because });
             }
             "situation" => expectations.situations.push(self.next().to_owned()),
             "recovery" => expectations.recovery_limit_ms = self.number(),
             "raft" => {
                 let (heartbeat_ms, election_ms) = (self.number(), self.number());
-                let [pre_vote, check_quorum, punctual] =
-                    ["pre-vote", "check-quorum", "punctual"].map(|word| self.words.contains(&word));
+                let [pre_vote, check_quorum, simulated] =
+                    ["pre-vote", "check-quorum", "simulated"].map(|word| self.words.contains(&word));
                 expectations.raft = Some(RaftSettings {
                     heartbeat_ms,
                     election_ms,
                     pre_vote,
                     check_quorum,
-                    punctual,
+                    simulated,
                     approximate: false,
                 });
             }
             "complete" => expectations.complete = true,
             "successor" => expectations.successor = true,
-            "known-limit" => {
-                let limit = serde_json::from_value(self.next().into()).expect("a known limit");
-                expectations.known_limits.insert(limit, self.rest());
-            }
-            "traces" => {
-                expectations.trace_coverage = match self.next() {
-                    "leadership" => TraceCoverage::Leadership,
-                    "nothing" => TraceCoverage::Nothing,
-                    _ => self.fail("what traces contain"),
-                }
-            }
-            "consistency" => {
-                expectations.consistency = match self.next() {
-                    "sequential" => Consistency::Sequential,
-                    "exclusive" => Consistency::Exclusive,
-                    "at-least-once" => Consistency::AtLeastOnce,
-                    "stale-within" => Consistency::StaleWithinMs(self.number()),
-                    _ => self.fail("a consistency"),
-                }
-            }
+            "known-limit" => expectations.known_limits.extend([(self.named(), self.rest())]),
+            "traces" => expectations.trace_coverage = self.named(),
+            "consistency" => expectations.consistency = self.parse("a consistency"),
             _ => self.fail("an expectation"),
         }
     }
 
     fn event(&mut self, time: u64) -> Event {
-        match self.peek() {
-            "phase" => {
-                self.next();
-                let phase = match self.next() {
-                    "drive" => Phase::Drive,
-                    "recovery" => Phase::Recovery,
-                    "final-reads" => Phase::FinalReads,
-                    "end" => Phase::End,
-                    _ => self.fail("a phase"),
-                };
-                Event::Phase { time, phase }
-            }
+        match self.next() {
+            "phase" => Event::Phase { time, phase: self.named() },
             "fault" => {
-                self.next();
                 let word = self.next();
                 let (fault, injection) = word.split_once('#').unwrap_or((word, ""));
-                let (fault, injection) = (fault.to_owned(), injection.parse().ok());
-                let phase = if self.next() == "inject" { FaultPhase::Inject } else { FaultPhase::Heal };
-                let outcome = match self.next() {
-                    "installed" => Outcome::Installed,
-                    "skipped" => Outcome::Skipped,
-                    "indeterminate" => Outcome::Indeterminate,
-                    _ => self.fail("an outcome"),
-                };
-                let receipt = Receipt { outcome, evidence: Vec::new() };
-                let mut began = time;
-                if self.peek() == "since" {
-                    self.next();
-                    began = self.time();
-                }
-                let backup = (self.peek() == "backup").then(|| {
-                    self.next();
-                    Backup { began_ns: self.time(), ended_ns: self.time() }
-                });
-                let sync_delay_ms = (self.peek() == "delay").then(|| {
-                    self.next();
-                    self.number()
-                });
+                let (fault, injection, phase) = (fault.to_owned(), injection.parse().ok(), self.named());
+                let receipt = Receipt { outcome: self.named(), evidence: Vec::new() };
+                let began = if self.accept("since") { self.time() } else { time };
+                let backup =
+                    self.accept("backup").then(|| Backup { began_ns: self.time(), ended_ns: self.time() });
+                let sync_delay_ms = self.accept("delay").then(|| self.number());
                 let (nodes, cut) = self.nodes_and_cut(&fault);
                 let effect = match phase {
                     FaultPhase::Inject if cut.is_empty() => effect_of(&fault, &nodes),
@@ -336,52 +282,38 @@ impl<'a> Words<'a> {
                 let effect = Box::new(FaultEffect { sync_delay_ms, backup, ..effect });
                 Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
             }
-            "overload" => {
-                self.next();
-                Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") }
-            }
-            "error" | "panic" => {
-                let panic = self.next() == "panic";
-                Event::NodeError { time, node: self.parse("a node"), panic, text: self.rest() }
+            "overload" => Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") },
+            word @ ("error" | "panic") => {
+                Event::NodeError { time, node: self.node(), panic: word == "panic", text: self.rest() }
             }
             "death" => {
-                self.next();
-                let node = self.parse("a node");
-                let crash = self.next() == "crash";
+                let (node, crash) = (self.node(), self.next() == "crash");
                 let last = if crash { "panicked: the log is empty" } else { "no space left on device" };
-                let log = vec![last.to_owned()];
-                Event::Death { time, node, status: self.rest(), crash, log }
+                Event::Death { time, node, status: self.rest(), crash, log: vec![last.to_owned()] }
             }
-            _ => self.client_event(time),
+            process => {
+                let process = ProcessId(process.parse().unwrap_or_else(|_| self.fail("a process")));
+                if !self.accept("invoke") {
+                    return Event::Complete { time, process, completion: self.completion(Self::rest) };
+                }
+                // The steps of a transaction fill the rest of the line, so remove the node at its end first.
+                let node = self.words.back().and_then(|word| word.parse().ok());
+                self.words.truncate(self.words.len() - usize::from(node.is_some()));
+                Event::Invoke { time, process, node, op: self.op() }
+            }
         }
     }
 
-    fn client_event(&mut self, time: u64) -> Event {
-        let process = ProcessId(self.parse("a process"));
-        let completion = match self.next() {
-            "invoke" => {
-                // The steps of a transaction fill the rest of the line, so remove the node at the end of the line
-                // first.
-                let node = self.words.back().and_then(|word| word.parse().ok());
-                self.words.truncate(self.words.len() - usize::from(node.is_some()));
-                let op = self.op();
-                return Event::Invoke { time, process, node, op };
-            }
-            "ok" => Completion::Ok(self.reply()),
-            "fail" => Completion::Fail { reason: self.rest() },
-            "info" => Completion::Info { reason: self.rest() },
-            _ => self.fail("invoke, ok, fail or info"),
+    fn completion(&mut self, text: fn(&mut Self) -> String) -> Completion {
+        let reason = |words: &mut Self| match words.accept("invalid-response") {
+            true => FailureReason::invalid_response(&text(words)),
+            false => text(words).into(),
         };
-        Event::Complete { time, process, completion }
-    }
-
-    /// Reads a completion whose reason is one word.
-    fn response(&mut self) -> Completion {
         match self.next() {
             "ok" => Completion::Ok(self.reply()),
-            "fail" => Completion::Fail { reason: self.next().to_owned() },
-            "info" => Completion::Info { reason: self.next().to_owned() },
-            _ => self.fail("ok, fail or info"),
+            "fail" => Completion::Fail { reason: reason(self) },
+            "info" => Completion::Info { reason: reason(self) },
+            _ => self.fail("invoke, ok, fail or info"),
         }
     }
 
@@ -412,11 +344,7 @@ impl<'a> Words<'a> {
     }
 
     fn held(&mut self) -> Option<u64> {
-        if self.peek() == "nil" {
-            self.next();
-            return None;
-        }
-        Some(self.number())
+        (!self.accept("nil")).then(|| self.number())
     }
 
     fn reply(&mut self) -> Reply {
@@ -448,8 +376,7 @@ impl<'a> Words<'a> {
                 if self.words.is_empty() {
                     return Reply::Swapped;
                 }
-                self.skip("saw");
-                Reply::NotSwapped { seen: self.held() }
+                Reply::NotSwapped { seen: self.after("saw").held() }
             }
         }
     }
@@ -466,7 +393,7 @@ impl<'a> Words<'a> {
     fn micro_ops(&mut self) -> Vec<MicroOp> {
         let text = self.rest();
         let micro_op = |text: &str| {
-            let mut words = Words { words: text.split_whitespace().collect(), ..*self };
+            let mut words = StoryLine { words: text.split_whitespace().collect(), ..*self };
             let function = words.next();
             let key = words.next().to_owned();
             match function {
@@ -483,7 +410,7 @@ impl<'a> Words<'a> {
     fn watch_events(&mut self) -> Vec<WatchEvent> {
         let text = self.rest();
         let event = |text: &str| {
-            let mut words = Words { words: text.split_whitespace().collect(), ..*self };
+            let mut words = StoryLine { words: text.split_whitespace().collect(), ..*self };
             WatchEvent { revision: words.number(), key: words.next().to_owned(), value: words.held() }
         };
         text.split(',').map(event).collect()
@@ -503,12 +430,10 @@ impl<'a> Words<'a> {
 
     /// Parses the rest of the line as a configuration, for example `n1 n2 learners n3`.
     fn members(&mut self) -> Members {
-        let mut voters = Vec::new();
-        while !matches!(self.peek(), "" | "learners") {
-            voters.push(self.parse("a node"));
+        Members {
+            voters: self.nodes(),
+            learners: if self.accept("learners") { self.nodes() } else { Vec::new() },
         }
-        self.words.pop_front();
-        Members { voters, learners: self.nodes() }
     }
 
     /// Parses `name=value` and returns the value.
@@ -526,34 +451,24 @@ impl<'a> Words<'a> {
                 let last = self.value_of("last");
                 self.words.push_front(last);
                 let (last_index, last_term) = self.entry();
-                let torn = if self.words.is_empty() { "0" } else { self.value_of("torn") };
-                let torn_bytes = torn.parse().expect("a number of bytes");
-                TraceEvent::Boot { term, vote, snapshot_index, last_index, last_term, torn_bytes }
+                TraceEvent::Boot { term, vote, snapshot_index, last_index, last_term, torn_bytes: 0 }
             }
             "term" => TraceEvent::Term { term: self.number() },
-            "role" => {
-                let role = match self.next() {
-                    "follower" => Role::Follower,
-                    "pre_candidate" => Role::PreCandidate,
-                    "candidate" => Role::Candidate,
-                    "leader" => Role::Leader,
-                    _ => self.fail("a role"),
-                };
-                TraceEvent::Role { role, term: self.number() }
-            }
-            "vote" => TraceEvent::Vote { term: self.number(), candidate: self.parse("a node") },
+            "role" => TraceEvent::Role { role: self.named(), term: self.number() },
+            "vote" => TraceEvent::Vote { term: self.number(), candidate: self.node() },
             "append" => {
-                let mut entries = Vec::new();
-                let mut first_index = 0;
-                while self.peek() != "after" {
+                let (mut entries, mut first_index) = (Vec::new(), 0);
+                while !self.accept("after") {
                     let (index, term) = self.entry();
                     first_index = if entries.is_empty() { index } else { first_index };
                     entries.push((term, self.digest()));
                 }
-                self.skip("after");
-                let prev_term = self.number();
-                self.skip("in");
-                TraceEvent::Append { term: self.number(), prev_term, first_index, entries }
+                TraceEvent::Append {
+                    prev_term: self.number(),
+                    term: self.after("in").number(),
+                    first_index,
+                    entries,
+                }
             }
             "truncate" => TraceEvent::Truncate { from_index: self.number() },
             "durable" => {
@@ -562,103 +477,55 @@ impl<'a> Words<'a> {
             }
             "commit" => {
                 let (index, entry_term) = self.entry();
-                self.skip("in");
-                TraceEvent::Commit { term: self.number(), index, entry_term }
+                TraceEvent::Commit { term: self.after("in").number(), index, entry_term }
             }
             "apply" => {
-                let (index, entry_term) = self.entry();
-                let digest = self.digest();
-                self.skip("state");
-                let state = self.digest();
-                let request = (!self.words.is_empty()).then(|| {
-                    self.skip("request");
-                    self.digest()
-                });
+                let ((index, entry_term), digest, state) =
+                    (self.entry(), self.digest(), self.after("state").digest());
+                let request = self.accept("request").then(|| self.digest());
                 TraceEvent::Apply { index, entry_term, digest, state, request }
             }
             "snapshot" => {
-                let (index, entry_term) = self.entry();
-                let origin = match self.next() {
-                    "taken" => SnapshotOrigin::Taken,
-                    _ => SnapshotOrigin::Installed,
-                };
-                let data = if self.peek() == "data" {
-                    self.skip("data");
-                    self.digest()
-                } else {
-                    Digest(0)
-                };
-                let members = (self.peek() == "members").then(|| {
-                    self.next();
-                    Box::new(self.members())
-                });
+                let ((index, entry_term), origin) = (self.entry(), self.named());
+                let data = if self.accept("data") { self.digest() } else { Digest(0) };
+                let members = self.accept("members").then(|| Box::new(self.members()));
                 TraceEvent::Snapshot { index, entry_term, origin, data, members }
             }
-            "restore" => {
-                let index = self.number();
-                self.skip("state");
-                TraceEvent::Restore { index, state: self.digest() }
-            }
+            "restore" => TraceEvent::Restore { index: self.number(), state: self.after("state").digest() },
             "members" => {
-                let index = self.number();
-                let Members { voters, learners } = self.members();
+                let (index, Members { voters, learners }) = (self.number(), self.members());
                 TraceEvent::Members { index, voters, learners }
             }
-            "answer" => {
-                let answer = match self.next() {
-                    "granted" => PreVoteAnswer::Granted,
-                    "leader-alive" => PreVoteAnswer::LeaderAlive,
-                    "log-behind" => PreVoteAnswer::LogBehind,
-                    _ => self.fail("an answer to a PreVote"),
-                };
-                let candidate = self.parse("a node");
-                TraceEvent::PreVoteAnswer { term: self.number(), candidate, answer }
-            }
+            "answer" => TraceEvent::PreVoteAnswer {
+                answer: self.named(),
+                candidate: self.node(),
+                term: self.number(),
+            },
             "read" => {
                 let (index, term) = self.entry();
-                let lease_age_ms = (!self.words.is_empty()).then(|| {
-                    self.skip("lease");
-                    self.number()
-                });
-                TraceEvent::Read { term, index, lease_age_ms }
+                TraceEvent::Read { term, index, lease_age_ms: self.accept("lease").then(|| self.number()) }
             }
-            "members-committed" => TraceEvent::MembersCommitted { index: self.number() },
-            "transfer" => {
-                let phase = match self.next() {
-                    "asked" => TransferPhase::Requested,
-                    "sent" => TransferPhase::Sent,
-                    "done" => TransferPhase::Done,
-                    "abandoned" => TransferPhase::Abandoned,
-                    _ => self.fail("a phase of a transfer"),
-                };
-                let to = self.parse("a node");
-                TraceEvent::Transfer { term: self.number(), to, phase }
-            }
-            "state" => {
-                let index = self.number();
-                TraceEvent::State { index, state: self.digest() }
-            }
+            "transfer" => TraceEvent::Transfer { phase: self.named(), to: self.node(), term: self.number() },
+            "state" => TraceEvent::State { index: self.number(), state: self.digest() },
             "configuration" => {
                 let settings = [("version".to_owned(), self.value_of("version").to_owned())].into();
-                let reported = Configuration { members: self.members(), settings };
-                TraceEvent::Configuration(Box::new(reported))
+                TraceEvent::Configuration(Box::new(ReportedSettings { members: self.members(), settings }))
             }
             "pre-vote" => TraceEvent::PreVote { term: self.number() },
             "vote-stored" => TraceEvent::VoteStored { term: self.number() },
             "lost" => TraceEvent::CampaignLost { term: self.number(), votes: 1, voters: 3 },
-            "messages" => TraceEvent::Messages { to: self.parse("a node"), count: self.number() },
-            "matched" => TraceEvent::Matched { term: self.number(), follower: self.parse("a node") },
+            "messages" => TraceEvent::Messages { to: self.node(), count: self.number() },
+            "matched" => TraceEvent::Matched { term: self.number(), follower: self.node() },
             "chunk" => TraceEvent::SnapshotChunk { index: self.number(), offset: self.number() },
-            "snapshot-sent" => TraceEvent::SnapshotSent { index: self.number(), to: self.parse("a node") },
+            "snapshot-sent" => TraceEvent::SnapshotSent { index: self.number(), to: self.node() },
             "group-leader" => {
-                let (role, group) = (Role::Leader, self.next().to_owned());
-                TraceEvent::GroupRole { group, role, term: self.number() }
+                TraceEvent::GroupRole { group: self.next().into(), role: Role::Leader, term: self.number() }
             }
             "logged" => TraceEvent::Logged { index: self.number(), op: Box::new(self.op()) },
             "responses" => {
-                let responses =
-                    SecondResponse { op: self.op(), first: self.response(), second: self.response() };
-                TraceEvent::SecondResponse(Box::new(responses))
+                let word = |words: &mut Self| words.next().to_owned();
+                let (op, first, second) = (self.op(), self.completion(word), self.completion(word));
+                TraceEvent::SecondResponse(Box::new(SecondResponse { op, first, second }))
             }
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
             "reset" => TraceEvent::Reset,
@@ -670,23 +537,16 @@ impl<'a> Words<'a> {
 
 /// Returns the effect that the name of a fault stands for in a story.
 fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
-    let nodes = || nodes.iter().copied().collect::<std::collections::BTreeSet<_>>();
-    let none = FaultEffect::default;
-    match fault {
-        "kill" | "disk-crash" | "crash-at" => FaultEffect { down: nodes(), ..none() },
-        "power-loss" | "torn-write" => FaultEffect { down: nodes(), lost_unsynced: nodes(), ..none() },
-        "lost-write" => FaultEffect { down: nodes(), faulty_disk: nodes(), ..none() },
-        "wipe" => FaultEffect { down: nodes(), wiped: nodes(), removed: nodes(), ..none() },
-        "pause" => FaultEffect { stopped: nodes(), ..none() },
-        "pause-clients" | "partition-clients" => FaultEffect { unreachable: nodes(), ..none() },
-        "remove-member" | "replace-member" => FaultEffect { removed: nodes(), ..none() },
-        "slow" | "restart-storm" | "delay" | "loss" | "duplicate" | "reorder" | "corrupt"
-        | "corrupt-data" | "bandwidth" | "flap" => FaultEffect { impaired: nodes(), ..none() },
-        "slow-fsync" | "fsync-error" | "bit-flip" => FaultEffect { faulty_disk: nodes(), ..none() },
-        _ if fault.starts_with("partition") => FaultEffect { impaired: nodes(), ..none() },
-        _ if fault.starts_with("clock-") => FaultEffect { skewed: nodes(), ..none() },
-        _ if fault.starts_with("disk-") => FaultEffect { faulty_disk: nodes(), ..none() },
-        _ if fault.starts_with("link-") => FaultEffect { impaired: nodes(), ..none() },
-        _ => none(),
+    let (nodes, none) = (BTreeSet::from_iter(nodes.iter().copied()), FaultEffect::default());
+    match fault.split('-').next().unwrap_or(fault) {
+        "kill" => FaultEffect { down: nodes, ..none },
+        "power" => FaultEffect { down: nodes.clone(), lost_unsynced: nodes, ..none },
+        "wipe" => FaultEffect { down: nodes.clone(), wiped: nodes.clone(), removed: nodes, ..none },
+        "pause" => FaultEffect { stopped: nodes, ..none },
+        "remove" => FaultEffect { removed: nodes, ..none },
+        "delay" | "partition" => FaultEffect { impaired: nodes, ..none },
+        "clock" => FaultEffect { skewed: nodes, ..none },
+        _ if fault.contains("disk") || fault.contains("fsync") => FaultEffect { faulty_disk: nodes, ..none },
+        _ => none,
     }
 }

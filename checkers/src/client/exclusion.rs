@@ -5,10 +5,9 @@
 //! applies only to systems that claim to guarantee exclusion. [`crate::LINEARIZABLE`] checks what every
 //! election service can guarantee: one leader at a time from the view of the service, with increasing fencing tokens.
 
-use crate::evidence::claims::{Belief, Believers, Elected};
 use crate::evidence::{Consistency, Evidence};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
-use crate::history::{EventIndex, History, Operation, Reply, Time};
+use crate::history::{Completion, EventIndex, History, Op, Operation, Recorded, Reply, Time, Value};
 use crate::text::{count, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -26,41 +25,55 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if elections == 0 {
         return Finding::unknown("not checked: no process was elected");
     }
-    let mut believers = Believers::default();
+    // The campaigns of the processes that consider themselves leader, each followed by the later elections of its key.
+    let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();
     let mut anomalies = Vec::new();
     for (index, event) in history.recorded() {
-        let Some(belief) = believers.follow(index, event) else { continue };
-        if !belief.others.is_empty() {
-            anomalies.push(anomaly(history, &belief, index, event.time()));
+        match event {
+            // The claim of a process that never resigns is not judged, because its end is unknown.
+            Recorded::Invoke(Operation {
+                process,
+                op: op @ (Op::Campaign { .. } | Op::Resign { .. }),
+                ..
+            }) => {
+                let is_own = |claim: &mut Vec<Elected<'_>>| {
+                    claim[0].0.process == *process && claim[0].0.op.key() == op.key()
+                };
+                let ended = claims.extract_if(.., is_own).next().filter(|claim| claim.len() > 1);
+                if let (Some(claim), Op::Resign { key }) = (ended, op) {
+                    anomalies.push(anomaly(history, key, &claim, index, event.time()));
+                }
+            }
+            Recorded::Complete(campaign, &Completion::Ok(Reply::Elected { token })) => {
+                let elected = (campaign, token, event.time());
+                let of_key = claims.iter_mut().filter(|claim| claim[0].0.op.key() == campaign.op.key());
+                of_key.for_each(|claim| claim.push(elected));
+                claims.push(vec![elected]);
+            }
+            _ => {}
         }
     }
-    let found = anomalies.len();
     let valid = format!("{}, at most one at a time", count(elections, "leader"));
-    Finding::from_anomalies(anomalies, found, valid).with_checked("leaders", elections)
+    Finding::from_all(anomalies, valid).with_checked("leaders", elections)
 }
 
-fn anomaly(history: &History, belief: &Belief, end: EventIndex, resigned_at: Time) -> Anomaly {
-    let Belief { key, elected, others } = belief;
-    let mut text = vec![format!(
-        "p{} led {key} with token {} from {}, and believed that it led until {}",
-        elected.process.0,
-        elected.token,
-        seconds(elected.time),
-        seconds(resigned_at),
-    )];
-    let other = |Elected { process, token, time, .. }: &Elected| {
-        format!("p{} was elected with token {token} at {}", process.0, seconds(*time))
-    };
-    text.extend(others.iter().take(OTHERS_MAX).map(other));
-    if others.len() > OTHERS_MAX {
-        text.push(format!("and {} more", count(others.len() - OTHERS_MAX, "leader")));
+/// A successful campaign, with its token and the time of the reply.
+type Elected<'a> = (&'a Operation, Value, Time);
+
+fn anomaly(history: &History, key: &str, claim: &[Elected<'_>], end: EventIndex, resigned: Time) -> Anomaly {
+    let (listed, more) = claim.split_at(claim.len().min(1 + OTHERS_MAX));
+    let (mut text, resigned) = (Vec::new(), seconds(resigned));
+    for (position, (campaign, token, time)) in listed.iter().enumerate() {
+        let (process, time) = (campaign.process.0, seconds(*time));
+        text.push(match position {
+0 => format!("p{process} led {key} with token {token} from {time}, and believed that it led until {resigned}"),
+_ => format!("p{process} was elected with token {token} at {time}"),
+});
     }
-    let events = std::iter::once(elected).chain(others.iter().take(OTHERS_MAX)).map(|elected| elected.event);
-    Anomaly::new(
-        AnomalyKind::TwoLeadersAtTheSameTime,
-        text,
-        events.chain([end]).map(|event| history.locate(event)).collect(),
-    )
+    text.extend((!more.is_empty()).then(|| format!("and {} more", count(more.len(), "leader"))));
+    let events = listed.iter().filter_map(|(campaign, ..)| campaign.complete_event).chain([end]);
+    let events = events.map(|event| history.locate(event)).collect();
+    Anomaly::new(AnomalyKind::TwoLeadersAtTheSameTime, text, events)
 }
 
 /// The maximum number of other leaders that an anomaly lists. While a process is paused for a long time, hundreds of

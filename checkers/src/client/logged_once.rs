@@ -83,7 +83,7 @@ fn anomaly(
     indexes: &BTreeSet<LogIndex>,
 ) -> Anomaly {
     let op = &operations[0].op;
-    let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
+    let key = op.on_key();
     let often = |times| if times == 1 { "once".to_owned() } else { count(times, "time") };
     let (invoked, times) = (often(operations.len()), indexes.len());
     let (kind, failed) = if times > operations.len() {

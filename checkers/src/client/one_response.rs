@@ -57,21 +57,17 @@ fn anomaly(
     let (history, node) = (&evidence.history, place.node());
     let describe = |completion: &Completion| match completion {
         Completion::Ok(_) => format!("a success ({})", history.values().result(op, Some(completion))),
-        Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({reason})"),
+        Completion::Fail { reason } | Completion::Info { reason } => format!("a failure ({})", reason.text),
     };
     let matches = |operation: &&Operation| {
         operation.node == Some(node) && operation.op == *op && operation.completion.as_ref() == Some(first)
     };
     // The trace event is written at the end of the run. Only the history shows when the request was sent.
     let events = match history.operations().iter().filter(matches).collect::<Vec<_>>()[..] {
-        [only] => [only.invoke_event]
-            .into_iter()
-            .chain(only.complete_event)
-            .map(|event| history.locate(event))
-            .collect(),
+        [only] => history.places(&[only]),
         _ => vec![place.locate()],
     };
-    let key = op.key().map(|key| format!(" on {key}")).unwrap_or_default();
+    let key = op.on_key();
     let kind = match first {
         Completion::Fail { .. } => AnomalyKind::RejectedRequestAcknowledgedLater,
         Completion::Ok(_) | Completion::Info { .. } => AnomalyKind::AcknowledgementContradictedLater,

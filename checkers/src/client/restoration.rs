@@ -55,8 +55,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(all.len(), "restoration"),
         seconds(slowest),
     );
-    let found = anomalies.len();
-    Finding::from_anomalies(anomalies, found, valid)
+    Finding::from_all(anomalies, valid)
         .with_checked("updates before a backup", kept)
         .with_checked("updates during a backup", uncertain)
         .with_checked("updates lost after a backup", lost)
@@ -94,11 +93,7 @@ fn missing_write(view: &History, restored: &Restored) -> Option<Anomaly> {
             write.op.key().unwrap_or_default(),
             seconds(acknowledged(write)),
         ),
-        format!(
-            "after the restoration at {}: {}",
-            seconds(restored.ended),
-            view.values().result(&read.op, read.completion.as_ref())
-        ),
+        format!("after the restoration at {}: {}", seconds(restored.ended), view.result(read)),
     ];
     let events = [write.complete_event, read.complete_event].into_iter().flatten();
     let kind = AnomalyKind::WriteMissingAfterARestoration;

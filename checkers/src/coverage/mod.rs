@@ -12,11 +12,9 @@ use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
 use crate::evidence::{Evidence, TraceCoverage, receipts};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
-use crate::history::{
-    Completion, Event, FaultPhase, History, INVALID_RESPONSE, NodeId, Op, Outcome, Phase, Time, is_write,
-};
+use crate::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_write};
 use crate::text::log_lines::printable;
-use crate::text::{count, names, seconds};
+use crate::text::{count, joined, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "coverage",
@@ -31,9 +29,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut missing_items = Vec::new();
 
     for &kind in &expected.operation_kinds {
-        let succeeded = |operation: &&crate::history::Operation| operation.reply().is_some();
-        let mut of_kind = history.operations().iter().filter(|operation| operation.op.kind() == kind);
-        if !of_kind.any(|operation| succeeded(&operation)) {
+        if !history
+            .operations()
+            .iter()
+            .any(|operation| operation.op.kind() == kind && operation.reply().is_some())
+        {
             missing_items.push(format!("no {kind} succeeded"));
         }
     }
@@ -104,17 +104,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
 /// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
 fn invalid_responses(history: &History) -> Option<String> {
-    let mut invalid = history.operations().iter().filter_map(|operation| match &operation.completion {
-        Some(Completion::Fail { reason } | Completion::Info { reason })
-            if reason.starts_with(INVALID_RESPONSE) =>
-        {
-            Some((history.locate(operation.complete_event?), reason))
-        }
-        _ => None,
+    let mut invalid = history.operations().iter().filter_map(|operation| {
+        let reason = operation.reason().filter(|reason| reason.invalid_response)?;
+        Some((history.locate(operation.complete_event?), reason))
     });
     let (first, reason) = invalid.next()?;
     let responses = count(1 + invalid.count(), "response");
-    Some(format!("{responses} could not be judged; the first is at {first}: {}", printable(reason, 200)))
+    Some(format!(
+        "{responses} could not be judged; the first is at {first}: {}",
+        printable(&reason.text, 200)
+    ))
 }
 
 /// Returns the keys whose final reads through a node have all failed, each with these nodes, and whether any node answered.
@@ -144,11 +143,7 @@ fn missed_situations(evidence: &Evidence) -> Vec<String> {
         return Vec::new();
     }
     let observed = situations::observe(evidence);
-    let observed = |name: &str| {
-        let situation = situations::find(name)?;
-        observed.iter().find(|known| known.name == situation.name)
-    };
-    let missed = |name: &String| match observed(name) {
+    let missed = |name: &String| match observed.iter().find(|known| known.name == name) {
         Some(known) => known.missing().map(|missing| format!("situation {name} was not reached: {missing}")),
         None => Some(format!("situation {name} cannot be detected in this run{}", lacking(name))),
     };
@@ -249,8 +244,7 @@ fn never_healed(history: &History) -> impl Iterator<Item = String> {
         }
     }
     open.into_iter().map(|(fault, nodes, time)| {
-        let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>();
-        format!("{fault} of {} at {} was never healed", nodes.join("+"), seconds(time))
+        format!("{fault} of {} at {} was never healed", joined(nodes, "+"), seconds(time))
     })
 }
 

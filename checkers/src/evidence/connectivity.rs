@@ -16,14 +16,9 @@ use crate::history::{Event, FaultPhase, NodeId, Outcome, Time};
 /// needs at most as many sets as there are nodes.
 const SETS_MAX: usize = 10_000;
 
-/// The periods of a run, in order of time.
-pub(crate) struct Connectivity {
-    periods: Vec<Period>,
-}
-
 /// A period in which no fault, node or configuration changed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Period {
+pub(crate) struct StablePeriod {
     pub(crate) from: Time,
     pub(crate) until: Time,
     /// Whether no fault was being installed or healed during the period.
@@ -47,44 +42,37 @@ pub(crate) struct Period {
     configurations: BTreeSet<BTreeSet<NodeId>>,
 }
 
-impl Connectivity {
-    /// Finds the periods that last longer than `length`.
-    pub(crate) fn longer_than(evidence: &Evidence, length: Time) -> Self {
-        let faults = disturbances(evidence);
-        let traced = Traced::of(evidence);
-        let changing = changing(evidence);
-        let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
-        let phases =
-            evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
-        edges.extend(phases.map(|(_, event)| event.time()));
-        edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
-        edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
-        edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
-        // If a fault restarts a node repeatedly, these restarts do not start new periods.
-        let steady = |node: NodeId, at: Time| {
-            !faults.iter().any(|fault| fault.touches(at, at) && fault.effect.impaired.contains(&node))
-        };
-        let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
-        edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
-        let edges: Vec<Time> =
-            edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
-        let period = |pair: &[Time]| {
-            let (from, until) = (pair[0], pair[1]);
-            let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
-            let in_force =
-                |fault: &&Disturbance| fault.began < until && fault.ended.is_none_or(|ended| ended > from);
-            let period = Period { from, until, settled, ..Period::default() };
-            period.with(evidence, faults.iter().filter(in_force), &traced)
-        };
-        Self { periods: edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect() }
-    }
-
-    pub(crate) fn periods(&self) -> &[Period] {
-        &self.periods
-    }
+/// Finds the periods that last longer than `length`.
+pub(crate) fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePeriod> {
+    let faults = disturbances(evidence);
+    let traced = Traced::of(evidence);
+    let changing = changing(evidence);
+    let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
+    let phases =
+        evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
+    edges.extend(phases.map(|(_, event)| event.time()));
+    edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
+    edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
+    edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
+    // If a fault restarts a node repeatedly, these restarts do not start new periods.
+    let steady = |node: NodeId, at: Time| {
+        !faults.iter().any(|fault| fault.touches(at, at) && fault.effect.impaired.contains(&node))
+    };
+    let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
+    edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
+    let edges: Vec<Time> = edges.into_iter().filter(|edge| *edge <= evidence.history.last_time()).collect();
+    let period = |pair: &[Time]| {
+        let (from, until) = (pair[0], pair[1]);
+        let settled = !changing.iter().any(|&(began, ended)| began < until && ended > from);
+        let in_force =
+            |fault: &&Disturbance| fault.began < until && fault.ended.is_none_or(|ended| ended > from);
+        let period = StablePeriod { from, until, settled, ..StablePeriod::default() };
+        period.with(evidence, faults.iter().filter(in_force), &traced)
+    };
+    edges.windows(2).filter(|pair| pair[1] - pair[0] > length).map(period).collect()
 }
 
-impl Period {
+impl StablePeriod {
     fn with<'a>(
         mut self,
         evidence: &Evidence,
@@ -211,12 +199,7 @@ fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
         // A slow disk acts at once, but its proof takes as long as a sync.
         Event::Fault { effect, .. } if effect.sync_delay_ms.is_some() => None,
         Event::Fault { began, time, .. } => Some((*began, *time)),
-        Event::Invoke { .. }
-        | Event::Complete { .. }
-        | Event::Death { .. }
-        | Event::NodeError { .. }
-        | Event::Overload { .. }
-        | Event::Phase { .. } => None,
+        _ => None,
     };
     evidence.history.incidents().iter().filter_map(|(_, event)| changing(event)).collect()
 }
@@ -230,10 +213,9 @@ struct Traced {
 
 impl Traced {
     fn of(evidence: &Evidence) -> Self {
-        let origin = evidence.history.header().origin_ns;
         let mut traced = Self { boots: BTreeMap::new(), configurations: BTreeMap::new() };
         for (place, event) in evidence.events() {
-            let at = place.at_ns().saturating_sub(origin);
+            let at = evidence.time(place);
             match event {
                 TraceEvent::Boot { .. } => traced.boots.entry(place.node()).or_default().push(at),
                 // A new node knows no voters until a leader sends it a configuration.
@@ -261,19 +243,19 @@ mod tests {
     use super::*;
 
     /// Returns a period with `size` nodes in which the given pairs of nodes are not connected.
-    fn period(size: u16, pairs: &[(u16, u16)]) -> Period {
+    fn period(size: u16, pairs: &[(u16, u16)]) -> StablePeriod {
         let nodes: BTreeSet<NodeId> = (1..=size).map(NodeId).collect();
         let both_ways =
             |&(one, other): &(u16, u16)| [(NodeId(one), NodeId(other)), (NodeId(other), NodeId(one))];
-        Period {
+        StablePeriod {
             running: nodes.clone(),
             configurations: BTreeSet::from([nodes]),
             cut: pairs.iter().flat_map(both_ways).collect(),
-            ..Period::default()
+            ..StablePeriod::default()
         }
     }
 
-    fn majority(period: &Period) -> Vec<u16> {
+    fn majority(period: &StablePeriod) -> Vec<u16> {
         period.connected_majority().into_iter().flatten().map(|node| node.0).collect()
     }
 

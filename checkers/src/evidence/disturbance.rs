@@ -4,8 +4,9 @@
 //! which the nemesis collects evidence.
 
 use crate::evidence::Evidence;
-use crate::history::trace::{Trace, TraceEvent};
+use crate::history::trace::TraceEvent;
 use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
+use crate::text::joined;
 
 /// A fault or the death of a node, with its start and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,11 @@ impl Disturbance {
         self.began <= until && self.ended.is_none_or(|ended| ended >= from)
     }
 
+    /// Names the fault and its nodes: `kill of n1+n2`.
+    pub(crate) fn label(&self) -> String {
+        format!("{} of {}", self.fault, joined(&self.nodes, "+"))
+    }
+
     /// Returns true for the death of a node, and false for a fault.
     pub(crate) fn is_death(&self) -> bool {
         self.fault == DEATH
@@ -57,7 +63,6 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 nodes,
                 receipt,
                 effect,
-                ..
             } => all.push(Disturbance {
                 fault: fault.clone(),
                 nodes: nodes.clone(),
@@ -92,11 +97,7 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
             Event::Phase { time, phase: Phase::Recovery } => {
                 open(&mut all).for_each(|disturbance| disturbance.ended = Some(*time));
             }
-            Event::NodeError { .. }
-            | Event::Overload { .. }
-            | Event::Phase { .. }
-            | Event::Invoke { .. }
-            | Event::Complete { .. } => {}
+            _ => {}
         }
     }
     all.sort_by_key(|disturbance| disturbance.began);
@@ -129,13 +130,9 @@ fn open(all: &mut [Disturbance]) -> impl Iterator<Item = &mut Disturbance> {
 /// node exited and when it restarted. If the trace does not show the exit, the period starts at `noticed`, when the
 /// harness noticed the death.
 fn death(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
-    let origin_ns = evidence.history.header().origin_ns;
-    let times = |matches: fn(&TraceEvent) -> bool| {
-        let lines = evidence.traces.iter().filter(move |trace| trace.node() == node).flat_map(Trace::lines);
-        lines.filter(move |line| matches(&line.event)).map(move |line| line.at_ns.saturating_sub(origin_ns))
-    };
-    let exits = times(|event| matches!(event, TraceEvent::Exit));
-    let ended = exits.take_while(|at| *at <= noticed).last().unwrap_or(noticed);
-    let started = times(|event| matches!(event, TraceEvent::Boot { .. })).find(|at| *at >= ended);
-    (ended, started)
+    let exits = evidence.of_node(node).filter(|(_, event)| matches!(event, TraceEvent::Exit));
+    let ended = exits.map(|(at, _)| at).take_while(|at| *at <= noticed).last().unwrap_or(noticed);
+    let boot =
+        evidence.of_node(node).find(|(at, event)| matches!(event, TraceEvent::Boot { .. }) && *at >= ended);
+    (ended, boot.map(|(at, _)| at))
 }

@@ -14,10 +14,16 @@ pub(crate) struct LeadershipInterval {
     pub(crate) until: Time,
 }
 
+impl LeadershipInterval {
+    /// Returns whether the node led at any time between `from` and `until`.
+    pub(crate) fn touches(&self, from: Time, until: Time) -> bool {
+        self.from <= until && self.until >= from
+    }
+}
+
 /// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
 /// records another role or term, or when its process ends for any reason.
 pub(crate) fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
-    let origin_ns = evidence.history.header().origin_ns;
     let mut intervals = Vec::new();
     for trace in &evidence.traces {
         let ends = recorded_ends(evidence, trace);
@@ -28,21 +34,12 @@ pub(crate) fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterva
             let until = ended.map_or(at, |ended| ended.min(at));
             intervals.push(LeadershipInterval { node: trace.node(), term, from, until });
         };
-        for (place, event) in trace.events() {
-            let at = place.at_ns().saturating_sub(origin_ns);
-            match *event {
-                TraceEvent::Role { role: Role::Leader, term } => {
-                    end(&mut present, at);
-                    present = Some((term, at));
-                }
-                TraceEvent::Role { .. }
-                | TraceEvent::Boot { .. }
-                | TraceEvent::Term { .. }
-                | TraceEvent::Exit
-                | TraceEvent::Failpoint { .. } => {
-                    end(&mut present, at);
-                }
-                _ => {}
+        for (at, event) in evidence.timed(trace) {
+            if event.entered_term().is_some() || event.ends_process() {
+                end(&mut present, at);
+            }
+            if let TraceEvent::Role { role: Role::Leader, term } = *event {
+                present = Some((term, at));
             }
         }
         end(&mut present, Time::MAX);

@@ -1,7 +1,6 @@
 //! The input of the checkers: the history of a run, the traces of its nodes, and what the run was expected to
 //! exercise.
 
-pub(crate) mod claims;
 pub(crate) mod connectivity;
 pub(crate) mod disturbance;
 pub(crate) mod leadership;
@@ -36,6 +35,29 @@ impl Evidence {
     /// Returns the trace events of all nodes, grouped by node.
     pub(crate) fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         self.traces.iter().flat_map(Trace::events)
+    }
+
+    /// Returns the events of one trace with their times on the clock of the history.
+    pub(crate) fn timed<'a>(&self, trace: &'a Trace) -> impl Iterator<Item = (Time, &'a TraceEvent)> {
+        trace.events().map(|(place, event)| (self.time(place), event))
+    }
+
+    /// Returns the trace events of one node with their times on the clock of the history.
+    pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = (Time, &TraceEvent)> {
+        self.traces.iter().filter(move |trace| trace.node() == node).flat_map(|trace| self.timed(trace))
+    }
+
+    /// Returns the times at which a node voted for itself. Role changes would not show all campaigns, because a candidate that
+    /// times out campaigns again in the same role.
+    pub(crate) fn campaigns(&self, node: NodeId) -> Vec<Time> {
+        let is_own =
+            |event: &TraceEvent| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node);
+        self.of_node(node).filter(|(_, event)| is_own(event)).map(|(at, _)| at).collect()
+    }
+
+    /// Returns whether there are traces that show which nodes led.
+    pub(crate) fn shows_leaders(&self) -> bool {
+        self.expectations.trace_coverage != TraceCoverage::Nothing && !self.traces.is_empty()
     }
 
     /// Returns the time of a trace event on the clock of the history.
@@ -111,7 +133,7 @@ pub struct RaftSettings {
     pub check_quorum: bool,
     /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
     /// sync takes at most a twentieth of `election_ms`.
-    pub punctual: bool,
+    pub simulated: bool,
     /// Whether the timers of the system only resemble those above. The checkers of timers and messages then cannot judge it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approximate: bool,

@@ -1,7 +1,7 @@
 //! Time on an overloaded machine.
 //!
 //! Nodes that wait for a processor miss their heartbeats and start slowly, so even a correct system is late. Time limits
-//! therefore count overloaded time only in part. An overload excuses nothing but lateness: no panic, no forbidden event, and no
+//! therefore count overloaded time only in part. An overload explains nothing but lateness: no panic, no forbidden event, and no
 //! node that still does not serve when the extended limit has passed.
 
 use crate::history::{Event, History, Time};

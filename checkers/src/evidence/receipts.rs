@@ -2,7 +2,7 @@
 //!
 //! The checkers assume that a fault ends with its heal. If a probe shows that a link, a clock or a disk still does not
 //! work, this assumption is false, and an outage says nothing about the system. Violations of safety still count,
-//! because no fault excuses them.
+//! because no fault permits them.
 
 use crate::history::{Event, FaultPhase, Observation, Outcome, Receipt, Source};
 use crate::text::seconds;

@@ -59,18 +59,17 @@ pub(crate) fn view(history: &History, restorations: &[Restored], number: usize) 
     let mut view = history.clone();
     view.replace_completions(|operation| {
         if next.is_some_and(|next| operation.invoked_at > next.ended) {
-            return Some(Completion::Fail { reason: "sent to a later cluster".to_owned() });
+            return Some(Completion::Fail { reason: "sent to a later cluster".into() });
         }
         operation.reply()?;
         if let Some(restored) = earlier.iter().find(|restored| restored.discards(operation)) {
             return Some(Completion::Fail {
-                reason: format!("discarded by the restoration at {}", seconds(restored.began)),
+                reason: format!("discarded by the restoration at {}", seconds(restored.began)).into(),
             });
         }
         let is_uncertain = earlier.iter().any(|restored| restored.overlaps(restored.backup_began, operation))
             || next.is_some_and(|next| next.overlaps(next.began, operation));
-        is_uncertain
-            .then(|| Completion::Info { reason: "concurrent with a backup or a restoration".to_owned() })
+        is_uncertain.then(|| Completion::Info { reason: "concurrent with a backup or a restoration".into() })
     });
     view
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::evidence::Evidence;
 use crate::finding::Anomaly;
 use crate::history::event_ref::lines_of;
-use crate::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, Trace, TraceEvent, TransferPhase};
+use crate::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
 use crate::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
 
 /// The operations and trace events that prove an anomaly. In `findings.json`, the field `core` contains the
@@ -78,36 +78,27 @@ impl Counterexample {
                 invoked_ns: operation.invoked_at,
                 completed_ns: operation.completed_at,
                 completion: operation.completion.clone(),
-                text: history.values().result(&operation.op, operation.completion.as_ref()),
+                text: history.result(operation),
                 lines: lines.collect(),
                 index: operation.index,
             })
         };
         let operations = history.operations().iter().filter_map(operation).collect();
-        let mut trace: Vec<CoreEvent> =
-            evidence.traces.iter().flat_map(|trace| core_events(evidence, trace, &named)).collect();
+        let mut trace = Vec::new();
+        for (place, event) in evidence.traces.iter().flat_map(|trace| trace.named(&named)) {
+            let (EventRef { file, line }, time_ns) = (place.locate(), evidence.time(place));
+            trace.push(CoreEvent { node: place.node(), time_ns, event: describe(event), file, line });
+        }
         trace.sort_by_key(|event| (event.time_ns, event.node));
         Counterexample { operations, trace }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.operations.is_empty() && self.trace.is_empty()
+    /// Returns the times of all invocations, completions and trace events.
+    pub(crate) fn times(&self) -> Vec<Time> {
+        let of_clients =
+            self.operations.iter().flat_map(|known| [Some(known.invoked_ns), known.completed_ns]);
+        of_clients.flatten().chain(self.trace.iter().map(|event| event.time_ns)).collect()
     }
-}
-
-fn core_events<'a>(
-    evidence: &'a Evidence,
-    trace: &'a Trace,
-    named: &'a [&'a EventRef],
-) -> impl Iterator<Item = CoreEvent> + 'a {
-    let origin = evidence.history.header().origin_ns;
-    trace.named(named).map(move |(place, event)| CoreEvent {
-        node: trace.node(),
-        time_ns: place.at_ns().saturating_sub(origin),
-        event: describe(event),
-        file: place.locate().file,
-        line: place.locate().line,
-    })
 }
 
 /// Describes a trace event in a few words.

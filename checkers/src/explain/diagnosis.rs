@@ -13,10 +13,10 @@ use serde::Serialize;
 
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::Disturbance;
-use crate::explain::{Case, PERIOD_MAX_NS};
+use crate::explain::{AnomalyCase, PERIOD_MAX_NS};
 use crate::finding::{Anomaly, AnomalyKind, Finding, Suspect, Symptom, Verdict};
 use crate::history::event_ref::lines_of;
-use crate::history::{Completion, Event, EventRef, FaultEffect, NodeId, Phase, Time};
+use crate::history::{Event, EventRef, FaultEffect, NodeId, Phase, Source, Time};
 use crate::text::log_lines::{is_error, printable};
 use crate::text::plain::message;
 use crate::text::{count, names, seconds};
@@ -55,24 +55,13 @@ impl Diagnosis {
     pub fn of(evidence: &Evidence, findings: &[Finding]) -> Option<Self> {
         let mut invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
         let first = invalid.next()?;
-        let title = |finding: &Finding| {
-            finding.anomalies.first().map_or_else(|| finding.summary.clone(), |anomaly| anomaly.title.clone())
-        };
         let others = invalid.map(|finding| (finding.checker.clone(), finding.summary.clone())).collect();
         let (checker, symptom) = (first.checker.clone(), first.symptom);
         let Some(anomaly) = first.anomalies.first() else {
-            let cause = sentence(&first.summary);
-            return Some(Self {
-                checker,
-                title: title(first),
-                cause,
-                fault: None,
-                errors: Vec::new(),
-                event: None,
-                others,
-            });
+            let (title, cause, errors) = (first.summary.clone(), sentence(&first.summary), Vec::new());
+            return Some(Self { checker, title, cause, fault: None, errors, event: None, others });
         };
-        let case = Case::new(evidence, anomaly);
+        let case = AnomalyCase::new(evidence, anomaly);
         let what = anomaly.text.first().unwrap_or(&anomaly.title);
         let event = case.event_at(anomaly.at);
         let at = event.as_ref().map_or_else(|| evidence.history.last_time(), |event| event.at);
@@ -86,7 +75,7 @@ impl Diagnosis {
             || (symptom == Symptom::DifferenceAtTheEnd
                 && faults.iter().all(|fault| fault.effect.lost_unsynced.is_empty()));
         let fault = match &faults[..] {
-            _ if is_timeless => all_faults(case.faults()),
+            _ if is_timeless => all_faults(&case.faults),
             // This checker reports only events that no fault explains.
             _ if symptom == Symptom::NeedlessElection => None,
             [] => None,
@@ -108,15 +97,8 @@ impl Diagnosis {
             Some(event) => sentence(&format!("{what} ({}, {})", seconds(event.at), event.event)),
             None => sentence(what),
         });
-        Some(Self {
-            checker,
-            title,
-            cause: message(&cause),
-            fault,
-            errors,
-            event: event.map(|event| event.event),
-            others,
-        })
+        let (cause, event) = (message(&cause), event.map(|event| event.event));
+        Some(Self { checker, title, cause, fault, errors, event, others })
     }
 
     /// Returns the cause, the faults and the errors.
@@ -157,11 +139,11 @@ fn client_error(evidence: &Evidence, nodes: &[NodeId], symptom: Symptom, began: 
     };
     let mut errors = BTreeMap::<&str, usize>::new();
     for operation in evidence.history.operations() {
-        if let Some(Completion::Fail { reason } | Completion::Info { reason }) = &operation.completion
+        if let Some(reason) = operation.reason()
             && operation.node.is_some_and(|node| nodes.contains(&node))
             && operation.completed_at.is_some_and(|at| period.contains(&at))
         {
-            *errors.entry(reason).or_default() += 1;
+            *errors.entry(&reason.text).or_default() += 1;
         }
     }
     let (reason, times) = errors.into_iter().max_by_key(|&(_, times)| times)?;
@@ -193,7 +175,7 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
         let mut is_refined = false;
         for (position, anomaly) in finding.anomalies.iter_mut().enumerate() {
             if anomaly.kind == AnomalyKind::StaleReadOrLostWrite
-                && Case::new(evidence, anomaly).replaced_leader().is_some()
+                && AnomalyCase::new(evidence, anomaly).replaced_leader().is_some()
             {
                 (anomaly.kind, anomaly.title) = (AnomalyKind::StaleRead, AnomalyKind::StaleRead.title());
                 is_refined |= position == 0;
@@ -209,7 +191,7 @@ pub(crate) fn refine_kinds(evidence: &Evidence, findings: &mut [Finding]) {
 /// first. They were in force between the first event of the violation and `at`, and affected the involved `nodes`.
 fn likely_faults<'a>(
     evidence: &Evidence,
-    case: &'a Case<'_>,
+    case: &'a AnomalyCase<'_>,
     &Finding { symptom, suspect, .. }: &Finding,
     nodes: &[NodeId],
     at: Time,
@@ -248,7 +230,7 @@ fn likely_faults<'a>(
     };
     // A crash is not its own cause.
     let earlier = case
-        .faults()
+        .faults
         .iter()
         .filter(|fault| fault.began <= at && !(fault.is_death() && symptom == Symptom::Crash));
     let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
@@ -301,7 +283,7 @@ fn fault_phrase(evidence: &Evidence, fault: &Disturbance, at: Time) -> String {
 fn lost_data(evidence: &Evidence, fault: &Disturbance) -> Vec<String> {
     let event = evidence.history.incidents().iter().find(|(index, _)| *index == fault.event);
     let Some((_, Event::Fault { receipt, .. })) = event else { return Vec::new() };
-    let lost = receipt.evidence.iter().filter(|seen| seen.source == crate::history::Source::DiskLoss);
+    let lost = receipt.evidence.iter().filter(|seen| seen.source == Source::DiskLoss);
     let lost = lost.map(|seen| match seen.node {
         Some(node) => format!("{node} {}", seen.seen),
         None => seen.seen.clone(),

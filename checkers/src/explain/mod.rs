@@ -5,19 +5,17 @@
 //! traces, the explanation is shorter.
 
 use std::collections::BTreeSet;
-use std::fmt::Write;
 
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::explain::counterexample::{CoreOperation, Counterexample};
+use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
 use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Verdict};
 use crate::history::trace::{Trace, TraceEvent};
 use crate::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
-use crate::liveness::measures::candidacies;
 use crate::text::plain::one_line;
-use crate::text::seconds;
+use crate::text::{joined, seconds};
 
 pub(crate) mod cause;
 pub(crate) mod counterexample;
@@ -46,62 +44,42 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding])
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
     let mut text = format!("{system} · {workload} · seed {}: {verdict}\n", header.seed);
-    let Some(diagnosis) = Diagnosis::of(evidence, findings) else {
-        text.push_str("\nNo violation was found, so there is nothing to explain.\n");
+    let invalid = findings.iter().find(|finding| finding.verdict == Verdict::Invalid);
+    let (Some(diagnosis), Some(finding)) = (Diagnosis::of(evidence, findings), invalid) else {
+        text += "\nNo violation was found, so there is nothing to explain.\n";
         for finding in findings.iter().filter(|finding| finding.verdict == Verdict::Unknown) {
-            writeln!(text, "\nNot decided by {}: {}", finding.checker, finding.summary).expect(INTO_STRING);
+            text += &format!("\nNot decided by {}: {}\n", finding.checker, finding.summary);
         }
         return text;
     };
-    text.push_str(&cause_of(&diagnosis));
-    let mut invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-    let finding = invalid.next().expect("there is a diagnosis only if a finding is invalid");
-    if let Some(anomaly) = finding.anomalies.first() {
-        let case = Case::new(evidence, anomaly);
-        let sections = [evidence_of(finding, anomaly), case.situation(), case.timeline(), case.leaders()];
-        for section in sections.into_iter().chain([case.rule(checkers, finding)]) {
-            text.push('\n');
-            text.push_str(&section);
-        }
-    }
-    text
-}
-
-const INTO_STRING: &str = "writing to a string cannot fail";
-
-fn cause_of(diagnosis: &Diagnosis) -> String {
-    let mut text = format!("\nCause: {}\n", diagnosis.title);
-    for sentence in diagnosis.sentences() {
-        writeln!(text, "  {}", one_line(sentence)).expect(INTO_STRING);
-    }
+    let mut section = |title: &str, lines: Vec<String>| {
+        text += &format!("\n{title}\n");
+        text.extend(lines.iter().map(|line| format!("  {}\n", one_line(line))));
+    };
+    section(&format!("Cause: {}", diagnosis.title), diagnosis.sentences().cloned().collect());
     if !diagnosis.others.is_empty() {
-        text.push_str("\nOther violations, which may follow from it\n");
-        for (checker, title) in &diagnosis.others {
-            writeln!(text, "  {checker}: {}", one_line(title)).expect(INTO_STRING);
-        }
+        let others = diagnosis.others.iter().map(|(checker, title)| format!("{checker}: {title}"));
+        section("Other violations, which may follow from it", others.collect());
     }
-    text
-}
-
-fn evidence_of(finding: &Finding, anomaly: &Anomaly) -> String {
-    let mut text = format!("Evidence ({}: {})\n", finding.checker, anomaly.title);
-    for line in &anomaly.text {
-        writeln!(text, "  {line}").expect(INTO_STRING);
-    }
-    if finding.anomalies.len() > 1 {
-        writeln!(
-            text,
-            "  This is the first of {} violations that {} found.",
-            finding.anomalies.len(),
-            finding.checker
-        )
-        .expect(INTO_STRING);
+    if let Some(anomaly) = finding.anomalies.first() {
+        let (case, name, listed) =
+            (AnomalyCase::new(evidence, anomaly), &finding.checker, finding.anomalies.len());
+        let more =
+            (listed > 1).then(|| format!("This is the first of {listed} violations that {name} found."));
+        section(&format!("Evidence ({name}: {})", anomaly.title), [&anomaly.text, more.as_slice()].concat());
+        let (from, until) = (seconds(case.from), seconds(case.until));
+        section(&format!("State of the cluster when the violation was complete, at {until}"), case.state());
+        section(&format!("What happened, {from} to {until}"), case.timeline());
+        section("Leaders", case.leaders());
+        let rule = checkers.iter().filter(|checker| checker.name == name);
+        let rule = rule.map(|checker| format!("{name}: {}", checker.about));
+        section("Violated rule", rule.chain(case.role_of_reader().unwrap_or_default()).collect());
     }
     text
 }
 
 /// An anomaly, with the faults and the leaders of its run.
-pub(crate) struct Case<'a> {
+pub(crate) struct AnomalyCase<'a> {
     evidence: &'a Evidence,
     core: Counterexample,
     /// The deaths and panics that belong to the anomaly.
@@ -122,23 +100,21 @@ pub(crate) struct CaseEvent {
     pub(crate) event: EventRef,
 }
 
-/// A line of the timeline.
-struct Moment {
-    at: Time,
-    /// The rank of the line: 0 for the events of the anomaly, 1 for faults and leaders, 2 for all other events. If the
-    /// timeline has too many lines, the lines with the highest rank are removed first.
-    rank: u8,
-    text: String,
+/// The importance of a line of the timeline. If there are too many lines, the least important ones are left out.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Anomaly,
+    FaultOrLeader,
+    Other,
 }
 
-impl<'a> Case<'a> {
+/// A line of the timeline.
+type TimelineLine = (Rank, Time, String);
+
+impl<'a> AnomalyCase<'a> {
     pub(crate) fn new(evidence: &'a Evidence, anomaly: &Anomaly) -> Self {
         let core = Counterexample::of(evidence, anomaly);
-        let mut times = core.trace.iter().map(|event| event.time_ns).collect::<Vec<_>>();
-        for operation in &core.operations {
-            times.push(operation.invoked_ns);
-            times.extend(operation.completed_ns);
-        }
+        let mut times = core.times();
         let incidents = evidence.history.incidents().iter().filter_map(|(index, event)| {
             let (Event::Death { time, node, .. } | Event::NodeError { time, node, .. }) = *event else {
                 return None;
@@ -157,22 +133,8 @@ impl<'a> Case<'a> {
             TraceCoverage::Nothing => Vec::new(),
             _ => leadership_intervals(evidence),
         };
-        let is_stale_read = anomaly.kind == AnomalyKind::StaleRead;
-        Self {
-            evidence,
-            core,
-            incidents,
-            is_stale_read,
-            faults,
-            leaders,
-            from: first.saturating_sub(LEAD_NS),
-            until,
-        }
-    }
-
-    /// Returns the faults of the run, and the nodes that exited on their own.
-    pub(crate) fn faults(&self) -> &[Disturbance] {
-        &self.faults
+        let (is_stale_read, from) = (anomaly.kind == AnomalyKind::StaleRead, first.saturating_sub(LEAD_NS));
+        Self { evidence, core, incidents, is_stale_read, faults, leaders, from, until }
     }
 
     /// Returns the time of the first event of the anomaly.
@@ -240,11 +202,8 @@ impl<'a> Case<'a> {
         // this answer contradicts the earlier operations.
         let watches = self.core.operations.iter().filter(|operation| operation.op.kind() == OpKind::Watch);
         let last_watch = watches.max_by_key(|watch| watch.completed_ns);
-        of_traces
-            .chain(self.last_read().or(last_watch).and_then(|read| read.node))
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .collect()
+        let reader = self.last_read().or(last_watch).and_then(|read| read.node);
+        Vec::from_iter(of_traces.chain(reader).collect::<BTreeSet<_>>())
     }
 
     /// Returns the nodes on which a fault can have caused the anomaly. The nodes that acknowledged the newer values are not
@@ -256,110 +215,75 @@ impl<'a> Case<'a> {
         self.events().filter_map(|event| event.node).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Returns whether the traces show which nodes led.
-    fn shows_leaders(&self) -> bool {
-        self.evidence.expectations.trace_coverage != TraceCoverage::Nothing
-            && !self.evidence.traces.is_empty()
+    /// Returns the leaders between two times, by term.
+    fn leaders_between(&self, from: Time, until: Time) -> Vec<&LeadershipInterval> {
+        let mut leaders =
+            Vec::from_iter(self.leaders.iter().filter(|interval| interval.touches(from, until)));
+        leaders.sort_by_key(|interval| interval.term);
+        leaders
     }
 
     /// Describes the state of the cluster at the last event of the anomaly.
-    fn situation(&self) -> String {
-        let at = self.until;
-        let mut text = format!("State of the cluster when the violation was complete, at {}\n", seconds(at));
-        let in_force = self.faults.iter().filter(|fault| fault.touches(at, at)).collect::<Vec<_>>();
-        for fault in &in_force {
+    fn state(&self) -> Vec<String> {
+        let (at, mut lines) = (self.until, Vec::new());
+        for fault in self.faults.iter().filter(|fault| fault.touches(at, at)) {
             let since = seconds(fault.began);
-            let nodes = join(&fault.nodes);
-            match fault.is_death() {
-                true => writeln!(text, "  {nodes} was down since {since}: it had exited on its own"),
-                false => {
-                    writeln!(text, "  {} of {nodes} was in force since {since}", one_line(&fault.fault))
-                }
-            }
-            .expect(INTO_STRING);
+            lines.push(match fault.is_death() {
+                true => format!("{} was down since {since}: it had exited on its own", fault.nodes[0]),
+                false => format!("{} was in force since {since}", fault.label()),
+            });
         }
-        let ended = |fault: &&Disturbance| fault.ended.filter(|ended| *ended <= at && !fault.is_death());
-        if in_force.is_empty() {
-            match self.faults.iter().filter(|fault| ended(fault).is_some()).max_by_key(ended) {
-                Some(last) => {
-                    let healed = seconds(last.ended.expect("only faults that ended were selected"));
-                    let of = join(&last.nodes);
-                    writeln!(
-                        text,
-                        "  no fault was in force; the last one, {} of {of}, was healed at {healed}",
-                        one_line(&last.fault)
-                    )
-                }
-                None => writeln!(text, "  no fault had been injected"),
-            }
-            .expect(INTO_STRING);
+        if lines.is_empty() {
+            let faults = self.faults.iter().filter(|fault| !fault.is_death());
+            let healed = faults.filter_map(|fault| Some((fault.ended.filter(|ended| *ended <= at)?, fault)));
+            lines.push(match healed.max_by_key(|(ended, _)| *ended) {
+                Some((ended, last)) => format!(
+                    "no fault was in force; the last one, {}, was healed at {}",
+                    last.label(),
+                    seconds(ended)
+                ),
+                None => "no fault had been injected".to_owned(),
+            });
         }
-        let mut leaders = self
-            .leaders
-            .iter()
-            .filter(|interval| interval.from <= at && interval.until >= at)
-            .collect::<Vec<_>>();
-        leaders.sort_by_key(|interval| interval.term);
-        for interval in &leaders {
+        let leaders = self.leaders_between(at, at);
+        for interval @ LeadershipInterval { node, term, from, .. } in &leaders {
             let replaced = leaders.last().is_some_and(|newest| self.has_replaced(newest, interval));
             let note = if replaced { ", although it had been replaced" } else { "" };
-            let since = seconds(interval.from);
-            writeln!(
-                text,
-                "  {} considered itself leader of term {} since {since}{note}",
-                interval.node, interval.term
-            )
-            .expect(INTO_STRING);
+            lines.push(format!(
+                "{node} considered itself leader of term {term} since {}{note}",
+                seconds(*from)
+            ));
         }
-        if leaders.is_empty() && self.shows_leaders() {
-            writeln!(text, "  there was no leader").expect(INTO_STRING);
+        if leaders.is_empty() && self.evidence.shows_leaders() {
+            lines.push("there was no leader".to_owned());
         }
-        text
+        lines
     }
 
-    fn timeline(&self) -> String {
-        let mut text = format!("What happened, {} to {}\n", seconds(self.from), seconds(self.until));
-        for line in self.initial_state() {
-            writeln!(text, "  {}", one_line(&line)).expect(INTO_STRING);
-        }
-        let mut moments = self.fault_lines();
-        moments.extend(self.elections());
-        moments.extend(self.node_lines());
-        moments.extend(self.clients());
-        moments.retain(|moment| (self.from..=self.until).contains(&moment.at));
-        let not_applicable = shorten(&mut moments);
-        moments.sort_by_key(|moment| moment.at);
-        for Moment { at, text: line, .. } in moments {
-            writeln!(text, "  {:>10}  {}", seconds(at), one_line(&line)).expect(INTO_STRING);
-        }
-        if not_applicable > 0 {
-            writeln!(text, "  ({not_applicable} less important lines are left out)").expect(INTO_STRING);
-        }
-        text
+    fn timeline(&self) -> Vec<String> {
+        let mut lines = [self.fault_lines(), self.elections(), self.node_lines(), self.clients()].concat();
+        lines.retain(|(_, at, _)| (self.from..=self.until).contains(at));
+        lines.sort_by_key(|&(rank, at, _)| (rank, at));
+        let left_out = lines.split_off(lines.len().min(LINES_MAX)).len();
+        lines.sort_by_key(|&(_, at, _)| at);
+        let lines = self.initial_state().into_iter().chain(lines.into_iter().map(|(_, at, text)| (at, text)));
+        let note = (left_out > 0).then(|| format!("({left_out} less important lines are left out)"));
+        lines.map(|(at, text)| format!("{:>10}  {text}", seconds(at))).chain(note).collect()
     }
 
     /// Describes the leaders and the faults in force at the start of the timeline.
-    fn initial_state(&self) -> Vec<String> {
-        let led =
-            self.leaders.iter().filter(|interval| interval.from < self.from && interval.until >= self.from);
-        let led =
-            led.map(|interval| (interval.from, format!("{} leads term {}", interval.node, interval.term)));
-        let in_force =
-            self.faults.iter().filter(|fault| fault.began < self.from && fault.touches(self.from, self.from));
-        let in_force = in_force.map(|fault| {
-            let nodes = join(&fault.nodes);
-            let line = match fault.is_death() {
-                true => format!("{nodes} exits on its own"),
-                false => format!("FAULT {} of {nodes}", fault.fault),
-            };
-            (fault.began, line)
+    fn initial_state(&self) -> BTreeSet<(Time, String)> {
+        let led = self.leaders_between(self.from, self.from).into_iter();
+        let led = led.map(|led| (led.from, format!("{} leads term {}", led.node, led.term)));
+        let in_force = self.faults.iter().filter(|fault| fault.touches(self.from, self.from));
+        let in_force = in_force.map(|fault| match fault.is_death() {
+            true => (fault.began, format!("{} exits on its own", fault.nodes[0])),
+            false => (fault.began, format!("FAULT {}", fault.label())),
         });
-        let mut lines = led.chain(in_force).collect::<Vec<_>>();
-        lines.sort();
-        lines.into_iter().map(|(at, line)| format!("{:>10}  {line}", seconds(at))).collect()
+        led.chain(in_force).filter(|(at, _)| *at < self.from).collect()
     }
 
-    fn fault_lines(&self) -> Vec<Moment> {
+    fn fault_lines(&self) -> Vec<TimelineLine> {
         let line = |event: &Event| match event {
             Event::Fault { time, began, fault, phase, nodes, receipt, .. } => {
                 let doubt = match receipt.outcome {
@@ -369,196 +293,103 @@ impl<'a> Case<'a> {
                 };
                 // A fault can cause other events before its evidence is complete. So the timeline lists an injection at
                 // the time when it began.
-                let (at, text) = match phase {
-                    FaultPhase::Inject => (*began, format!("FAULT {fault} of {}{doubt}", join(nodes))),
-                    FaultPhase::Heal => (*time, format!("healed: {fault} of {}{doubt}", join(nodes))),
-                };
-                Some(Moment { at, rank: 1, text })
+                let (at, what) =
+                    if *phase == FaultPhase::Inject { (began, "FAULT") } else { (time, "healed:") };
+                Some((*at, format!("{what} {fault} of {}{doubt}", joined(nodes, "+"))))
             }
-            Event::Death { time, node, .. } => {
-                Some(Moment { at: *time, rank: 1, text: format!("{node} exits on its own") })
-            }
-            Event::NodeError { time, node, panic: true, .. } => {
-                Some(Moment { at: *time, rank: 1, text: format!("{node} panics") })
-            }
+            Event::Death { time, node, .. } => Some((*time, format!("{node} exits on its own"))),
+            Event::NodeError { time, node, panic: true, .. } => Some((*time, format!("{node} panics"))),
             _ => None,
         };
-        self.evidence.history.incidents().iter().filter_map(|(_, event)| line(event)).collect()
+        let lines = self.evidence.history.incidents().iter().filter_map(|(_, event)| line(event));
+        lines.map(|(at, text)| (Rank::FaultOrLeader, at, text)).collect()
     }
 
-    fn elections(&self) -> Vec<Moment> {
-        let mut moments = Vec::new();
-        for interval in &self.leaders {
-            let votes = self.voters(interval);
-            let by = if votes.is_empty() { String::new() } else { format!(", elected by {}", join(&votes)) };
-            let text = format!("{} leads term {}{by}", interval.node, interval.term);
-            moments.push(Moment { at: interval.from, rank: 1, text });
-            if interval.until < Time::MAX {
-                let text = format!("{} no longer leads term {}", interval.node, interval.term);
-                moments.push(Moment { at: interval.until, rank: 1, text });
-            }
+    fn elections(&self) -> Vec<TimelineLine> {
+        let mut lines = Vec::new();
+        for interval @ &LeadershipInterval { node, term, from, until } in &self.leaders {
+            let votes = joined(&self.voters(interval), "+");
+            let by = if votes.is_empty() { votes } else { format!(", elected by {votes}") };
+            lines.push((Rank::FaultOrLeader, from, format!("{node} leads term {term}{by}")));
+            lines.push((Rank::FaultOrLeader, until, format!("{node} no longer leads term {term}")));
         }
-        let origin_ns = self.evidence.history.header().origin_ns;
-        for trace in &self.evidence.traces {
-            for at_ns in candidacies(trace) {
-                let text = format!("{} campaigns", trace.node());
-                moments.push(Moment { at: at_ns.saturating_sub(origin_ns), rank: 2, text });
-            }
+        for node in self.evidence.traces.iter().map(Trace::node) {
+            let campaigns = self.evidence.campaigns(node).into_iter();
+            lines.extend(campaigns.map(|at| (Rank::Other, at, format!("{node} campaigns"))));
         }
-        moments
+        lines
     }
 
     /// Returns the nodes that voted for a leader before it was elected.
     fn voters(&self, leader: &LeadershipInterval) -> Vec<NodeId> {
-        let origin_ns = self.evidence.history.header().origin_ns;
-        let voted = |trace: &&Trace| {
-            let before =
-                trace.lines().iter().take_while(|line| line.at_ns.saturating_sub(origin_ns) <= leader.from);
-            let votes = before.filter_map(|line| match line.event {
-                TraceEvent::Vote { term, candidate } => Some((term, candidate)),
-                _ => None,
-            });
-            votes.into_iter().any(|vote| vote == (leader.term, leader.node))
-        };
-        let voters = self.evidence.traces.iter().filter(voted).map(Trace::node);
-        voters.collect::<BTreeSet<_>>().into_iter().collect()
+        let vote = TraceEvent::Vote { term: leader.term, candidate: leader.node };
+        let votes = self
+            .evidence
+            .events()
+            .filter(|&(place, event)| *event == vote && self.evidence.time(place) <= leader.from);
+        Vec::from_iter(votes.map(|(place, _)| place.node()).collect::<BTreeSet<_>>())
     }
 
-    fn node_lines(&self) -> Vec<Moment> {
-        let origin_ns = self.evidence.history.header().origin_ns;
-        let mut moments = Vec::new();
-        for trace in &self.evidence.traces {
-            for line in trace.lines() {
-                let at = line.at_ns.saturating_sub(origin_ns);
+    fn node_lines(&self) -> Vec<TimelineLine> {
+        let mut lines = Vec::new();
+        for (place, event) in self.evidence.events() {
+            let (node, at) = (place.node(), self.evidence.time(place));
+            let text = match event {
                 // The events of the anomaly are added below, with their line numbers.
-                if self.core.trace.iter().any(|event| event.node == trace.node() && event.time_ns == at) {
+                _ if self.core.trace.iter().any(|event| event.node == node && event.time_ns == at) => {
                     continue;
                 }
-                let text = match line.event {
-                    TraceEvent::Boot { term: 0, .. } => format!("{} starts", trace.node()),
-                    TraceEvent::Boot { term, .. } => format!("{} starts, in term {term}", trace.node()),
-                    TraceEvent::Truncate { from_index } => {
-                        format!("{} truncates its log from entry {from_index}", trace.node())
-                    }
-                    _ => continue,
-                };
-                moments.push(Moment { at, rank: 2, text });
-            }
+                TraceEvent::Boot { term: 0, .. } => format!("{node} starts"),
+                TraceEvent::Boot { term, .. } => format!("{node} starts, in term {term}"),
+                TraceEvent::Truncate { from_index } => {
+                    format!("{node} truncates its log from entry {from_index}")
+                }
+                _ => continue,
+            };
+            lines.push((Rank::Other, at, text));
         }
-        moments.extend(self.core.trace.iter().map(|event| Moment {
-            at: event.time_ns,
-            rank: 0,
-            text: format!("{} {}   ◀ line {} of its trace", event.node, event.event, event.line),
-        }));
-        moments
+        for CoreEvent { node, time_ns, event, line, .. } in &self.core.trace {
+            lines.push((Rank::Anomaly, *time_ns, format!("{node} {event}   ◀ line {line} of its trace")));
+        }
+        lines
     }
 
-    fn clients(&self) -> Vec<Moment> {
-        let mut moments = Vec::new();
-        for operation in &self.core.operations {
-            let client = client(operation);
+    fn clients(&self) -> Vec<TimelineLine> {
+        let mut lines = Vec::new();
+        for operation @ CoreOperation { invoked_ns, text, .. } in &self.core.operations {
+            let node = operation.node.map(|node| format!(" at {node}")).unwrap_or_default();
+            let (client, key) = (format!("client p{}{node}", operation.process.0), operation.op.on_key());
             let ended =
                 operation.completed_ns.filter(|_| matches!(operation.completion, Some(Completion::Ok(_))));
-            let long = ended.is_none_or(|ended| ended - operation.invoked_ns > LONG_NS);
-            if long {
-                let text = format!("{client} requests: {}", on_key(operation));
-                moments.push(Moment { at: operation.invoked_ns, rank: 0, text });
+            if ended.is_none_or(|ended| ended - invoked_ns > LONG_NS) {
+                lines.push((Rank::Anomaly, *invoked_ns, format!("{client} requests: {text}{key}")));
             }
-            if let Some(at) = ended {
-                let result = &operation.text;
-                let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-                moments.push(Moment {
-                    at,
-                    rank: 0,
-                    text: format!("{client}: {result}{key}   ◀ acknowledged"),
-                });
-            }
+            lines.extend(
+                ended.map(|at| (Rank::Anomaly, at, format!("{client}: {text}{key}   ◀ acknowledged"))),
+            );
         }
-        moments
+        lines
     }
 
     /// Lists the leaders during the timeline by term, and shows which of them led at the same time.
-    fn leaders(&self) -> String {
-        let mut text = "Leaders\n".to_owned();
-        if !self.shows_leaders() {
-            text.push_str("  not recorded: there are no traces\n");
-            return text;
-        }
-        let mut seen = self
-            .leaders
-            .iter()
-            .filter(|interval| interval.from <= self.until && interval.until >= self.from)
-            .collect::<Vec<_>>();
-        seen.sort_by_key(|interval| interval.term);
+    fn leaders(&self) -> Vec<String> {
+        let seen = self.leaders_between(self.from, self.until);
         if seen.is_empty() {
-            text.push_str("  none\n");
+            let reason =
+                if self.evidence.shows_leaders() { "none" } else { "not recorded: there are no traces" };
+            return vec![reason.to_owned()];
         }
-        for interval in &seen {
-            let until =
-                if interval.until == Time::MAX { "the end".to_owned() } else { seconds(interval.until) };
-            write!(
-                text,
-                "  term {}: {}, {} to {until}",
-                interval.term,
-                interval.node,
-                seconds(interval.from)
-            )
-            .expect(INTO_STRING);
-            if let Some(next) =
-                seen.iter().find(|next| next.term > interval.term && next.from < interval.until)
-            {
-                let until = interval.until.min(self.evidence.history.last_time());
-                let after = until.saturating_sub(next.from);
-                write!(
-                    text,
-                    "; still considered itself leader for {2} after {0} had won term {1}",
-                    next.node,
-                    next.term,
-                    seconds(after)
+        let line = |&&LeadershipInterval { node, term, from, until }: &&LeadershipInterval| {
+            let end = if until == Time::MAX { "the end".to_owned() } else { seconds(until) };
+            let overlap = seen.iter().find(|next| next.term > term && next.from < until).map(|next| {
+                let length = seconds(until.min(self.evidence.history.last_time()).saturating_sub(next.from));
+                format!(
+                    "; still considered itself leader for {length} after {} had won term {}",
+                    next.node, next.term
                 )
-                .expect(INTO_STRING);
-            }
-            text.push('\n');
-        }
-        text
+            });
+            format!("term {term}: {node}, {} to {end}{}", seconds(from), overlap.unwrap_or_default())
+        };
+        seen.iter().map(line).collect()
     }
-
-    fn rule(&self, checkers: &[&Checker], finding: &Finding) -> String {
-        let mut text = "Violated rule\n".to_owned();
-        if let Some(checker) = checkers.iter().find(|checker| checker.name == finding.checker) {
-            writeln!(text, "  {}: {}", checker.name, checker.about).expect(INTO_STRING);
-        }
-        if let Some(read) = self.last_read()
-            && let (Some(node), Some(at)) = (read.node, read.completed_ns)
-        {
-            for line in self.believed(node, read.invoked_ns, at) {
-                writeln!(text, "  {line}").expect(INTO_STRING);
-            }
-        }
-        text
-    }
-}
-
-/// Removes the least important lines if there are more than [`LINES_MAX`]. Returns the number of removed lines.
-fn shorten(moments: &mut Vec<Moment>) -> usize {
-    let all = moments.len();
-    moments.sort_by_key(|moment| (moment.rank, moment.at));
-    moments.truncate(LINES_MAX);
-    all - moments.len()
-}
-
-fn client(operation: &CoreOperation) -> String {
-    match operation.node {
-        Some(node) => format!("client p{} at {node}", operation.process.0),
-        None => format!("client p{}", operation.process.0),
-    }
-}
-
-fn on_key(operation: &CoreOperation) -> String {
-    let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-    format!("{}{key}", &operation.text)
-}
-
-fn join(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join("+")
 }

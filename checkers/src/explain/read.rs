@@ -4,7 +4,7 @@
 //! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced leader,
 //! this module also provides a summary in two sentences.
 
-use super::Case;
+use super::AnomalyCase;
 use crate::evidence::TraceCoverage;
 use crate::evidence::leadership::LeadershipInterval;
 use crate::explain::counterexample::CoreOperation;
@@ -15,7 +15,7 @@ use crate::text::seconds;
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
 const LOG_DELAY_NS: Time = 50_000_000;
 
-impl Case<'_> {
+impl AnomalyCase<'_> {
     /// Explains in two sentences why a replaced leader gave a stale answer to a read. Returns `None` if the evidence
     /// does not show that a replaced leader caused the stale answer.
     pub(crate) fn replaced_leader(&self) -> Option<String> {
@@ -65,10 +65,7 @@ impl Case<'_> {
     /// itself leader at the time `at`, although the new leader already led a newer term. Returns `None` if `node` was
     /// not an old leader at the time `at`.
     fn deposed(&self, node: NodeId, at: Time) -> Option<(&LeadershipInterval, &LeadershipInterval)> {
-        let old = self
-            .leaders
-            .iter()
-            .rfind(|interval| interval.node == node && interval.from <= at && interval.until >= at)?;
+        let old = self.leaders.iter().rfind(|interval| interval.node == node && interval.touches(at, at))?;
         Some((old, self.newest(at).filter(|new| new.term > old.term && new.from >= old.from)?))
     }
 
@@ -88,8 +85,10 @@ impl Case<'_> {
             )
     }
 
-    /// Describes the role that the node considered itself to have when it received or answered a read.
-    pub(super) fn believed(&self, node: NodeId, invoked: Time, answered: Time) -> Vec<String> {
+    /// Describes the role that a node considered itself to have when it received or answered the last read.
+    pub(super) fn role_of_reader(&self) -> Option<Vec<String>> {
+        let read = self.last_read()?;
+        let (node, invoked, answered) = (read.node?, read.invoked_ns, read.completed_ns?);
         if let Some((old, new)) = self.deposed(node, invoked) {
             let mut lines = vec![format!(
                 "When {node} received the read, it still considered itself leader of term {}, but {} had won term {} {} earlier.",
@@ -102,24 +101,19 @@ impl Case<'_> {
                 lines.push("A leader may have been replaced without noticing. Before it answers a read, it must confirm with a".to_owned());
                 lines.push("majority that it still leads (Raft paper §8; thesis §6.4, read index), or hold a lease that excludes a new leader.".to_owned());
             }
-            return lines;
+            return Some(lines);
         }
-        if !self.shows_leaders() {
-            return Vec::new();
-        }
-        let Some(trace) = self.evidence.traces.iter().find(|trace| trace.node() == node) else {
-            return Vec::new();
-        };
-        let origin_ns = self.evidence.history.header().origin_ns;
-        let before = trace.lines().iter().take_while(|line| line.at_ns.saturating_sub(origin_ns) <= answered);
-        let role = before.filter_map(|line| match line.event {
+        let before = self.evidence.of_node(node).take_while(|(at, _)| *at <= answered);
+        let roles = before.filter_map(|(_, event)| match *event {
             TraceEvent::Role { role, term } => Some((role, term)),
             TraceEvent::Boot { term, .. } => Some((Role::Follower, term)),
             _ => None,
         });
-        let Some((role, term)) = role.last() else { return Vec::new() };
+        let (role, term) = roles.last().filter(|_| self.evidence.shows_leaders())?;
         let role = match role {
-            Role::Leader => return vec![format!("When {node} answered, it was the leader of term {term}.")],
+            Role::Leader => {
+                return Some(vec![format!("When {node} answered, it was the leader of term {term}.")]);
+            }
             Role::Follower => "a follower",
             Role::PreCandidate | Role::Candidate => "a candidate",
         };
@@ -131,6 +125,6 @@ impl Case<'_> {
             lines.push("The state of a follower may be old. To answer a read, it must request the commit index of the leader, the leader".to_owned());
             lines.push("must confirm with a majority that it still leads, and the follower must have applied the log up to that index (thesis §6.4).".to_owned());
         }
-        lines
+        Some(lines)
     }
 }

@@ -11,8 +11,8 @@ use serde::Serialize;
 use crate::coverage::situations::Observed;
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::leadership_intervals;
-use crate::explain::Case;
+use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
+use crate::explain::AnomalyCase;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Finding, Verdict};
@@ -43,15 +43,15 @@ pub struct Timeline {
     /// The period that is visible when the timeline is opened: the anomaly with its cause, or the whole run.
     pub focus: (f64, f64),
     /// The marks for the cause and for the anomaly.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<TimelineMark>,
     /// The findings, in causal order.
     pub findings: Vec<ShownFinding>,
     leaders: Vec<Leader>,
-    elections: Vec<Mark>,
+    elections: Vec<TimelineMark>,
     commits: BTreeMap<String, Vec<(f64, u64)>>,
     /// The faults.
-    pub faults: Vec<Fault>,
-    situations: Vec<Situation>,
+    pub faults: Vec<ShownFault>,
+    situations: Vec<ShownSituation>,
     operations: Operations,
     kinds: Vec<&'static str>,
     keys: Vec<String>,
@@ -62,11 +62,11 @@ pub struct Timeline {
 
 /// A named point in time.
 #[derive(Debug, Serialize)]
-pub struct Mark {
+pub struct TimelineMark {
     /// The time of the event.
     pub at: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<String>,
+    node: Option<NodeId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     term: Option<u64>,
     /// A description of the event.
@@ -97,7 +97,7 @@ pub struct ShownFinding {
 
 #[derive(Debug, Serialize)]
 struct Leader {
-    node: String,
+    node: NodeId,
     term: u64,
     from: f64,
     until: f64,
@@ -105,7 +105,7 @@ struct Leader {
 
 /// A fault with its evidence.
 #[derive(Debug, Serialize)]
-pub struct Fault {
+pub struct ShownFault {
     /// The name of the fault.
     pub name: String,
     /// The affected nodes.
@@ -121,7 +121,7 @@ pub struct Fault {
 }
 
 #[derive(Debug, Serialize)]
-struct Situation {
+struct ShownSituation {
     name: &'static str,
     at: f64,
     text: String,
@@ -172,9 +172,9 @@ impl Timeline {
         let last = history.last_time();
         let case = diagnosis.and_then(|_| {
             let invalid = findings.iter().find(|finding| finding.verdict == Verdict::Invalid)?;
-            Some(Case::new(evidence, invalid.anomalies.first()?))
+            Some(AnomalyCase::new(evidence, invalid.anomalies.first()?))
         });
-        let period = case.as_ref().and_then(Case::period);
+        let period = case.as_ref().and_then(AnomalyCase::period);
         let (from, until) = period.unwrap_or((0, last));
         let margin = (until - from) / 8 + 20_000_000;
         let focus = match period {
@@ -193,26 +193,30 @@ impl Timeline {
             ),
             None => String::new(),
         };
-        let phase = |phase, name| Some((name, ms(history.phase_start(phase)?)));
+        let phases =
+            [(Phase::Drive, "drive"), (Phase::Recovery, "recovery"), (Phase::FinalReads, "final reads")];
+        let phases = phases.iter().filter_map(|&(phase, name)| Some((name, ms(history.phase_start(phase)?))));
+        let leader = |LeadershipInterval { node, term, from, until }| Leader {
+            node,
+            term,
+            from: ms(from),
+            until: ms(until.min(last)),
+        };
+        let situations = situations.iter().flat_map(|Observed { name, sightings, .. }| {
+            sightings.iter().map(|seen| ShownSituation { name, at: ms(seen.time), text: short(&seen.text) })
+        });
         Self {
             format: 1,
             span: (0.0, ms(last)),
-            phases: [
-                phase(Phase::Drive, "drive"),
-                phase(Phase::Recovery, "recovery"),
-                phase(Phase::FinalReads, "final reads"),
-            ]
-            .into_iter()
-            .flatten()
-            .collect(),
+            phases: phases.collect(),
             focus: (ms(focus.0), ms(focus.1)),
             marks: case.as_ref().map(|case| marks(case, diagnosis)).unwrap_or_default(),
             findings: findings.iter().map(|finding| shown_finding(evidence, finding)).collect(),
-            leaders: leaders(evidence, last),
+            leaders: leadership_intervals(evidence).into_iter().map(leader).collect(),
             elections: elections(evidence),
             commits: per_node(evidence, |trace| commits(evidence, trace)),
             faults: faults(evidence, last, focus),
-            situations: situations.iter().flat_map(shown_situations).collect(),
+            situations: situations.collect(),
             operations,
             kinds,
             keys,
@@ -247,26 +251,14 @@ fn node_names(evidence: &Evidence) -> Vec<String> {
     nodes.iter().map(NodeId::to_string).collect()
 }
 
-fn marks(case: &Case<'_>, diagnosis: Option<&Diagnosis>) -> Vec<Mark> {
-    let mark = |at, node: Option<NodeId>, text: String, kind| Mark {
-        at: ms(at),
-        node: node.map(|node| node.to_string()),
-        term: None,
-        text: short(&text),
-        kind: Some(kind),
-    };
-    let election = case.last_election().map(|leader| {
-        mark(
-            leader.from,
-            Some(leader.node),
-            format!("{} became leader of term {}", leader.node, leader.term),
-            "cause",
-        )
+fn marks(case: &AnomalyCase<'_>, diagnosis: Option<&Diagnosis>) -> Vec<TimelineMark> {
+    let mark =
+        |at, node, text: &str, kind| TimelineMark { at: ms(at), node, term: None, text: short(text), kind };
+    let election = case.last_election().map(|&LeadershipInterval { node, term, from, .. }| {
+        mark(from, Some(node), &format!("{node} became leader of term {term}"), Some("cause"))
     });
-    let anomaly = case
-        .last_event()
-        .zip(diagnosis)
-        .map(|(last, diagnosis)| mark(last.at, last.node, diagnosis.title.clone(), "anomaly"));
+    let last = case.last_event().zip(diagnosis);
+    let anomaly = last.map(|(last, diagnosis)| mark(last.at, last.node, &diagnosis.title, Some("anomaly")));
     election.into_iter().chain(anomaly).collect()
 }
 
@@ -274,11 +266,7 @@ fn shown_finding(evidence: &Evidence, finding: &Finding) -> ShownFinding {
     let anomaly = finding.anomalies.first().filter(|_| finding.verdict == Verdict::Invalid);
     let core = anomaly.map(|anomaly| Counterexample::of(evidence, anomaly));
     let operations = core.iter().flat_map(|core| &core.operations);
-    let times = operations
-        .clone()
-        .flat_map(|operation| [operation.invoked_ns, operation.completed_ns.unwrap_or(operation.invoked_ns)]);
-    let times =
-        times.chain(core.iter().flat_map(|core| &core.trace).map(|event| event.time_ns)).collect::<Vec<_>>();
+    let times = core.as_ref().map(Counterexample::times).unwrap_or_default();
     ShownFinding {
         checker: finding.checker.clone(),
         verdict: finding.verdict,
@@ -292,27 +280,13 @@ fn shown_finding(evidence: &Evidence, finding: &Finding) -> ShownFinding {
     }
 }
 
-fn leaders(evidence: &Evidence, last: Time) -> Vec<Leader> {
-    let leader = |interval: &crate::evidence::leadership::LeadershipInterval| Leader {
-        node: interval.node.to_string(),
-        term: interval.term,
-        from: ms(interval.from),
-        until: ms(interval.until.min(last)),
-    };
-    leadership_intervals(evidence).iter().map(leader).collect()
-}
-
-fn elections(evidence: &Evidence) -> Vec<Mark> {
-    let origin_ns = evidence.history.header().origin_ns;
+fn elections(evidence: &Evidence) -> Vec<TimelineMark> {
     let mut elections = Vec::new();
-    for trace in &evidence.traces {
-        for line in trace.lines() {
-            if let TraceEvent::Role { role: Role::Candidate, term } = line.event {
-                let node = trace.node().to_string();
-                let text = format!("{node} started an election for term {term}");
-                let at = ms(line.at_ns.saturating_sub(origin_ns));
-                elections.push(Mark { at, node: Some(node), term: Some(term), text, kind: None });
-            }
+    for (place, event) in evidence.events() {
+        if let TraceEvent::Role { role: Role::Candidate, term } = *event {
+            let (node, at) = (place.node(), ms(evidence.time(place)));
+            let text = format!("{node} started an election for term {term}");
+            elections.push(TimelineMark { at, node: Some(node), term: Some(term), text, kind: None });
         }
     }
     elections.sort_by(|a, b| a.at.total_cmp(&b.at));
@@ -325,12 +299,10 @@ fn per_node<T>(evidence: &Evidence, of: impl Fn(&Trace) -> Vec<T>) -> BTreeMap<S
 
 /// Returns the commit index over time, without changes that are too close to each other to be visible.
 fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
-    let origin_ns = evidence.history.header().origin_ns;
     let step = evidence.history.last_time() / EVENTS_MAX as u64;
     let mut steps: Vec<(Time, u64)> = Vec::new();
-    for line in trace.lines() {
-        let TraceEvent::Commit { index, .. } = line.event else { continue };
-        let at = line.at_ns.saturating_sub(origin_ns);
+    for (at, event) in evidence.timed(trace) {
+        let TraceEvent::Commit { index, .. } = *event else { continue };
         match steps.last_mut() {
             Some(last) if at < last.0 + step => last.1 = index,
             _ => steps.push((at, index)),
@@ -342,20 +314,18 @@ fn commits(evidence: &Evidence, trace: &Trace) -> Vec<(f64, u64)> {
 /// Returns the trace events near the anomaly. At all other times, returns only events about elections, restarts and log
 /// truncations.
 fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time)) -> Vec<(f64, String)> {
-    let origin_ns = evidence.history.header().origin_ns;
     let mut events = Vec::new();
-    for line in trace.lines() {
-        let at = line.at_ns.saturating_sub(origin_ns);
+    for (at, event) in evidence.timed(trace) {
         let is_near = at + CONTEXT_NS >= from && at <= until + CONTEXT_NS;
-        let is_important = line.event.ends_process()
+        let is_important = event.ends_process()
             || matches!(
-                line.event,
+                event,
                 TraceEvent::Truncate { .. } | TraceEvent::Role { .. } | TraceEvent::Vote { .. }
             );
         if is_near || is_important {
             // If there are too many events, only the events nearest to the anomaly are kept.
             let distance = if at < from { from - at } else { at.saturating_sub(until) };
-            events.push((distance, !is_important, at, short(&describe(&line.event))));
+            events.push((distance, !is_important, at, short(&describe(event))));
         }
     }
     events.sort_by_key(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
@@ -364,7 +334,7 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
     events.into_iter().map(|(_, _, at, text)| (ms(at), text)).collect()
 }
 
-fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<Fault> {
+fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<ShownFault> {
     let active = disturbances(evidence);
     let mut faults = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
@@ -385,7 +355,7 @@ fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<Fault> {
         };
         let text = receipt.map(|receipt| lines(receipt, "")).unwrap_or_default();
         let until = disturbance.map_or(at, |disturbance| disturbance.ended.unwrap_or(last));
-        faults.push(Fault {
+        faults.push(ShownFault {
             name: short(&name),
             nodes: nodes.iter().map(NodeId::to_string).collect(),
             from: ms(began),
@@ -401,7 +371,7 @@ fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<Fault> {
     }
     if faults.len() > EVIDENCE_MAX {
         let (from, until) = (ms(focus.0), ms(focus.1));
-        let distance = |fault: &Fault| (from - fault.until).max(fault.from - until).max(0.0);
+        let distance = |fault: &ShownFault| (from - fault.until).max(fault.from - until).max(0.0);
         let mut by_distance = faults.iter_mut().collect::<Vec<_>>();
         by_distance.sort_by(|a, b| distance(a).total_cmp(&distance(b)));
         by_distance.into_iter().skip(EVIDENCE_MAX).for_each(|fault| fault.text.clear());
@@ -415,14 +385,6 @@ fn lines(receipt: &Receipt, prefix: &str) -> Vec<String> {
         None => short(&format!("{prefix}{}: {}", seen.label(), seen.seen)),
     };
     receipt.evidence.iter().map(line).collect()
-}
-
-fn shown_situations(observed: &Observed) -> impl Iterator<Item = Situation> {
-    observed.sightings.iter().map(|sighting| Situation {
-        name: observed.name,
-        at: ms(sighting.time),
-        text: short(&sighting.text),
-    })
 }
 
 fn outcome(operation: &Operation) -> u8 {
@@ -474,9 +436,9 @@ fn operations(
             key_names.len() - 1
         });
         let node = operation.node.map(|node| node.to_string());
-        let mut text = evidence.history.values().result(&operation.op, operation.completion.as_ref());
-        if let Some(Completion::Fail { reason } | Completion::Info { reason }) = &operation.completion {
-            text = format!("{text} {reason}");
+        let mut text = evidence.history.result(operation);
+        if let Some(reason) = operation.reason() {
+            text = format!("{text} {}", reason.text);
         }
         columns.id.push(evidence.history.line(operation.invoke_event));
         columns.process.push(u64::from(operation.process.0));

@@ -247,6 +247,12 @@ impl Finding {
         finding
     }
 
+    /// Like [`Finding::from_anomalies`], for a list of all anomalies.
+    pub(crate) fn from_all(anomalies: Vec<Anomaly>, valid: impl Into<String>) -> Finding {
+        let found = anomalies.len();
+        Finding::from_anomalies(anomalies, found, valid)
+    }
+
     /// Makes the first anomaly the summary, if there is one.
     pub(crate) fn summarize(&mut self) {
         let Some(first) = self.anomalies.first() else { return };

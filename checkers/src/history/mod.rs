@@ -484,9 +484,30 @@ pub enum Reply {
     },
 }
 
-/// The beginning of the reason of a completion, if the node reported success, but its response contains no valid result. The
-/// data of the node may be corrupt, so the run is not valid. This text is part of the history format.
-pub const INVALID_RESPONSE: &str = "invalid response";
+/// Why an operation has no reply.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FailureReason {
+    /// The reason for people. No verdict depends on it.
+    #[serde(rename = "reason")]
+    pub text: String,
+    /// Whether the node reported success, but its response contains no valid result. The data of the node may be corrupt, so
+    /// the run is not valid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub invalid_response: bool,
+}
+
+impl FailureReason {
+    /// Returns the reason for a response without a valid result.
+    pub fn invalid_response(details: &str) -> Self {
+        Self { text: format!("invalid response: {details}"), invalid_response: true }
+    }
+}
+
+impl<T: Into<String>> From<T> for FailureReason {
+    fn from(text: T) -> Self {
+        Self { text: text.into(), invalid_response: false }
+    }
+}
 
 /// The result of an operation, as far as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -497,13 +518,15 @@ pub enum Completion {
     /// The operation had no effect and never will.
     Fail {
         /// The reason.
-        reason: String,
+        #[serde(flatten)]
+        reason: FailureReason,
     },
     /// The outcome is unknown: the operation may have taken effect already, may take effect later, or may never take
     /// effect.
     Info {
         /// The reason why the outcome is unknown.
-        reason: String,
+        #[serde(flatten)]
+        reason: FailureReason,
     },
 }
 

@@ -5,7 +5,8 @@
 //! of recording.
 
 use super::{
-    Completion, Edn, Event, Header, MicroOp, NodeId, Object, Op, Phase, ProcessId, Reply, Time, Value, Values,
+    Completion, Edn, Event, FailureReason, Header, MicroOp, NodeId, Object, Op, Phase, ProcessId, Reply,
+    Time, Value, Values,
 };
 use crate::history::EventRef;
 use crate::history::json::Malformed;
@@ -90,6 +91,14 @@ impl Operation {
         match &self.completion {
             Some(Completion::Ok(reply)) => Some(reply),
             Some(Completion::Fail { .. } | Completion::Info { .. }) | None => None,
+        }
+    }
+
+    /// Returns why the operation failed or has an unknown outcome.
+    pub fn reason(&self) -> Option<&FailureReason> {
+        match self.completion.as_ref()? {
+            Completion::Ok(_) => None,
+            Completion::Fail { reason } | Completion::Info { reason } => Some(reason),
         }
     }
 
@@ -389,7 +398,7 @@ impl HistoryBuilder {
                     ));
                 };
                 let operation = &mut operations[open];
-                if !fits(&operation.op, &completion) {
+                if !operation.op.can_end(&completion) {
                     let problem = format!("this reply does not match a {}", operation.op.kind());
                     return Err(inconsistency("reply", problem));
                 }
@@ -402,13 +411,7 @@ impl HistoryBuilder {
                 operation.complete_event = Some(event_index);
                 completions.push(u32::try_from(open).expect("operations in memory are counted in 32 bits"));
             }
-            Event::Fault { .. }
-            | Event::Death { .. }
-            | Event::NodeError { .. }
-            | Event::Overload { .. }
-            | Event::Phase { .. } => {
-                incidents.push((event_index, event));
-            }
+            _ => incidents.push((event_index, event)),
         }
         *count += 1;
         *last_time = time;
@@ -420,32 +423,29 @@ impl Op {
     /// Returns whether the operation can have this completion. For example, the reply to a write cannot complete a
     /// read.
     pub fn can_end(&self, completion: &Completion) -> bool {
-        fits(self, completion)
-    }
-}
-
-fn fits(op: &Op, completion: &Completion) -> bool {
-    let Completion::Ok(reply) = completion else { return true };
-    match (op, reply) {
-        (Op::Read { .. } | Op::Add { .. }, Reply::Read { .. })
-        | (Op::Read { .. } | Op::Drain { .. }, Reply::ReadList { .. })
-        | (Op::Write { .. }, Reply::Write)
-        | (Op::Cas { .. }, Reply::Swapped | Reply::NotSwapped { .. } | Reply::Mismatch)
-        | (Op::Delete { .. }, Reply::Delete)
-        | (Op::Append { .. }, Reply::Append)
-        | (Op::Add { .. }, Reply::Add)
-        | (Op::Enqueue { .. }, Reply::Enqueue)
-        | (Op::Dequeue { .. }, Reply::Dequeue { .. })
-        | (Op::Acquire { .. }, Reply::Acquire)
-        | (Op::Release { .. }, Reply::Release)
-        | (Op::Watch { .. }, Reply::Events { .. } | Reply::Compacted { .. })
-        | (Op::Campaign { .. }, Reply::Elected { .. })
-        | (Op::Resign { .. }, Reply::Resigned | Reply::Deposed)
-        | (Op::Other(_), Reply::Other { .. }) => true,
-        (Op::Txn { ops: requested }, Reply::Txn { ops: answered }) => {
-            requested.len() == answered.len() && requested.iter().zip(answered).all(|(a, b)| answers(a, b))
+        let Completion::Ok(reply) = completion else { return true };
+        match (self, reply) {
+            (Op::Read { .. } | Op::Add { .. }, Reply::Read { .. })
+            | (Op::Read { .. } | Op::Drain { .. }, Reply::ReadList { .. })
+            | (Op::Write { .. }, Reply::Write)
+            | (Op::Cas { .. }, Reply::Swapped | Reply::NotSwapped { .. } | Reply::Mismatch)
+            | (Op::Delete { .. }, Reply::Delete)
+            | (Op::Append { .. }, Reply::Append)
+            | (Op::Add { .. }, Reply::Add)
+            | (Op::Enqueue { .. }, Reply::Enqueue)
+            | (Op::Dequeue { .. }, Reply::Dequeue { .. })
+            | (Op::Acquire { .. }, Reply::Acquire)
+            | (Op::Release { .. }, Reply::Release)
+            | (Op::Watch { .. }, Reply::Events { .. } | Reply::Compacted { .. })
+            | (Op::Campaign { .. }, Reply::Elected { .. })
+            | (Op::Resign { .. }, Reply::Resigned | Reply::Deposed)
+            | (Op::Other(_), Reply::Other { .. }) => true,
+            (Op::Txn { ops: requested }, Reply::Txn { ops: answered }) => {
+                requested.len() == answered.len()
+                    && requested.iter().zip(answered).all(|(a, b)| answers(a, b))
+            }
+            _ => false,
         }
-        _ => false,
     }
 }
 

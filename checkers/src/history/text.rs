@@ -6,8 +6,7 @@ use std::thread;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Completion, Event, FORMAT, FaultEffect, FaultPhase, History, HistoryBuilder, NodeId, Op, Phase,
-    ProcessId, Receipt, Reply, Time, Values,
+    Completion, Event, FORMAT, FailureReason, History, HistoryBuilder, Op, ProcessId, Reply, Time, Values,
 };
 use crate::history::json::{self, Line, Malformed, Warning};
 
@@ -28,14 +27,7 @@ pub struct Header {
 impl Header {
     /// Formats the header as one line, without a newline.
     pub fn to_line(&self) -> String {
-        #[derive(Serialize)]
-        struct HeaderLine<'a> {
-            format: u32,
-            kind: &'static str,
-            #[serde(flatten)]
-            header: &'a Header,
-        }
-        to_json(&HeaderLine { format: FORMAT, kind: "history", header: self })
+        format!(r#"{{"format":{FORMAT},"kind":"history",{}}}"#, fields(self))
     }
 
     fn from_line(line: &Line<'_>) -> Result<Header, Malformed> {
@@ -53,109 +45,56 @@ impl Header {
     }
 }
 
-/// Formats an event as one line, without a newline.
+/// Formats an event as one line, without a newline. The time, the type, and the process or node come first.
 pub fn write_line(event: &Event) -> String {
-    to_json(&EventLine::from(event))
+    let fields = match event {
+        Event::Invoke { process: ProcessId(process), node, op, .. } => {
+            format!(r#""type":"invoke","process":{process}{},{}"#, optional("node", node), fields(op))
+        }
+        Event::Complete { process: ProcessId(process), completion, .. } => {
+            let (kind, result) = match completion {
+                Completion::Ok(reply) => ("ok", fields(reply)),
+                Completion::Fail { reason } => ("fail", fields(reason)),
+                Completion::Info { reason } => ("info", fields(reason)),
+            };
+            format!(r#""type":"{kind}","process":{process},{result}"#)
+        }
+        Event::Fault { began, injection, fault, phase, nodes, receipt, effect, .. } => {
+            let (injection, fault, phase) =
+                (optional("injection", injection), to_json(fault), to_json(phase));
+            let (nodes, effect, receipt) = (to_json(nodes), to_json(effect), to_json(receipt));
+            format!(
+                r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{phase},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
+            )
+        }
+        Event::Death { node, status, crash, log, .. } => {
+            let (status, log) = (to_json(status), to_json(log));
+            format!(r#""type":"death","node":"{node}","status":{status},"crash":{crash},"log":{log}"#)
+        }
+        Event::NodeError { node, panic, text, .. } => {
+            format!(r#""type":"node-error","node":"{node}","panic":{panic},"text":{}"#, to_json(text))
+        }
+        Event::Overload { began, slowdown, .. } => {
+            format!(r#""began":{began},"type":"overload","slowdown":{slowdown}"#)
+        }
+        Event::Phase { phase, .. } => format!(r#""type":"phase","phase":{}"#, to_json(phase)),
+    };
+    format!(r#"{{"time":{},{fields}}}"#, event.time())
+}
+
+/// Formats the fields of an object, without its braces.
+fn fields(object: &impl Serialize) -> String {
+    let text = to_json(object);
+    text[1..text.len() - 1].to_owned()
+}
+
+/// Formats a field after another field, if it has a value.
+fn optional(name: &str, value: &Option<impl Serialize>) -> String {
+    value.as_ref().map(|value| format!(r#","{name}":{}"#, to_json(value))).unwrap_or_default()
 }
 
 fn to_json(line: &impl Serialize) -> String {
     serde_json::to_string(line).expect("a line has string keys and nothing that can fail to serialise")
-}
-
-/// An event whose fields are in a readable order: first the time, the type, and the process or node, then all other
-/// fields.
-#[derive(Serialize)]
-#[serde(untagged)]
-enum EventLine<'a> {
-    Invoke {
-        time: Time,
-        r#type: &'static str,
-        process: ProcessId,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        node: Option<NodeId>,
-        #[serde(flatten)]
-        op: &'a Op,
-    },
-    Ok {
-        time: Time,
-        r#type: &'static str,
-        process: ProcessId,
-        #[serde(flatten)]
-        reply: &'a Reply,
-    },
-    NotOk {
-        time: Time,
-        r#type: &'static str,
-        process: ProcessId,
-        reason: &'a str,
-    },
-    Fault {
-        time: Time,
-        began: Time,
-        r#type: &'static str,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        injection: Option<usize>,
-        fault: &'a str,
-        phase: FaultPhase,
-        nodes: &'a [NodeId],
-        effect: &'a FaultEffect,
-        receipt: &'a Receipt,
-    },
-    Death {
-        time: Time,
-        r#type: &'static str,
-        node: NodeId,
-        status: &'a str,
-        crash: bool,
-        log: &'a [String],
-    },
-    NodeError {
-        time: Time,
-        r#type: &'static str,
-        node: NodeId,
-        panic: bool,
-        text: &'a str,
-    },
-    Overload {
-        time: Time,
-        began: Time,
-        r#type: &'static str,
-        slowdown: u32,
-    },
-    Phase {
-        time: Time,
-        r#type: &'static str,
-        phase: Phase,
-    },
-}
-
-impl<'a> From<&'a Event> for EventLine<'a> {
-    fn from(event: &'a Event) -> Self {
-        match *event {
-            Event::Invoke { time, process, node, ref op } => {
-                EventLine::Invoke { time, r#type: "invoke", process, node, op }
-            }
-            Event::Complete { time, process, ref completion } => match completion {
-                Completion::Ok(reply) => EventLine::Ok { time, r#type: "ok", process, reply },
-                Completion::Fail { reason } => EventLine::NotOk { time, r#type: "fail", process, reason },
-                Completion::Info { reason } => EventLine::NotOk { time, r#type: "info", process, reason },
-            },
-            Event::Fault { time, began, injection, ref fault, phase, ref nodes, ref receipt, ref effect } => {
-                let r#type = "fault";
-                EventLine::Fault { time, began, r#type, injection, fault, phase, nodes, effect, receipt }
-            }
-            Event::Death { time, node, ref status, crash, ref log } => {
-                EventLine::Death { time, r#type: "death", node, status, crash, log }
-            }
-            Event::NodeError { time, node, panic, ref text } => {
-                EventLine::NodeError { time, r#type: "node-error", node, panic, text }
-            }
-            Event::Overload { time, began, slowdown } => {
-                EventLine::Overload { time, began, r#type: "overload", slowdown }
-            }
-            Event::Phase { time, phase } => EventLine::Phase { time, r#type: "phase", phase },
-        }
-    }
 }
 
 impl History {
@@ -269,8 +208,8 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             op: read_op(line)?,
         }),
         "ok" => complete(Completion::Ok(read_reply(line)?)),
-        "fail" => complete(Completion::Fail { reason: line.field("reason")? }),
-        "info" => complete(Completion::Info { reason: line.field("reason")? }),
+        "fail" => complete(Completion::Fail { reason: read_reason(line)? }),
+        "info" => complete(Completion::Info { reason: read_reason(line)? }),
         "fault" => read_fault(line, time),
         "death" => Ok(Event::Death {
             time,
@@ -367,4 +306,9 @@ fn read_reply(line: &Line<'_>) -> Result<Reply, Malformed> {
             ),
         )),
     }
+}
+
+fn read_reason(line: &Line<'_>) -> Result<FailureReason, Malformed> {
+    let invalid_response = line.optional("invalid_response")?.unwrap_or(false);
+    Ok(FailureReason { text: line.field("reason")?, invalid_response })
 }

@@ -92,7 +92,7 @@ pub struct Members {
 
 /// What a node reports about its cluster. All nodes of a cluster without faults must report the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Configuration {
+pub struct ReportedSettings {
     /// The members, in ascending order.
     pub members: Members,
     /// The settings of the whole cluster, by name. Each system has its own names.
@@ -308,7 +308,7 @@ pub enum TraceEvent {
         state: Digest,
     },
     /// On request, the node reported its members and settings.
-    Configuration(Box<Configuration>),
+    Configuration(Box<ReportedSettings>),
     /// The node has changed its role in an additional Raft group. All other trace events belong to the main Raft group.
     GroupRole {
         /// The name of the group.
@@ -580,6 +580,11 @@ impl Place<'_> {
         EventRef { file: self.trace.name.clone(), line: self.line() }
     }
 
+    /// Returns the place of the previous event of the same trace.
+    pub(crate) fn previous(&self) -> Option<Self> {
+        Some(Self { index: self.index.checked_sub(1)?, ..*self })
+    }
+
     /// Returns the later events of the same trace.
     pub(crate) fn following(&self) -> impl Iterator<Item = &TraceEvent> {
         self.trace.lines[self.index + 1..].iter().map(|line| &line.event)
@@ -678,7 +683,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "vote_stored" => TraceEvent::VoteStored { term: number(line, "term")? },
         "messages" => TraceEvent::Messages { to: line.field("to")?, count: line.field("count")? },
         "state" => TraceEvent::State { index: number(line, "index")?, state: line.field("state")? },
-        "configuration" => TraceEvent::Configuration(Box::new(Configuration {
+        "configuration" => TraceEvent::Configuration(Box::new(ReportedSettings {
             members: line.field("members")?,
             settings: line.field("settings")?,
         })),

@@ -10,7 +10,19 @@ impl Operation {
     }
 }
 
+impl Op {
+    /// Names the key for the end of a phrase: ` on x`. Empty for an operation without a key.
+    pub(crate) fn on_key(&self) -> String {
+        self.key().map(|key| format!(" on {key}")).unwrap_or_default()
+    }
+}
+
 impl History {
+    /// Describes the request of an operation with its result.
+    pub(crate) fn result(&self, operation: &Operation) -> String {
+        self.values().result(&operation.op, operation.completion.as_ref())
+    }
+
     /// Describes an operation with its values, for example `p0's read of 1`.
     pub(crate) fn phrase(&self, operation: &Operation) -> String {
         let (process, values, label) = (operation.process.0, self.values(), operation.label());

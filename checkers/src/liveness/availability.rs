@@ -4,7 +4,7 @@
 //! connected majority can always elect a leader: the node that has the most up-to-date log (Raft paper, §5.4.1). So a
 //! connected majority must serve clients within a few election timeouts after each change of nodes, links or members. The
 //! same holds for a star, whose centre is connected with all nodes. A successful update on any node counts as service,
-//! because the update proves that a majority commits entries. [`Excuse`] lists the reasons why a correct cluster may still
+//! because the update proves that a majority commits entries. [`Exemption`] lists the reasons why a correct cluster may still
 //! fail to serve clients.
 //!
 //! A fault that ends within the limit cannot cause a violation. If a run has no longer fault, the promise is not checked.
@@ -15,7 +15,7 @@
 use crate::evidence::{Evidence, MajorityService};
 use crate::finding::{Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::is_update;
-use crate::liveness::exemption::Excuse;
+use crate::liveness::exemption::Exemption;
 use crate::liveness::service::Service;
 use crate::text::{count, seconds};
 
@@ -44,10 +44,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { anomalies, overloaded, excused, .. } = service;
+    let Service { anomalies, overloaded, exempted, .. } = service;
     if !anomalies.is_empty() {
-        let found = anomalies.len();
-        return Finding::from_anomalies(anomalies, found, "");
+        return Finding::from_all(anomalies, "");
     }
     if let Some(outage) = overloaded {
         let summary = format!("{outage}, but the machine was overloaded; replay the run with less load");
@@ -57,11 +56,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Ok(limit) => seconds(limit),
         Err(reason) => return Finding::skipped(reason),
     };
-    let outages = excused.iter().map(|(excuse, longest)| {
-        (excuse, format!("no update succeeded for {}: {}", seconds(*longest), excuse.reason(expected)))
+    let outages = exempted.iter().map(|(exemption, longest)| {
+        (exemption, format!("no update succeeded for {}: {}", seconds(*longest), exemption.reason(expected)))
     });
     // Without a majority, the system promises nothing.
-    let mut outages = outages.filter(|(excuse, _)| **excuse != Excuse::NoMajority).map(|(_, outage)| outage);
+    let mut outages =
+        outages.filter(|(exemption, _)| **exemption != Exemption::NoMajority).map(|(_, outage)| outage);
     if !evidence.history.operations().iter().any(is_update) {
         return Finding::skipped("the workload has no updates that must succeed");
     }

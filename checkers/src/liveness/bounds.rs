@@ -67,9 +67,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if broken.is_empty() && !missed.is_empty() {
         return Finding::unknown(missed.join("; ")).with_checked("bounds", bounds);
     }
-    let found = broken.len();
-    Finding::from_anomalies(broken, found, format!("within bounds: {}", kept.join(", ")))
-        .with_checked("bounds", bounds)
+    Finding::from_all(broken, format!("within bounds: {}", kept.join(", "))).with_checked("bounds", bounds)
 }
 
 /// Returns whether the scenario took place: every fault was installed, and the run lasted until the last fault was

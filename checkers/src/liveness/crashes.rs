@@ -87,8 +87,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         others.truncate(ANOMALIES_MAX);
         Finding { anomalies: others, ..Finding::unknown(summary) }
     } else {
-        let found = crashes.len();
-        Finding::from_anomalies(crashes, found, "no node crashed")
+        Finding::from_all(crashes, "no node crashed")
     };
     finding.with_checked("deaths", deaths).with_checked("nodes stopped by their disks", stopped)
 }

@@ -1,18 +1,17 @@
-//! Excuses: the reasons why a correct cluster may fail to serve clients for a long time. An excuse applies only if the
+//! Exemptions: the reasons why a correct cluster may fail to serve clients for a long time. An exemption applies only if the
 //! evidence of the run shows that its conditions were met.
 //!
-//! A setting that prevents a connected majority from electing a leader is not an excuse, but the cause of a violation.
+//! A setting that prevents a connected majority from electing a leader is not an exemption, but the cause of a violation.
 //! [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::connectivity::Period;
+use crate::evidence::connectivity::StablePeriod;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
-use crate::history::trace::{PreVoteAnswer, Trace, TraceEvent};
+use crate::history::trace::{PreVoteAnswer, TraceEvent};
 use crate::history::{FaultEffect, NodeId, Time};
-use crate::liveness::measures::candidacies;
 use crate::raft::log_view::LogView;
 
 /// A disk hangs if a sync takes at least this number of election timeouts. Followers can notice that, like a leader that has
@@ -23,21 +22,21 @@ const CATCH_UP_TIMEOUTS: u64 = 5;
 
 /// A reason why a correct cluster may fail to serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Excuse {
+pub(crate) enum Exemption {
     /// Every node that is connected with a majority lacks entries, so none of these nodes may be elected (Raft paper,
     /// section 5.4.1; OmniPaxos, EuroSys 2023, section 2.2).
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
     /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
-    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no excuse.
+    /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
     FaultyLeader,
     /// The description of the system declares the outage.
     Known(KnownLimit),
 }
 
-impl Excuse {
-    /// Returns the excuse as a clause.
+impl Exemption {
+    /// Returns the exemption as a clause.
     pub(crate) fn reason(self, expected: &Expectations) -> String {
         match self {
             Self::ConstrainedElection => {
@@ -53,7 +52,7 @@ impl Excuse {
 /// A period in which the cluster did not serve clients, with its context.
 pub(crate) struct Outage<'a> {
     pub(crate) evidence: &'a Evidence,
-    pub(crate) period: &'a Period,
+    pub(crate) period: &'a StablePeriod,
     pub(crate) majority: Option<BTreeSet<NodeId>>,
     pub(crate) from: Time,
     pub(crate) until: Time,
@@ -62,17 +61,17 @@ pub(crate) struct Outage<'a> {
 }
 
 impl Outage<'_> {
-    /// Returns the first excuse that applies.
-    pub(crate) fn excuse(&self) -> Option<Excuse> {
+    /// Returns the first exemption that applies.
+    pub(crate) fn exemption(&self) -> Option<Exemption> {
         let period = self.period;
         let mut could_lead = period.could_lead().peekable();
         if period.connected_majority().is_none()
             && could_lead.peek().is_some()
             && could_lead.all(|node| self.lacks_committed(node) || self.may_be_behind(node))
         {
-            return Some(Excuse::ConstrainedElection);
+            return Some(Exemption::ConstrainedElection);
         }
-        let Some(majority) = &self.majority else { return Some(Excuse::NoMajority) };
+        let Some(majority) = &self.majority else { return Some(Exemption::NoMajority) };
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
@@ -82,51 +81,47 @@ impl Outage<'_> {
             .filter(|&node| received(node) && !cannot_store(node))
             .any(|node| self.led_or_campaigned(node))
         {
-            return Some(Excuse::FaultyLeader);
+            return Some(Exemption::FaultyLeader);
         }
         let applies = |limit: &&KnownLimit| match limit {
             KnownLimit::PartialPartition => period.is_partially_partitioned(),
             KnownLimit::FaultyDisk => !period.disks.is_empty(),
         };
-        self.evidence.expectations.known_limits.keys().find(applies).map(|&limit| Excuse::Known(limit))
+        self.evidence.expectations.known_limits.keys().find(applies).map(|&limit| Exemption::Known(limit))
     }
 
-    fn trace(&self, node: NodeId) -> Option<&Trace> {
-        self.evidence.traces.iter().find(|trace| trace.node() == node)
+    /// Returns the trace events of all nodes until the end of the outage.
+    fn events(&self) -> impl Iterator<Item = (NodeId, Time, &TraceEvent)> {
+        self.evidence.traces.iter().flat_map(|trace| {
+            let events = self.evidence.timed(trace).take_while(|(at, _)| *at <= self.until);
+            events.map(|(at, event)| (trace.node(), at, event))
+        })
     }
 
-    fn time(&self, at_ns: u64) -> Time {
-        at_ns.saturating_sub(self.evidence.history.header().origin_ns)
-    }
-
-    /// Returns the events of a trace until the end of the outage.
-    fn until_end<'a>(&'a self, trace: &'a Trace) -> impl Iterator<Item = (Time, &'a TraceEvent)> {
-        let events = trace.lines().iter().map(|line| (self.time(line.at_ns), &line.event));
-        events.take_while(|(at, _)| *at <= self.until)
+    /// Returns the voter and the candidate of each PreVote that got this answer during the outage.
+    fn answers(&self, wanted: PreVoteAnswer) -> Vec<(NodeId, NodeId)> {
+        let answers = self.events().filter_map(|(voter, at, event)| match *event {
+            TraceEvent::PreVoteAnswer { candidate, answer, .. } if at >= self.from && answer == wanted => {
+                Some((voter, candidate))
+            }
+            _ => None,
+        });
+        answers.collect()
     }
 
     /// Returns whether the log of the node lacked a committed entry, or another node rejected its PreVote because of its
     /// log.
     fn lacks_committed(&self, node: NodeId) -> bool {
         let mut log = LogView::default();
-        self.trace(node).into_iter().for_each(|trace| {
-            self.until_end(trace).for_each(|(_, event)| log.follow(event));
-        });
-        let events = || self.evidence.traces.iter().flat_map(|trace| self.until_end(trace));
-        let committed = events().filter_map(|(_, event)| match event {
+        self.events().filter(|(of, ..)| *of == node).for_each(|(.., event)| log.follow(event));
+        let committed = self.events().filter_map(|(.., event)| match event {
             TraceEvent::Commit { index, entry_term, .. } => Some((*index, *entry_term)),
             _ => None,
         });
         let is_behind = committed.max().is_some_and(|(index, term)| {
             log.last().is_some_and(|last| last < index) || log.term(index).is_some_and(|held| held != term)
         });
-        let is_refused = |(at, event): (Time, &TraceEvent)| {
-            let TraceEvent::PreVoteAnswer { candidate, answer, .. } = event else {
-                return false;
-            };
-            at >= self.from && *candidate == node && *answer == PreVoteAnswer::LogBehind
-        };
-        is_behind || events().any(is_refused)
+        is_behind || self.answers(PreVoteAnswer::LogBehind).iter().any(|(_, candidate)| *candidate == node)
     }
 
     /// Returns whether the traces do not show the log of the node, and a fault has recently kept entries from it.
@@ -146,17 +141,16 @@ impl Outage<'_> {
 
     fn leaders(&self) -> Vec<LeadershipInterval> {
         let mut leaders = leadership_intervals(self.evidence);
-        leaders.retain(|interval| interval.from <= self.until && interval.until >= self.from);
+        leaders.retain(|interval| interval.touches(self.from, self.until));
         leaders
     }
 
     /// Returns the number of campaigns of each node during the outage.
     fn campaigns(&self) -> BTreeMap<NodeId, usize> {
-        let within = |trace: &Trace| {
-            let times = candidacies(trace).map(|at| self.time(at));
-            times.filter(|at| (self.from..=self.until).contains(at)).count()
+        let within = |node| {
+            self.evidence.campaigns(node).iter().filter(|at| (self.from..=self.until).contains(at)).count()
         };
-        let all = self.evidence.traces.iter().map(|trace| (trace.node(), within(trace)));
+        let all = self.evidence.traces.iter().map(|trace| (trace.node(), within(trace.node())));
         all.filter(|(_, times)| *times > 0).collect()
     }
 
@@ -172,14 +166,8 @@ impl Outage<'_> {
     /// Describes what prevented the connected majority from serving clients, as far as the traces show the reason.
     pub(crate) fn cause(&self) -> Vec<String> {
         let mut refusals: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for trace in &self.evidence.traces {
-            let refused = self.until_end(trace).filter(|(at, event)| {
-                let TraceEvent::PreVoteAnswer { answer, .. } = event else {
-                    return false;
-                };
-                *at >= self.from && *answer == PreVoteAnswer::LeaderAlive
-            });
-            refusals.insert(trace.node(), refused.count());
+        for (voter, _) in self.answers(PreVoteAnswer::LeaderAlive) {
+            *refusals.entry(voter).or_default() += 1;
         }
         let could_lead: BTreeSet<NodeId> = self.period.could_lead().collect();
         let mut text = Vec::new();
@@ -190,9 +178,9 @@ impl Outage<'_> {
                 ));
                 continue;
             }
-            let refusing = refusals.iter().filter(|(node, times)| {
-                **times > 0 && **node != leader && self.period.receives_from(**node, leader)
-            });
+            let refusing = refusals
+                .iter()
+                .filter(|(node, _)| **node != leader && self.period.receives_from(**node, leader));
             let refusing: Vec<String> =
                 refusing.map(|(node, times)| format!("{node} rejected {times} PreVotes")).collect();
             if !refusing.is_empty() {

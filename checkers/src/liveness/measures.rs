@@ -7,12 +7,12 @@
 use serde::{Deserialize, Serialize};
 
 use crate::client::lost_writes::CHECKER as LOST_WRITES;
+use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::leadership_intervals;
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::Budget;
-use crate::history::trace::{Role, Trace, TraceEvent};
-use crate::history::{Completion, History, Phase, Time, is_write};
+use crate::history::trace::{Role, TraceEvent};
+use crate::history::{Completion, Phase, Time, is_write};
 
 /// One number about a run.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub struct Measure {
     /// A one-line description.
     pub about: &'static str,
     /// Computes the value; `None` if the run does not contain the data.
-    of: fn(&Run<'_>) -> Option<f64>,
+    of: fn(&MeasuredRun<'_>) -> Option<f64>,
 }
 
 /// All measures, in the order in which tables show them.
@@ -30,7 +30,7 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "term_rise",
         about: "increase of the highest term of any node",
-        of: |run| run.traced(Run::term_rise),
+        of: |run| run.traced(MeasuredRun::term_rise),
     },
     Measure {
         name: "leader_changes",
@@ -42,7 +42,7 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "elections",
         about: "campaigns: votes of nodes for themselves",
-        of: |run| run.voted(Run::elections),
+        of: |run| run.voted(MeasuredRun::elections),
     },
     Measure {
         name: "votes",
@@ -52,12 +52,12 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "leaderless_ms",
         about: "time without a running node that considers itself leader, until the final heal",
-        of: |run| run.traced(Run::leaderless_ms),
+        of: |run| run.traced(MeasuredRun::leaderless_ms),
     },
     Measure {
         name: "two_leaders_ms",
         about: "time with several running nodes that consider themselves leader, until the final heal",
-        of: |run| run.traced(Run::two_leaders_ms),
+        of: |run| run.traced(MeasuredRun::two_leaders_ms),
     },
     Measure {
         name: "write_gap_ms",
@@ -75,7 +75,7 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "stable_after_ms",
         about: "time from the last heal to the last won election; 0 if there was no election after the heal",
-        of: |run| run.traced(Run::stable_after_ms),
+        of: |run| run.traced(MeasuredRun::stable_after_ms),
     },
     Measure { name: "ok_operations", about: "acknowledged operations", of: |run| Some(run.ok_operations()) },
     Measure {
@@ -109,7 +109,7 @@ pub fn measure(evidence: &Evidence) -> Vec<Measured> {
     let history = &evidence.history;
     let began = history.phase_start(Phase::Drive).unwrap_or(0);
     let ended = history.phase_start(Phase::FinalReads).unwrap_or_else(|| history.last_time());
-    let run = Run { evidence, began, ended, origin_ns: history.header().origin_ns };
+    let run = MeasuredRun { evidence, began, ended };
     MEASURES
         .iter()
         .map(|measure| Measured { measure: measure.name.to_owned(), value: (measure.of)(&run) })
@@ -117,52 +117,39 @@ pub fn measure(evidence: &Evidence) -> Vec<Measured> {
 }
 
 /// A run, and the period in which the run is measured.
-struct Run<'a> {
+struct MeasuredRun<'a> {
     evidence: &'a Evidence,
     began: Time,
     ended: Time,
-    origin_ns: u64,
 }
 
-impl Run<'_> {
+impl MeasuredRun<'_> {
     /// Computes a value from the traces. Without traces, the value is unknown (`None`) instead of 0.
-    fn traced(&self, of: impl Fn(&Self) -> f64) -> Option<f64> {
-        let shows_leaders = self.evidence.expectations.trace_coverage != TraceCoverage::Nothing;
-        (shows_leaders && !self.evidence.traces.is_empty()).then(|| of(self))
+    fn traced(&self, of: fn(&Self) -> f64) -> Option<f64> {
+        self.evidence.shows_leaders().then(|| of(self))
     }
 
     /// Computes a value from the votes in the traces. If the traces contain no votes, the value is unknown (`None`)
     /// instead of 0.
-    fn voted(&self, of: impl Fn(&Self) -> f64) -> Option<f64> {
+    fn voted(&self, of: fn(&Self) -> f64) -> Option<f64> {
         let shows_votes = self.evidence.expectations.trace_coverage.is_everything()
             || self.events().any(|(_, event)| is_vote(event));
         self.traced(of).filter(|_| shows_votes)
     }
 
-    fn history(&self) -> &History {
-        &self.evidence.history
-    }
-
-    /// Returns all trace events with their times, on the clock of the history.
+    /// Returns all trace events with their times.
     fn events(&self) -> impl Iterator<Item = (Time, &TraceEvent)> {
-        let origin_ns = self.origin_ns;
-        let lines = self.evidence.traces.iter().flat_map(Trace::lines);
-        lines.map(move |line| (line.at_ns.saturating_sub(origin_ns), &line.event))
+        self.evidence.traces.iter().flat_map(|trace| self.evidence.timed(trace))
     }
 
-    fn count(&self, matches: impl Fn(&TraceEvent) -> bool) -> f64 {
+    fn count(&self, matches: fn(&TraceEvent) -> bool) -> f64 {
         let within = self.events().filter(|(at, _)| (self.began..=self.ended).contains(at));
         within.filter(|(_, event)| matches(event)).count() as f64
     }
 
-    /// Counts the campaigns. Each vote of a node for itself counts as one campaign. Role changes are not counted,
-    /// because a candidate that times out campaigns again without changing its role.
     fn elections(&self) -> f64 {
-        let of = |trace: &Trace| {
-            let times = candidacies(trace).map(|at_ns| at_ns.saturating_sub(self.origin_ns));
-            times.filter(|at| (self.began..=self.ended).contains(at)).count()
-        };
-        self.evidence.traces.iter().map(of).sum::<usize>() as f64
+        let times = self.evidence.traces.iter().flat_map(|trace| self.evidence.campaigns(trace.node()));
+        times.filter(|at| (self.began..=self.ended).contains(at)).count() as f64
     }
 
     fn term_rise(&self) -> f64 {
@@ -175,7 +162,7 @@ impl Run<'_> {
     }
 
     fn leaderless_ms(&self) -> f64 {
-        let until = self.history().phase_start(Phase::Recovery).unwrap_or(self.ended);
+        let until = self.evidence.history.phase_start(Phase::Recovery).unwrap_or(self.ended);
         let intervals = leadership_intervals(self.evidence);
         let (mut led_until, mut leaderless) = (self.began, 0);
         for interval in intervals {
@@ -187,7 +174,7 @@ impl Run<'_> {
     }
 
     fn two_leaders_ms(&self) -> f64 {
-        let until = self.history().phase_start(Phase::Recovery).unwrap_or(self.ended);
+        let until = self.evidence.history.phase_start(Phase::Recovery).unwrap_or(self.ended);
         let (mut led_until, mut shared_until, mut shared) = (0, self.began, 0);
         for interval in leadership_intervals(self.evidence) {
             // Count the part of this interval during which an earlier leader still led, without the time that was
@@ -203,7 +190,7 @@ impl Run<'_> {
     /// Returns the longest gap between acknowledged writes that ends at `since` or later.
     fn write_gap_ms(&self, since: Time) -> f64 {
         let mut acknowledged = vec![self.began];
-        let writes = self.history().operations().iter().filter(|operation| is_write(operation));
+        let writes = self.evidence.history.operations().iter().filter(|operation| is_write(operation));
         acknowledged.extend(writes.filter_map(|operation| operation.completed_at));
         acknowledged.retain(|at| (self.began..=self.ended).contains(at));
         acknowledged.push(self.ended);
@@ -230,28 +217,13 @@ impl Run<'_> {
     }
 
     fn ok_operations(&self) -> f64 {
-        let operations = self.history().operations().iter();
+        let operations = self.evidence.history.operations().iter();
         operations.filter(|operation| matches!(operation.completion, Some(Completion::Ok(_)))).count() as f64
     }
 }
 
 fn is_vote(event: &TraceEvent) -> bool {
     matches!(event, TraceEvent::Vote { .. })
-}
-
-/// Returns the times when a node voted for itself, on the clock of its trace.
-pub(crate) fn candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
-    let is_own_vote = |event: &TraceEvent| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == trace.node());
-    trace.lines().iter().filter(move |line| is_own_vote(&line.event)).map(|line| line.at_ns)
-}
-
-/// Returns the times when a node requested PreVotes. If a trace contains only role changes, repeated PreVote requests
-/// in the same role count as one request.
-pub(crate) fn pre_candidacies(trace: &Trace) -> impl Iterator<Item = u64> {
-    let is_pre_vote = |event: &TraceEvent| {
-        matches!(event, TraceEvent::PreVote { .. } | TraceEvent::Role { role: Role::PreCandidate, .. })
-    };
-    trace.lines().iter().filter(move |line| is_pre_vote(&line.event)).map(|line| line.at_ns)
 }
 
 fn millis(time: Time) -> f64 {

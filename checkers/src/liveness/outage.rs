@@ -3,7 +3,7 @@
 //! ```text
 //! p0  |-- write 1 ------- no answer --|      |-- write 3 -- no answer …
 //! p1      |-- write 2 -- fail --|                             |- write 4 ok -|
-//!     |=========================== unserved ===================|
+//!     |=========================== service gap ================|
 //! ```
 //!
 //! If a leader fails, a request can be lost. The client of a lost request waits for the whole timeout, even if the
@@ -23,14 +23,14 @@ pub(crate) struct ClientTimes {
 
 /// A period in which clients sent requests but no request was served.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Unserved {
+pub(crate) struct ServiceGap {
     pub(crate) from: Time,
     pub(crate) until: Time,
     /// The invocation of the first request in this period.
     pub(crate) event: EventIndex,
 }
 
-impl Unserved {
+impl ServiceGap {
     pub(crate) fn length(&self) -> Time {
         self.until - self.from
     }
@@ -56,14 +56,14 @@ impl ClientTimes {
 
     /// Returns the longest period without service between `from` and `until`. `requests` are the requests that were not
     /// served promptly, in the order of their invocation. `served` are the times of successful operations, in order.
-    pub(crate) fn longest_unserved<'a>(
+    pub(crate) fn longest_gap<'a>(
         self,
         requests: impl Iterator<Item = &'a Operation>,
         served: &[Time],
         (from, until): (Time, Time),
-    ) -> Option<Unserved> {
-        let mut present: Option<Unserved> = None;
-        let mut longest: Option<Unserved> = None;
+    ) -> Option<ServiceGap> {
+        let mut present: Option<ServiceGap> = None;
+        let mut longest: Option<ServiceGap> = None;
         for operation in requests {
             let begin = operation.invoked_at.max(from);
             let next = served.partition_point(|at| *at <= begin);
@@ -72,16 +72,16 @@ impl ClientTimes {
             if end <= begin {
                 continue;
             }
-            let served_since = |known: &Unserved| next > 0 && served[next - 1] > known.from;
+            let served_since = |known: &ServiceGap| next > 0 && served[next - 1] > known.from;
             let idle_since =
-                |known: &Unserved| begin > known.until.saturating_add(self.answer + self.timeout);
+                |known: &ServiceGap| begin > known.until.saturating_add(self.answer + self.timeout);
             let continued = present.filter(|known| !served_since(known) && !idle_since(known));
-            let mut unserved =
-                continued.unwrap_or(Unserved { from: begin, until: end, event: operation.invoke_event });
-            unserved.until = unserved.until.max(end);
-            present = Some(unserved);
-            if longest.is_none_or(|known| known.length() < unserved.length()) {
-                longest = Some(unserved);
+            let mut gap =
+                continued.unwrap_or(ServiceGap { from: begin, until: end, event: operation.invoke_event });
+            gap.until = gap.until.max(end);
+            present = Some(gap);
+            if longest.is_none_or(|known| known.length() < gap.length()) {
+                longest = Some(gap);
             }
         }
         longest

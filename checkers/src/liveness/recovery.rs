@@ -63,23 +63,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 undecided.push(node.to_string());
                 continue;
             }
-            Served::Late(took) => (
-                AnomalyKind::NodeDidNotRecoverInTime,
-                format!(
-                    "{node} served its first {what} {} after the heal, the limit is {}",
-                    seconds(took),
-                    seconds(limit)
-                ),
-            ),
-            Served::Never => (
-                AnomalyKind::NodeDidNotRecover,
-                format!(
-                    "{node} served 0 of {} within {} after the heal at {}",
-                    count(requests.len(), what),
-                    seconds(limit),
-                    seconds(healed_at)
-                ),
-            ),
+            Served::Late(took) => {
+                (AnomalyKind::NodeDidNotRecoverInTime, format!("{node} served its first {what} {took}"))
+            }
+            Served::Never => {
+                let (all, limit, healed) = (count(requests.len(), what), seconds(limit), seconds(healed_at));
+                let line = format!("{node} served 0 of {all} within {limit} after the heal at {healed}");
+                (AnomalyKind::NodeDidNotRecover, line)
+            }
         };
         let mut anomaly = deadline.anomaly(kind, line, Some(node));
         let failed = requests.iter().rfind(|request| request.reply().is_none());
@@ -91,20 +82,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         first_write.filter_map(|operation| operation.completed_at).filter(|&at| at >= healed_at).min();
     match deadline.judge(first_write) {
         Served::InTime => {}
-        Served::Late(took) => late.push(deadline.anomaly(
-            AnomalyKind::WritesDidNotRecoverInTime,
-            format!(
-                "the first write succeeded {} after the heal, the limit is {}",
-                seconds(took),
-                seconds(limit)
-            ),
-            None,
-        )),
-        Served::Never => late.push(deadline.anomaly(
-            AnomalyKind::WritesDidNotRecover,
-            format!("no write succeeded within {} after the heal", seconds(limit)),
-            None,
-        )),
+        Served::Late(took) => {
+            let line = format!("the first write succeeded {took}");
+            late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecoverInTime, line, None));
+        }
+        Served::Never => {
+            let line = format!("no write succeeded within {} after the heal", seconds(limit));
+            late.push(deadline.anomaly(AnomalyKind::WritesDidNotRecover, line, None));
+        }
         Served::Undecided => undecided.push("writes".to_owned()),
     }
 
@@ -132,8 +117,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 seconds(at - healed_at)
             )
         });
-        let found = late.len();
-        Finding::from_anomalies(late, found, valid)
+        Finding::from_all(late, valid)
     };
     let finding = match only_writer {
         Some(node) => {
@@ -183,8 +167,8 @@ struct Deadline<'a> {
 /// Whether a node or the whole cluster served clients within the time limit.
 enum Served {
     InTime,
-    /// Clients were served only after the time limit. The value is the time between the heal and the first success.
-    Late(Time),
+    /// Clients were served only after the time limit. The text states when.
+    Late(String),
     Never,
     /// Clients were not served, but the history ends before the time limit. So there is no verdict.
     Undecided,
@@ -194,7 +178,10 @@ impl Deadline<'_> {
     fn judge(&self, at: Option<Time>) -> Served {
         match at {
             Some(at) if counted_between(self.history, self.healed_at, at) <= self.limit => Served::InTime,
-            Some(at) => Served::Late(at - self.healed_at),
+            Some(at) => {
+                let (took, limit) = (seconds(at - self.healed_at), seconds(self.limit));
+                Served::Late(format!("{took} after the heal, the limit is {limit}"))
+            }
             None if self.cut_short => Served::Undecided,
             None => Served::Never,
         }

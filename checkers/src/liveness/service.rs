@@ -1,17 +1,17 @@
 //! Service: whether the nodes that must serve clients actually served clients. The result is derived from the requests,
-//! the connectivity of the nodes, and the excuses for missing service.
+//! the connectivity of the nodes, and the exemptions for missing service.
 
 use std::collections::BTreeMap;
 
-use crate::evidence::connectivity::{Connectivity, Period};
-use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::evidence::connectivity::{StablePeriod, stable_periods};
+use crate::evidence::disturbance::disturbances;
 use crate::evidence::overload::{counted, counted_between};
 use crate::evidence::{Evidence, MajorityService, ServiceTimes};
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
-use crate::liveness::exemption::{Excuse, Outage};
-use crate::liveness::outage::{ClientTimes, Unserved};
-use crate::text::seconds;
+use crate::liveness::exemption::{Exemption, Outage};
+use crate::liveness::outage::{ClientTimes, ServiceGap};
+use crate::text::{joined, seconds};
 
 const MILLISECOND: Time = 1_000_000;
 
@@ -28,13 +28,13 @@ pub(crate) struct Service<'a> {
     evidence: &'a Evidence,
     times: ClientTimes,
     /// Requests that were not served promptly, in the order of their invocation.
-    unserved: Vec<&'a Operation>,
+    late: Vec<&'a Operation>,
     /// The outages that violate the promise.
     pub(crate) anomalies: Vec<Anomaly>,
     /// An outage that is within the limit only because the machine was overloaded.
     pub(crate) overloaded: Option<String>,
-    /// The longest outage above the limit for each excuse that applied.
-    pub(crate) excused: BTreeMap<Excuse, Time>,
+    /// The longest outage above the limit for each exemption that applied.
+    pub(crate) exempted: BTreeMap<Exemption, Time>,
 }
 
 impl<'a> Service<'a> {
@@ -48,8 +48,8 @@ impl<'a> Service<'a> {
             timeout: times.operation_timeout_ms.saturating_mul(MILLISECOND),
         };
         let operations = evidence.history.operations().iter();
-        let unserved = operations.filter(|operation| !times.is_served(operation)).collect();
-        Self { evidence, times, unserved, anomalies: Vec::new(), overloaded: None, excused: BTreeMap::new() }
+        let late = operations.filter(|operation| !times.is_served(operation)).collect();
+        Self { evidence, times, late, anomalies: Vec::new(), overloaded: None, exempted: BTreeMap::new() }
     }
 
     /// Returns the completion times of the successful operations that `counts` accepts, in order.
@@ -67,13 +67,12 @@ impl<'a> Service<'a> {
         let (evidence, history) = (self.evidence, &self.evidence.history);
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
-        let (served, has_faults) = (
-            self.served(|operation| is_update(operation) && is_write(operation)),
-            !disturbances(evidence).is_empty(),
-        );
-        let driven = |period: &&Period| period.settled && period.from >= began && period.until <= healed;
+        let served = self.served(|operation| is_update(operation) && is_write(operation));
+        let has_faults = !disturbances(evidence).is_empty();
+        let driven =
+            |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
-        for period in Connectivity::longer_than(evidence, limit).periods().iter().filter(driven) {
+        for period in stable_periods(evidence, limit).iter().filter(driven) {
             let limit = limit + TIMERS * self.delay(period);
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
@@ -83,21 +82,26 @@ impl<'a> Service<'a> {
             };
             let is_due =
                 |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
-            let updates = self.unserved.iter().copied().filter(is_due);
-            let unserved = self.times.longest_unserved(updates, &served, (period.from, period.until));
-            let unserved = unserved.filter(|unserved| unserved.length() > limit);
+            let updates = self.late.iter().copied().filter(is_due);
+            let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
+            let gap = gap.filter(|gap| gap.length() > limit);
             let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
             let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
-            let (from, until) =
-                unserved.map_or((period.from, period.until), |known| (known.from, known.until));
+            let (from, until) = gap.map_or((period.from, period.until), |known| (known.from, known.until));
             let outage = Outage { evidence, period, majority, from, until, election: self.times.answer };
-            match (outage.excuse(), unserved) {
-                (Some(excuse), Some(_)) => {
-                    let longest = self.excused.entry(excuse).or_default();
+            match (outage.exemption(), gap) {
+                (Some(exemption), Some(_)) => {
+                    let longest = self.exempted.entry(exemption).or_default();
                     *longest = (until - from).max(*longest);
                 }
-                (None, Some(unserved)) => {
-                    self.add(self.no_service(&outage, &unserved, limit), &unserved, limit);
+                (None, Some(gap)) => {
+                    let majority = joined(&Vec::from_iter(outage.majority.iter().flatten()), ", ");
+                    let nodes = match period.centre().filter(|_| period.connected_majority().is_none()) {
+                        Some(centre) => format!("{centre} is connected with all nodes"),
+                        None => format!("{majority} are a connected majority"),
+                    };
+                    let what = format!("{nodes}, but no update succeeded");
+                    self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, outage.cause(), &gap, limit);
                 }
                 // Service between the faults shows nothing about service under faults.
                 (None, None) if is_requested && until - from > limit && period.disturbed == has_faults => {
@@ -109,21 +113,30 @@ impl<'a> Service<'a> {
         judged
     }
 
-    fn add(&mut self, anomaly: Anomaly, unserved: &Unserved, limit: Time) {
+    /// Reports a gap that is longer than `limit`, with its causes and the faults in force.
+    fn add(&mut self, kind: AnomalyKind, what: &str, causes: Vec<String>, gap: &ServiceGap, limit: Time) {
+        let (history, length) = (&self.evidence.history, gap.length());
+        let headline = format!("{what} for {}, the limit is {}", seconds(length), seconds(limit));
         // A fault cannot be extended like the recovery. So a short overload must not hide an outage that is barely too long.
-        let half_overloaded = counted(unserved.length(), unserved.length() / 2);
-        if counted_between(&self.evidence.history, unserved.from, unserved.until) > limit.min(half_overloaded)
-        {
-            self.anomalies.push(anomaly);
-        } else {
-            self.overloaded = anomaly.text.into_iter().next();
+        if counted_between(history, gap.from, gap.until) <= limit.min(counted(length, length / 2)) {
+            self.overloaded = Some(headline);
+            return;
         }
+        let requests = format!("clients sent requests from {} to {}", seconds(gap.from), seconds(gap.until));
+        let mut text = [vec![headline, requests], causes].concat();
+        for fault in
+            disturbances(self.evidence).iter().filter(|fault| fault.touches(gap.from, gap.until)).take(5)
+        {
+            let until = fault.ended.map_or_else(|| "the end".to_owned(), seconds);
+            text.push(format!("{} from {} to {until}", fault.label(), seconds(fault.began)));
+        }
+        self.anomalies.push(Anomaly::new(kind, text, vec![history.locate(gap.event)]));
     }
 
     /// Returns the delay that a busy machine caused: the longest time between the timeout of a request and the moment
     /// when its client actually gave up.
-    fn delay(&self, period: &Period) -> Time {
-        let delay = self.unserved.iter().filter_map(|operation| {
+    fn delay(&self, period: &StablePeriod) -> Time {
+        let delay = self.late.iter().filter_map(|operation| {
             let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));
             let at = operation.completed_at.filter(|at| gave_up && *at >= period.from)?;
             let took = at - operation.invoked_at;
@@ -132,79 +145,34 @@ impl<'a> Service<'a> {
         delay.max().unwrap_or(0)
     }
 
-    fn no_service(&self, outage: &Outage<'_>, unserved: &Unserved, limit: Time) -> Anomaly {
-        let majority = outage.majority.iter().flatten().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        let nodes = match outage.period.centre().filter(|_| outage.period.connected_majority().is_none()) {
-            Some(centre) => format!("{centre} is connected with all nodes"),
-            None => format!("{majority} are a connected majority"),
-        };
-        let mut text = vec![
-            format!(
-                "{nodes}, but no update succeeded for {}, the limit is {}",
-                seconds(unserved.length()),
-                seconds(limit)
-            ),
-            format!("clients sent requests from {} to {}", seconds(unserved.from), seconds(unserved.until)),
-        ];
-        text.extend(outage.cause());
-        text.extend(self.in_force(unserved));
-        let events = vec![self.evidence.history.locate(unserved.event)];
-        Anomaly::new(AnomalyKind::NoServiceByAConnectedMajority, text, events)
-    }
-
-    /// Describes the faults that were in force while clients were not served.
-    fn in_force(&self, unserved: &Unserved) -> Vec<String> {
-        let faults = disturbances(self.evidence).into_iter();
-        let touching = faults.filter(|fault| fault.touches(unserved.from, unserved.until)).take(5);
-        let line = |fault: Disturbance| {
-            let nodes: Vec<String> = fault.nodes.iter().map(NodeId::to_string).collect();
-            let until = fault.ended.map_or_else(|| "the end".to_owned(), seconds);
-            format!("{} of {} from {} to {until}", fault.fault, nodes.join("+"), seconds(fault.began))
-        };
-        touching.map(line).collect()
-    }
-
     /// For each node and kind of operation, compares the longest time without service with the limit that the run sets.
     pub(crate) fn judge_nodes(&mut self, limit: Time) {
         let mut groups: BTreeMap<(OpKind, NodeId), Vec<&Operation>> = BTreeMap::new();
-        for &operation in &self.unserved {
+        for &operation in &self.late {
             // A watch waits for the updates of other clients, so it can time out on a node that serves.
             if let Some(node) = operation.node.filter(|_| operation.op.kind() != OpKind::Watch) {
                 groups.entry((operation.op.kind(), node)).or_default().push(operation);
             }
         }
-        let connectivity = Connectivity::longer_than(self.evidence, limit);
+        let connectivity = stable_periods(self.evidence, limit);
         for ((kind, node), requests) in groups {
             let served = self.served(|operation| operation.node == Some(node) && operation.op.kind() == kind);
-            let periods = connectivity.periods().iter().filter(|period| period.must_serve(node));
+            let periods = connectivity.iter().filter(|period| period.must_serve(node));
             let longest = periods.filter_map(|period| {
                 let span = (period.from, period.until);
-                self.times.longest_unserved(requests.iter().copied(), &served, span)
+                self.times.longest_gap(requests.iter().copied(), &served, span)
             });
-            let Some(unserved) = longest.max_by_key(Unserved::length).filter(|known| known.length() > limit)
+            let Some(gap) = longest.max_by_key(ServiceGap::length).filter(|known| known.length() > limit)
             else {
                 continue;
             };
-            let mut text = vec![
-                format!(
-                    "{node} served no {kind} for {}, the limit is {}",
-                    seconds(unserved.length()),
-                    seconds(limit)
-                ),
-                format!(
-                    "clients sent requests from {} to {}",
-                    seconds(unserved.from),
-                    seconds(unserved.until)
-                ),
-            ];
-            text.extend(self.in_force(&unserved));
-            let events = vec![self.evidence.history.locate(unserved.event)];
-            self.add(Anomaly::new(AnomalyKind::UnavailableForTooLong, text, events), &unserved, limit);
+            let what = format!("{node} served no {kind}");
+            self.add(AnomalyKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
         }
     }
 }
 
-impl Period {
+impl StablePeriod {
     /// Returns whether the node runs and clients can reach it.
     fn serves(&self, node: NodeId) -> bool {
         self.running.contains(&node) && !self.unreachable.contains(&node)

@@ -4,7 +4,7 @@
 //! with each other, and clients notice only if the second execution changes a value that they read. Applying the same
 //! index again after a restart is correct.
 
-use super::{Anomalies, entry_map, when};
+use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
@@ -19,25 +19,21 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     let mut requests = 0;
     for same in executions(evidence).chunk_by(|((one, _), _), ((other, _), _)| one == other) {
         requests += 1;
         let ((request, first_index), first) = same[0];
         for &((_, index), place) in &same[1..] {
-            anomalies.add(AnomalyKind::RequestAppliedTwice, &[first, place], || {
-                vec![
-                    format!(
-                        "{} applied request {request} at index {index}, although it was already applied at index {first_index}",
-                        when(evidence, place)
-                    ),
-                    format!("{} applied it at index {first_index}", when(evidence, first)),
-                ]
-            });
+            let what = format!(
+                "applied request {request} at index {index}, although it was already applied at index {first_index}"
+            );
+            let proof = [(first, format!("applied it at index {first_index}"))];
+            anomalies.add(AnomalyKind::RequestAppliedTwice, place, &what, &proof);
         }
     }
     let valid = format!("{}, each applied at one index", count(requests, "request"));
-    let finding = anomalies.finding(evidence, valid).with_checked("requests", requests);
+    let finding = anomalies.finding(valid).with_checked("requests", requests);
     finding.skipped_if(requests == 0, "no applied entry names a request")
 }
 

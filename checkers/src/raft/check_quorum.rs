@@ -3,8 +3,8 @@
 //! A leader counts the replies once per election timeout. The first count after the loss of the majority may still
 //! include replies, so the leader must step down at the second count.
 
-use super::conditions::{Conditions, Period};
-use super::steps::{Kind, Node, Tenure};
+use super::conditions::{Conditions, Window};
+use super::steps::{NodeSteps, StepKind, Tenure};
 use super::{Anomalies, when, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
@@ -22,7 +22,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     for tenure in &run.steps().tenures {
         let Some((period, silent)) = overstay(run, tenure) else { continue };
         let (leader, term, elected) = (tenure.leader(), tenure.elected.term, tenure.elected.place);
@@ -38,12 +38,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let ended = tenure.ended.map(|step| step.place);
         text.extend(ended.map(|ended| format!("{} no longer led", when(evidence, ended))));
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
-        anomalies.add_at(period.until, AnomalyKind::LeaderWithoutAQuorum, &places, || text);
+        anomalies.add_text(AnomalyKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
     let leaders = run.steps().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader was cut off for {}", seconds(limit(run)));
-    let finding = anomalies.finding(evidence, valid).with_checked("leaders", leaders);
+    let finding = anomalies.finding(valid).with_checked("leaders", leaders);
     finding.skipped_if(!run.isolates_leader(limit(run)), &missing)
 }
 
@@ -54,15 +54,15 @@ fn limit(run: &Conditions<'_>) -> Time {
 
 /// Returns the first period in which the leader should have stepped down, and the voters that it lacked. A leader that
 /// commits has a majority, so only the gaps between its commits are searched.
-fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Period, Vec<NodeId>)> {
+fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<NodeId>)> {
     let leader = run.steps().node(tenure.leader())?;
     let limit = limit(run);
     let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
-    let lines = run.lines(leader.trace, Period { from, until }).iter();
+    let lines = run.lines(leader.trace, Window { from, until }).iter();
     let commits = lines.filter(|line| matches!(line.event, TraceEvent::Commit { .. }));
     for next in commits.map(|line| run.time(line)).chain([until]) {
         while from + limit < next {
-            let period = Period { from, until: from + limit };
+            let period = Window { from, until: from + limit };
             if let Some(silent) = lacking_voters(run, leader, period) {
                 return Some((period, silent));
             }
@@ -74,12 +74,16 @@ fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Period, Vec<No
 }
 
 /// Returns the voters from which a steady leader received nothing, unless the other voters are a majority.
-pub(super) fn lacking_voters(run: &Conditions<'_>, leader: &Node<'_>, period: Period) -> Option<Vec<NodeId>> {
+pub(super) fn lacking_voters(
+    run: &Conditions<'_>,
+    leader: &NodeSteps<'_>,
+    period: Window,
+) -> Option<Vec<NodeId>> {
     let state = leader.before(period.from)?;
     let is_silent = |voter: NodeId| voter != leader.id && run.is_silenced(voter, leader.id, period);
     let lacks = !state.voters.is_empty()
         && run.is_steady(leader.id, period)
         && !state.has_majority(|voter| !is_silent(voter))
-        && leader.between(period.from, period.until).iter().all(|step| step.kind != Kind::Members);
+        && leader.between(period.from, period.until).iter().all(|step| step.kind != StepKind::Members);
     lacks.then(|| state.voters.iter().copied().filter(|&voter| is_silent(voter)).collect())
 }

@@ -5,8 +5,8 @@
 
 use std::cell::OnceCell;
 
-use super::steps::{Kind, Step, Steps, Tenure};
-use crate::evidence::connectivity::Connectivity;
+use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
+use crate::evidence::connectivity::stable_periods;
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, RaftSettings};
 use crate::history::trace::{Trace, TraceEvent, TraceLine};
@@ -15,7 +15,7 @@ use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;
 
-/// In a punctual run, nodes have reconnected and held messages have arrived this long after a heal or a boot.
+/// In a simulated run, nodes have reconnected and held messages have arrived this long after a heal or a boot.
 const RECONNECT: Time = SECOND;
 
 /// The longest time by which a fault delays a message or a sync. The history does not record the actual delay.
@@ -36,12 +36,12 @@ fn settings(evidence: &Evidence) -> Option<RaftSettings> {
 
 /// A period on the clock of the history, including both ends.
 #[derive(Clone, Copy)]
-pub(super) struct Period {
+pub(super) struct Window {
     pub(super) from: Time,
     pub(super) until: Time,
 }
 
-impl Period {
+impl Window {
     pub(super) fn ending(until: Time, length: Time) -> Self {
         Self { from: until.saturating_sub(length), until }
     }
@@ -56,7 +56,7 @@ pub(super) struct Conditions<'a> {
     pub(super) election: Time,
     /// The time by which a timer and a few messages and syncs together can be late without a fault.
     pub(super) slack: Time,
-    steps: OnceCell<Steps<'a>>,
+    steps: OnceCell<ClusterSteps<'a>>,
     /// Each fault with its [aftermath](Self::aftermath).
     faults: OnceCell<Vec<(Time, Disturbance)>>,
 }
@@ -66,7 +66,7 @@ impl<'a> Conditions<'a> {
         let settings = settings(evidence)?;
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let (heartbeat, election) = (duration(settings.heartbeat_ms), duration(settings.election_ms));
-        let slack = if settings.punctual { election / 2 } else { REAL_SLACK_MIN.max(10 * election) };
+        let slack = if settings.simulated { election / 2 } else { REAL_SLACK_MIN.max(10 * election) };
         Some(Self {
             evidence,
             settings,
@@ -80,7 +80,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
     pub(super) fn isolates_leader(&self, length: Time) -> bool {
-        Connectivity::longer_than(self.evidence, length).periods().iter().any(|period| {
+        stable_periods(self.evidence, length).iter().any(|period| {
             // The injection of a fault ends shortly after it has begun to act.
             let (from, until) = (period.from.saturating_sub(self.election), period.from);
             let led =
@@ -92,8 +92,8 @@ impl<'a> Conditions<'a> {
         })
     }
 
-    pub(super) fn steps(&self) -> &Steps<'a> {
-        self.steps.get_or_init(|| Steps::new(self.evidence))
+    pub(super) fn steps(&self) -> &ClusterSteps<'a> {
+        self.steps.get_or_init(|| ClusterSteps::new(self.evidence))
     }
 
     /// Returns the time of a trace line on the clock of the history.
@@ -101,21 +101,21 @@ impl<'a> Conditions<'a> {
         line.at_ns.saturating_sub(self.evidence.history.header().origin_ns)
     }
 
-    pub(super) fn lines(&self, trace: &'a Trace, period: Period) -> &'a [TraceLine] {
+    pub(super) fn lines(&self, trace: &'a Trace, period: Window) -> &'a [TraceLine] {
         let lines = trace.lines();
         let lines = &lines[..lines.partition_point(|line| self.time(line) <= period.until)];
         &lines[lines.partition_point(|line| self.time(line) < period.from)..]
     }
 
     /// Returns the operations that clients invoked in the period.
-    pub(super) fn operations(&self, period: Period) -> &'a [Operation] {
+    pub(super) fn operations(&self, period: Window) -> &'a [Operation] {
         let all = self.evidence.history.operations();
         let all = &all[..all.partition_point(|operation| operation.invoked_at <= period.until)];
         &all[all.partition_point(|operation| operation.invoked_at < period.from)..]
     }
 
     /// Returns the faults that may act at some time in the period.
-    pub(super) fn faults(&self, period: Period) -> impl Iterator<Item = &Disturbance> {
+    pub(super) fn faults(&self, period: Window) -> impl Iterator<Item = &Disturbance> {
         let all = self.faults.get_or_init(|| {
             let all = disturbances(self.evidence);
             let aftermaths: Vec<Time> = all.iter().map(|fault| self.aftermath(fault, &all)).collect();
@@ -130,9 +130,9 @@ impl<'a> Conditions<'a> {
 
     /// Returns for how long a fault may still act after its heal.
     fn aftermath(&self, fault: &Disturbance, all: &[Disturbance]) -> Time {
-        // In a punctual run, a heal also ends the syncs that the fault delays.
+        // In a simulated run, a heal also ends the syncs that the fault delays.
         let delays = !fault.effect.impaired.is_empty()
-            || !(self.settings.punctual || fault.effect.faulty_disk.is_empty());
+            || !(self.settings.simulated || fault.effect.faulty_disk.is_empty());
         // The delays of overlapping faults add up.
         let overlapping = all.iter().filter(|other| {
             !other.effect.impaired.is_disjoint(&fault.effect.impaired)
@@ -141,32 +141,32 @@ impl<'a> Conditions<'a> {
         let aftermath = if delays { DELAY_MAX * overlapping.count().max(1) as Time } else { RECONNECT };
         // TCP doubles its retransmission timeout, so a real connection can stay silent for as long again.
         let lasted = fault.ended.map_or(0, |ended| ended.saturating_sub(fault.began));
-        if self.settings.punctual { aftermath } else { aftermath.saturating_add(lasted) }
+        if self.settings.simulated { aftermath } else { aftermath.saturating_add(lasted) }
     }
 
     /// Returns whether the node ran during the whole period, with timers and a disk that were on time.
-    pub(super) fn is_steady(&self, node: NodeId, period: Period) -> bool {
+    pub(super) fn is_steady(&self, node: NodeId, period: Window) -> bool {
         let Some(steps) = self.steps().node(node) else { return false };
         let from = period.from.saturating_sub(RECONNECT);
-        let restarts = |step: &Step<'_>| matches!(step.kind, Kind::Boot { .. } | Kind::Exit);
-        steps.before(from).is_some_and(|step| step.kind != Kind::Exit)
+        let restarts = |step: &NodeStep<'_>| matches!(step.kind, StepKind::Boot { .. } | StepKind::Exit);
+        steps.before(from).is_some_and(|step| step.kind != StepKind::Exit)
             && !steps.between(from, period.until).iter().any(restarts)
             && !self.faults(period).any(|fault| affects_node(fault, node))
             && !self.may_have_stalled(period)
     }
 
     /// Returns whether the whole machine may have stood still, because no client invoked an operation for a long time.
-    fn may_have_stalled(&self, period: Period) -> bool {
+    fn may_have_stalled(&self, period: Window) -> bool {
         let mut last = period.from;
         let mut times =
             self.operations(period).iter().map(|operation| operation.invoked_at).chain([period.until]);
-        !self.settings.punctual
+        !self.settings.simulated
             && times.any(|at| at.saturating_sub(std::mem::replace(&mut last, at)) > self.slack / 3)
     }
 
     /// Returns whether two steady nodes could exchange messages during the whole period. Each must have the other among
     /// its voters, because a node may lack the address of a node that is not a member.
-    pub(super) fn are_connected(&self, one: NodeId, other: NodeId, period: Period) -> bool {
+    pub(super) fn are_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
         let knows = |node: NodeId, peer: NodeId| {
             self.steps().node(node).is_some_and(|node| {
                 let mut steps =
@@ -181,7 +181,7 @@ impl<'a> Conditions<'a> {
     }
 
     /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.
-    pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Period) -> bool {
+    pub(super) fn may_arrive_late(&self, from: NodeId, to: NodeId, period: Window) -> bool {
         self.faults(period).any(|fault| {
             let resumes =
                 fault.effect.stopped.contains(&from) && fault.ended.is_some_and(|end| end <= period.until);
@@ -191,7 +191,7 @@ impl<'a> Conditions<'a> {
 
     /// Returns whether the steady node `to` certainly received nothing from `from` in the period, except for messages
     /// that were about to arrive at its start.
-    pub(super) fn is_silenced(&self, from: NodeId, to: NodeId, period: Period) -> bool {
+    pub(super) fn is_silenced(&self, from: NodeId, to: NodeId, period: Window) -> bool {
         let is_cut = |fault: &Disturbance| {
             fault.effect.cut.contains(&(from, to)) && self.certain_since(fault, period).is_some()
         };
@@ -202,11 +202,11 @@ impl<'a> Conditions<'a> {
     }
 
     /// Returns whether the node was certainly down or paused during the whole period.
-    fn is_halted(&self, node: NodeId, period: Period) -> bool {
+    fn is_halted(&self, node: NodeId, period: Window) -> bool {
         let Some(steps) = self.steps().node(node) else { return false };
         // Another fault may have restarted the node, so its trace must agree.
         let is_idle_after = |since: Time| {
-            let lines = self.lines(steps.trace, Period { from: since + 1, ..period });
+            let lines = self.lines(steps.trace, Window { from: since + 1, ..period });
             lines.iter().all(|line| matches!(line.event, TraceEvent::Exit))
         };
         let halts = |fault: &&Disturbance| {
@@ -214,15 +214,15 @@ impl<'a> Conditions<'a> {
                 && !steps
                     .between(fault.began, period.until)
                     .iter()
-                    .any(|step| matches!(step.kind, Kind::Boot { .. }))
+                    .any(|step| matches!(step.kind, StepKind::Boot { .. }))
         };
-        let exit = steps.before(period.from).filter(|step| step.kind == Kind::Exit).map(|step| step.at);
+        let exit = steps.before(period.from).filter(|step| step.kind == StepKind::Exit).map(|step| step.at);
         let faults = self.faults(period).filter(halts).filter_map(|fault| self.certain_since(fault, period));
         faults.chain(exit).any(is_idle_after)
     }
 
     /// Returns the end of the injection if the fault certainly acted during the whole period.
-    fn certain_since(&self, fault: &Disturbance, period: Period) -> Option<Time> {
+    fn certain_since(&self, fault: &Disturbance, period: Window) -> Option<Time> {
         let incidents = self.evidence.history.incidents();
         let mut later = incidents.iter().skip_while(|(index, _)| *index != fault.event);
         let since = later.next()?.1.time();

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Anomalies, Wipes, when};
+use super::{Anomalies, is_wiped};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::NodeId;
@@ -24,10 +24,10 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     let (mut votes, mut restarts) = (0, 0);
     for trace in &evidence.traces {
-        let node = Voter::default().judge(evidence, trace, &mut anomalies);
+        let node = Voter::default().judge(trace, &mut anomalies);
         votes += node.votes.len();
         restarts += node.boots.saturating_sub(1);
     }
@@ -35,7 +35,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown("not checked: no node voted");
     }
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-    let finding = anomalies.finding(evidence, valid);
+    let finding = anomalies.finding(valid);
     let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
     if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
 }
@@ -56,23 +56,21 @@ struct Voter<'a> {
 }
 
 impl<'a> Voter<'a> {
-    fn judge(mut self, evidence: &Evidence, trace: &'a Trace, anomalies: &mut Anomalies) -> Self {
-        let mut wipes = Wipes::new(evidence);
+    fn judge(mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) -> Self {
         for (place, event) in trace.events() {
-            let is_wiped = wipes.precede(place, event);
             match *event {
                 // After a fault wiped its disk, a node cannot know its earlier term. The earlier votes of the node
                 // still count, so a vote for another candidate in the same term is an anomaly.
-                TraceEvent::Boot { .. } if is_wiped => {
+                TraceEvent::Boot { .. } if is_wiped(anomalies.evidence, place) => {
                     self.boots += 1;
                     self.pending.clear();
                     self.persisted = None;
                     self.wiped_at_ns = place.at_ns();
                 }
-                TraceEvent::Boot { term, vote, .. } => self.boot(evidence, anomalies, place, term, vote),
+                TraceEvent::Boot { term, vote, .. } => self.boot(anomalies, place, term, vote),
                 TraceEvent::VoteStored { term } => self.stored = Some(term),
                 TraceEvent::Vote { term, candidate } => {
-                    self.vote(evidence, anomalies, place, term, candidate);
+                    self.vote(anomalies, place, term, candidate);
                 }
                 TraceEvent::Append { term, first_index, ref entries, .. } => {
                     self.cut(first_index);
@@ -86,41 +84,23 @@ impl<'a> Voter<'a> {
         self
     }
 
-    fn boot(
-        &mut self,
-        evidence: &Evidence,
-        anomalies: &mut Anomalies,
-        place: Place<'a>,
-        term: Term,
-        vote: Option<NodeId>,
-    ) {
+    fn boot(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term, vote: Option<NodeId>) {
         self.boots += 1;
         self.pending.clear();
         if let Some((persisted, shown)) = self.persisted
             && term < persisted
         {
-            anomalies.add(AnomalyKind::TermLostAtARestart, &[shown, place], || {
-                vec![
-                    format!(
-                        "{} restarted in term {term} after it had been in term {persisted}",
-                        when(evidence, place)
-                    ),
-                    format!("{} was in term {persisted}", when(evidence, shown)),
-                ]
-            });
+            let what = format!("restarted in term {term} after it had been in term {persisted}");
+            let proof = [(shown, format!("was in term {persisted}"))];
+            anomalies.add(AnomalyKind::TermLostAtARestart, place, &what, &proof);
         }
         match self.votes.get(&term) {
             Some(&(candidate, cast)) if vote != Some(candidate) && cast.at_ns() >= self.wiped_at_ns => {
                 let found = vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
-                anomalies.add(AnomalyKind::VoteLostAtARestart, &[cast, place], || {
-                    vec![
-                        format!(
-                            "{} restarted with {found} in term {term} after it had voted for {candidate}",
-                            when(evidence, place)
-                        ),
-                        format!("{} voted for {candidate} in term {term}", when(evidence, cast)),
-                    ]
-                });
+                let what =
+                    format!("restarted with {found} in term {term} after it had voted for {candidate}");
+                let proof = [(cast, format!("voted for {candidate} in term {term}"))];
+                anomalies.add(AnomalyKind::VoteLostAtARestart, place, &what, &proof);
             }
             Some(_) => {}
             None => {
@@ -132,30 +112,16 @@ impl<'a> Voter<'a> {
         self.persist(term, place);
     }
 
-    fn vote(
-        &mut self,
-        evidence: &Evidence,
-        anomalies: &mut Anomalies,
-        place: Place<'a>,
-        term: Term,
-        candidate: NodeId,
-    ) {
+    fn vote(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term, candidate: NodeId) {
         if self.stored.is_some_and(|stored| stored < term) && !self.votes.contains_key(&term) {
             let what = format!("voted for {candidate} in term {term} before this vote was on its disk");
-            anomalies.add_step(evidence, AnomalyKind::VoteSentBeforeItWasDurable, (place, what), []);
+            anomalies.add(AnomalyKind::VoteSentBeforeItWasDurable, place, &what, &[]);
         }
         let (first_candidate, first) = *self.votes.entry(term).or_insert((candidate, place));
         if first_candidate != candidate {
-            anomalies.add(AnomalyKind::TwoVotesInOneTerm, &[first, place], || {
-                vec![
-                    format!(
-                        "{} voted for both {first_candidate} and {candidate} in term {term}",
-                        place.node()
-                    ),
-                    format!("{} voted for {first_candidate}", when(evidence, first)),
-                    format!("{} voted for {candidate}", when(evidence, place)),
-                ]
-            });
+            let what = format!("had voted for both {first_candidate} and {candidate} in term {term}");
+            let proof = [(first, format!("voted for {first_candidate}"))];
+            anomalies.add(AnomalyKind::TwoVotesInOneTerm, place, &what, &proof);
         }
         self.persist(term, place);
     }

@@ -30,14 +30,11 @@ pub const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     // A cluster that was restored from a backup counts its terms from the beginning.
     let restorations = restorations(&evidence.history);
-    let cluster = |place: Place<'_>| {
-        let at = place.at_ns().saturating_sub(evidence.history.header().origin_ns);
-        restorations.partition_point(|restored| restored.began <= at)
-    };
-    let mut leaders: BTreeMap<(usize, Group<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
+    let cluster = |place| restorations.partition_point(|restored| restored.began <= evidence.time(place));
+    let mut leaders: BTreeMap<(usize, RaftGroup<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
     // The term that each leader currently leads. If a leader records the same role and term again, this is not a
     // second election.
-    let mut leading: BTreeMap<(NodeId, Group<'_>), Term> = BTreeMap::new();
+    let mut leading: BTreeMap<(NodeId, RaftGroup<'_>), Term> = BTreeMap::new();
     // The leaders that have restarted, and have not campaigned since.
     let mut restarted = BTreeMap::new();
     let (mut has_resumed, mut has_candidates) = (false, false);
@@ -84,28 +81,27 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         // Without this check, a run without leader events in its traces would be valid.
         return Finding::unknown("not checked: no node became leader");
     }
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
         let same_node = places.iter().all(|place| place.node() == places[0].node());
         let kind =
             if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
-        anomalies.add(kind, places, || {
-            let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
-            nodes.dedup();
-            let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
-            let headline = if same_node {
-                format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
-            } else {
-                format!("{} each led term {term}{of}", nodes.join(" and "))
-            };
-            let mut text = vec![headline];
-            text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
-            text.extend(pattern_hint(evidence, places));
-            text
-        });
+
+        let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
+        nodes.dedup();
+        let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
+        let headline = if same_node {
+            format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
+        } else {
+            format!("{} each led term {term}{of}", nodes.join(" and "))
+        };
+        let mut text = vec![headline];
+        text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
+        text.extend(pattern_hint(evidence, places));
+        anomalies.add_text(kind, None, places, text);
     }
     let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-    let mut finding = anomalies.finding(evidence, valid).with_checked("terms", leaders.len());
+    let mut finding = anomalies.finding(valid).with_checked("terms", leaders.len());
     if has_resumed && !has_candidates {
         let missing = "a leader kept its term after a restart, and no log shows campaigns";
         finding = finding.without("no node is elected twice in a term", missing);
@@ -122,14 +118,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// The name of a Raft group; `None` for the main group of a trace.
-type Group<'a> = Option<&'a str>;
+type RaftGroup<'a> = Option<&'a str>;
 
 /// Returns a hint that the violation may be a false alarm. If the terms and roles were read from the log output of the
 /// nodes, they may belong to several Raft groups. If no fault was injected before the second election, several Raft
 /// groups are a more likely cause than a real violation.
 fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
-    let origin_ns = evidence.history.header().origin_ns;
-    let second = places.iter().map(|place| place.at_ns().saturating_sub(origin_ns)).max()?;
+    let second = places.iter().map(|&place| evidence.time(place)).max()?;
     let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);
     (!evidence.expectations.trace_coverage.is_everything() && !after_fault).then(|| {
         "likely cause: the log patterns that detect leaders, because no fault was injected before this; \

@@ -4,7 +4,7 @@
 //! here depends on timeouts or faults.
 
 use super::Anomalies;
-use super::steps::{Kind, LogEnd, Reason, Step, Steps};
+use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
@@ -20,94 +20,83 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let steps = &Steps::new(evidence);
+    let steps = &ClusterSteps::new(evidence);
     let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
     campaigns.sort_by_key(|step| step.term);
-    let mut judge = Judge { evidence, steps, campaigns, anomalies: Anomalies::new() };
+    let mut judge = ElectionRules { steps, campaigns, anomalies: Anomalies::new(evidence) };
     for node in &steps.nodes {
         let mut log_at_term_start = None;
         for step in &node.steps {
             match step.kind {
-                Kind::Boot { vote } => {
+                StepKind::Boot { vote } => {
                     log_at_term_start = step.log;
                     judge.boot(step, vote);
                 }
-                Kind::Term { .. } => {
+                StepKind::Term { .. } => {
                     log_at_term_start = step.log;
                     judge.term(step);
                 }
                 // A vote is traced when it is durable. If the log has changed in this term, the trace does not show
                 // which log the node compared.
-                Kind::Vote { term, candidate } if step.log == log_at_term_start => {
+                StepKind::Vote { term, candidate } if step.log == log_at_term_start => {
                     judge.vote(step, term, candidate);
                 }
-                Kind::Role if step.role == Role::Leader => judge.leader(step),
-                Kind::TransferSent { to } => judge.transfer(step, to),
+                StepKind::Role if step.role == Role::Leader => judge.leader(step),
+                StepKind::TransferSent { to } => judge.transfer(step, to),
                 _ => {}
             }
         }
     }
     let leaders = steps.tenures.len();
     let valid = format!("{} elected by a majority", count(leaders, "leader"));
-    judge.anomalies.finding(evidence, valid).with_checked("leaders", leaders)
+    judge.anomalies.finding(valid).with_checked("leaders", leaders)
 }
 
-fn may_campaign(step: &Step<'_>) -> bool {
+fn may_campaign(step: &NodeStep<'_>) -> bool {
     match step.kind {
-        Kind::Term { reason, .. } => reason != Reason::Message,
-        Kind::Role => step.role == Role::Candidate,
+        StepKind::Term { reason, .. } => reason != Reason::Message,
+        StepKind::Role => step.role == Role::Candidate,
         _ => false,
     }
 }
 
-struct Judge<'a> {
-    evidence: &'a Evidence,
-    steps: &'a Steps<'a>,
+struct ElectionRules<'a> {
+    steps: &'a ClusterSteps<'a>,
     /// The steps that may have begun a campaign, ordered by term.
-    campaigns: Vec<&'a Step<'a>>,
-    anomalies: Anomalies,
+    campaigns: Vec<&'a NodeStep<'a>>,
+    anomalies: Anomalies<'a>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> ElectionRules<'a> {
     /// Returns the campaigns in `term` that did not begin after `step`. A node can campaign twice in a term if it
     /// crashes before the term is durable.
-    fn campaigns(&self, term: Term, step: &Step<'_>) -> impl Iterator<Item = &'a Step<'a>> {
+    fn campaigns(&self, term: Term, step: &NodeStep<'_>) -> impl Iterator<Item = &'a NodeStep<'a>> {
         let from = self.campaigns.partition_point(|campaign| campaign.term < term);
         let of_term =
             self.campaigns[from..].iter().copied().take_while(move |campaign| campaign.term == term);
         of_term.filter(|campaign| campaign.at <= step.at)
     }
 
-    fn boot(&mut self, step: &Step<'_>, vote: Option<NodeId>) {
+    fn boot(&mut self, step: &NodeStep<'_>, vote: Option<NodeId>) {
         let Some(candidate) = vote else { return };
         if !self.campaigns(step.term, step).any(|campaign| campaign.place.node() == candidate) {
             let what = format!(
                 "restarted with a vote for {candidate} in term {}, in which {candidate} had not campaigned",
                 step.term
             );
-            self.anomalies.add_step(
-                self.evidence,
-                AnomalyKind::VoteWithoutACandidate,
-                (step.place, what),
-                [],
-            );
+            self.anomalies.add(AnomalyKind::VoteWithoutACandidate, step.place, &what, &[]);
         }
     }
 
-    fn term(&mut self, step: &Step<'_>) {
+    fn term(&mut self, step: &NodeStep<'_>) {
         // Some implementations start a new cluster in term 1.
         if step.term > 1 && self.campaigns(step.term, step).next().is_none() {
             let what = format!("entered term {}, in which no node had campaigned", step.term);
-            self.anomalies.add_step(
-                self.evidence,
-                AnomalyKind::TermWithoutACandidate,
-                (step.place, what),
-                [],
-            );
+            self.anomalies.add(AnomalyKind::TermWithoutACandidate, step.place, &what, &[]);
         }
     }
 
-    fn vote(&mut self, step: &Step<'_>, term: Term, candidate: NodeId) {
+    fn vote(&mut self, step: &NodeStep<'_>, term: Term, candidate: NodeId) {
         let campaigns = self.campaigns(term, step).filter(|campaign| campaign.place.node() == candidate);
         if let Some(campaign) = campaigns.max_by_key(|campaign| (campaign.log.is_none(), campaign.log))
             && let (Some(theirs), Some(own)) = (campaign.log, step.log)
@@ -117,18 +106,13 @@ impl<'a> Judge<'a> {
                 "voted in term {term} for {candidate}, whose log ended at {theirs}, although its own log ended at {own}"
             );
             let campaign = (campaign.place, format!("campaigned in term {term}"));
-            self.anomalies.add_step(
-                self.evidence,
-                AnomalyKind::VoteForAnOutdatedLog,
-                (step.place, what),
-                [campaign],
-            );
+            self.anomalies.add(AnomalyKind::VoteForAnOutdatedLog, step.place, &what, &[campaign]);
         }
     }
 
-    fn leader(&mut self, step: &Step<'_>) {
+    fn leader(&mut self, step: &NodeStep<'_>) {
         let (term, candidate, steps) = (step.term, step.place.node(), self.steps);
-        let vote = |voter| steps.latest(voter, Kind::Vote { term, candidate }, step.at);
+        let vote = |voter| steps.latest(voter, StepKind::Vote { term, candidate }, step.at);
         if step.voters.is_empty() || step.has_majority(|voter| vote(voter).is_some()) {
             return;
         }
@@ -139,27 +123,17 @@ impl<'a> Judge<'a> {
             count(votes.len(), "vote"),
             names(step.voters)
         );
-        self.anomalies.add_step(
-            self.evidence,
-            AnomalyKind::LeaderWithoutAMajority,
-            (step.place, what),
-            votes,
-        );
+        self.anomalies.add(AnomalyKind::LeaderWithoutAMajority, step.place, &what, &votes);
     }
 
     /// The target may have lost the entry without the leader's knowledge, so it is enough that it once held the entry.
-    fn transfer(&mut self, step: &Step<'_>, to: NodeId) {
+    fn transfer(&mut self, step: &NodeStep<'_>, to: NodeId) {
         let (Some(last), Some(target)) = (step.log, self.steps.node(to)) else { return };
         let lines = target.trace.lines();
         let earlier = &lines[..lines.partition_point(|line| line.at_ns <= step.place.at_ns())];
         if last.index > 0 && !earlier.iter().rev().any(|line| shows_entry(&line.event, last)) {
             let what = format!("sent TimeoutNow to {to}, which lacked the leader's last entry {last}");
-            self.anomalies.add_step(
-                self.evidence,
-                AnomalyKind::TransferToANodeThatIsBehind,
-                (step.place, what),
-                [],
-            );
+            self.anomalies.add(AnomalyKind::TransferToANodeThatIsBehind, step.place, &what, &[]);
         }
     }
 }

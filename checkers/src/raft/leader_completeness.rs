@@ -2,7 +2,7 @@
 //! all higher-numbered terms (Figure 3).
 
 use super::log_view::{Holding, LogView};
-use super::{Anomalies, entry_map, when};
+use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
@@ -19,7 +19,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let committed = committed(evidence);
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     let mut leaders = 0;
     for trace in &evidence.traces {
         let mut log = LogView::default();
@@ -27,7 +27,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             log.follow(event);
             if let &TraceEvent::Role { role: Role::Leader, term } = event {
                 leaders += 1;
-                check_leader(evidence, &committed, &log, term, place, &mut anomalies);
+                check_leader(&committed, &log, term, place, &mut anomalies);
             }
         }
     }
@@ -39,7 +39,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let valid = format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
     anomalies
-        .finding(evidence, valid)
+        .finding(valid)
         .with_checked("leaders", leaders)
         .with_checked("committed", committed.len())
         .skipped_if(leaders == 1, "the leader did not change")
@@ -93,12 +93,11 @@ fn committed(evidence: &Evidence) -> Vec<(LogIndex, Committed<'_>)> {
 }
 
 fn check_leader(
-    evidence: &Evidence,
     committed: &[(LogIndex, Committed<'_>)],
     log: &LogView,
     term: Term,
     place: Place<'_>,
-    anomalies: &mut Anomalies,
+    anomalies: &mut Anomalies<'_>,
 ) {
     for (index, entry) in committed.iter().filter(|(_, entry)| entry.term < term) {
         let problem = match log.holding(*index) {
@@ -108,27 +107,18 @@ fn check_leader(
             Holding::Missing { last } => format!("its log ended at {last}"),
             Holding::Term(_) | Holding::Unknown => continue,
         };
-        let wrong_votes = wrong_votes(evidence, log, place, term);
-        let places =
-            [entry.place].into_iter().chain(wrong_votes.iter().map(|(vote, _)| *vote)).chain([place]);
-        anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, &places.collect::<Vec<_>>(), || {
-            let because = wrong_votes.first().map(|(vote, own)| {
-                format!(", but {} voted for it although its own log ended at {own}", vote.node())
-            });
-            let mut text = vec![
-                format!(
-                    "{} became leader of term {term} without the committed entry {index} of term {}: {problem}{}",
-                    when(evidence, place),
-                    entry.entry_term,
-                    because.unwrap_or_default(),
-                ),
-                format!("{} had committed this entry in term {}", when(evidence, entry.place), entry.term),
-            ];
-            text.extend(wrong_votes.iter().map(|(vote, own)| {
-                format!("{} voted for {}, with a log that ended at {own}", when(evidence, *vote), place.node())
-            }));
-            text
-        });
+        let (votes, entry_term) = (wrong_votes(anomalies.evidence, log, place, term), entry.entry_term);
+        let mut what = format!(
+            "became leader of term {term} without the committed entry {index} of term {entry_term}: {problem}"
+        );
+        if let Some((vote, own)) = votes.first() {
+            what += &format!(", but {} voted for it although its own log ended at {own}", vote.node());
+        }
+        let mut proof = vec![(entry.place, format!("had committed this entry in term {}", entry.term))];
+        for (vote, own) in votes {
+            proof.push((vote, format!("voted for {}, with a log that ended at {own}", place.node())));
+        }
+        anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, place, &what, &proof);
         // Report only the first missing entry, because the later entries are missing for the same reason.
         return;
     }

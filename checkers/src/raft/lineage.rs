@@ -24,7 +24,7 @@ pub(super) type EntryId = (LogIndex, Term);
 
 /// A membership configuration, with the event that shows it.
 #[derive(Clone, Copy)]
-pub(super) struct Configuration<'a> {
+pub(super) struct KnownMembers<'a> {
     /// The index of the entry or of the snapshot; 0 for an initial configuration.
     pub(super) index: LogIndex,
     pub(super) voters: &'a [NodeId],
@@ -37,7 +37,7 @@ pub(super) struct Configuration<'a> {
 pub(super) struct Lineage<'a> {
     branches: BTreeMap<Term, Branch<'a>>,
     /// The initial configurations. A node that joins later may start with another one than the founders.
-    initial: Vec<Configuration<'a>>,
+    initial: Vec<KnownMembers<'a>>,
 }
 
 /// The entries that the leader of one term created.
@@ -47,7 +47,7 @@ struct Branch<'a> {
     parent: EntryId,
     last: LogIndex,
     /// The configuration at `parent`, if it is known, and then the configurations that the leader appended.
-    configurations: Vec<Configuration<'a>>,
+    configurations: Vec<KnownMembers<'a>>,
 }
 
 impl<'a> Lineage<'a> {
@@ -87,7 +87,7 @@ impl<'a> Lineage<'a> {
                         }
                     }
                     TraceEvent::Members { index, ref voters, ref learners } => {
-                        let configuration = Configuration { index, voters, learners, place };
+                        let configuration = KnownMembers { index, voters, learners, place };
                         if index == 0 {
                             lineage.initial.push(configuration);
                         } else if let Some(branch) =
@@ -133,13 +133,13 @@ impl<'a> Lineage<'a> {
     }
 
     /// Returns the latest configuration of the log that ends with `end`, if it is known and differs from `found`.
-    pub(super) fn contradiction(&self, end: EntryId, found: &Configuration<'_>) -> Option<Configuration<'a>> {
+    pub(super) fn contradiction(&self, end: EntryId, found: &KnownMembers<'_>) -> Option<KnownMembers<'a>> {
         let latest = self.configuration(end)?;
         let allowed = if latest.index == 0 { &self.initial } else { std::slice::from_ref(&latest) };
         (!allowed.iter().any(|allowed| allowed.has_members_of(found))).then_some(latest)
     }
 
-    fn configuration(&self, end: EntryId) -> Option<Configuration<'a>> {
+    fn configuration(&self, end: EntryId) -> Option<KnownMembers<'a>> {
         if end.0 == 0 {
             return self.initial.first().copied();
         }
@@ -147,8 +147,8 @@ impl<'a> Lineage<'a> {
     }
 }
 
-impl Configuration<'_> {
-    fn has_members_of(&self, other: &Configuration<'_>) -> bool {
+impl KnownMembers<'_> {
+    fn has_members_of(&self, other: &KnownMembers<'_>) -> bool {
         let within = |some: &[NodeId], all: &[NodeId]| some.iter().all(|node| all.contains(node));
         let same = |one, other| one == other || (within(one, other) && within(other, one));
         same(self.voters, other.voters) && same(self.learners, other.learners)
@@ -163,7 +163,7 @@ impl Configuration<'_> {
     }
 }
 
-impl fmt::Display for Configuration<'_> {
+impl fmt::Display for KnownMembers<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.voters {
             [] => write!(f, "no voters")?,

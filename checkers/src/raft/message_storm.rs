@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::conditions::{Conditions, Period, SECOND, affects_link};
+use super::conditions::{Conditions, SECOND, Window, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
@@ -15,7 +15,7 @@ use crate::text::seconds;
 
 /// The numbers of consecutive messages that are judged together. The larger ones outweigh snapshots and backlogs.
 const WINDOWS: [u64; 3] = [800, 3000, FLOOD];
-/// In a punctual run, nothing explains this many messages within a second.
+/// In a simulated run, nothing explains this many messages within a second.
 const FLOOD: u64 = 9000;
 
 /// Messages that are always allowed, for elections and for the search for the place where two logs match.
@@ -40,54 +40,53 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let (mut anomalies, mut reported) = (Anomalies::new(), BTreeSet::new());
+    let (mut anomalies, mut reported) = (Anomalies::new(evidence), BTreeSet::new());
     let links = links(evidence);
     for (&(from, to), marks) in &links {
         let (one, other) = (from.min(to), from.max(to));
         if let Some((first, last)) = storm(run, [from, to], marks)
             && reported.insert((one, other))
         {
-            anomalies.add(AnomalyKind::EndlessExchange, &[first.place, last.place], || {
-                vec![
-                    format!("message storm between {one} and {other} from {}", seconds(first.at)),
-                    format!(
-                        "until {}, {from} sent {} messages to {to}, far more than heartbeats, operations, entries and snapshots explain",
-                        seconds(last.at), last.sent - first.sent
-                    ),
-                ]
-            });
+            let (until, sent) = (seconds(last.at), last.sent - first.sent);
+            let text = vec![
+                format!("message storm between {one} and {other} from {}", seconds(first.at)),
+                format!(
+                    "until {until}, {from} sent {sent} messages to {to}, far more than heartbeats, operations, entries and snapshots explain"
+                ),
+            ];
+            anomalies.add_text(AnomalyKind::EndlessExchange, None, &[first.place, last.place], text);
         }
     }
-    anomalies.finding(evidence, "no message storm".to_owned()).with_checked("links", links.len())
+    anomalies.finding("no message storm".to_owned()).with_checked("links", links.len())
 }
 
 /// A `messages` event, with the number of messages on its link so far.
 #[derive(Clone, Copy)]
-struct Mark<'a> {
+struct SentSoFar<'a> {
     place: Place<'a>,
     at: Time,
     sent: u64,
 }
 
 /// Returns the marks of each pair of sender and receiver.
-fn links(evidence: &Evidence) -> BTreeMap<(NodeId, NodeId), Vec<Mark<'_>>> {
-    let mut links = BTreeMap::<_, Vec<Mark<'_>>>::new();
+fn links(evidence: &Evidence) -> BTreeMap<(NodeId, NodeId), Vec<SentSoFar<'_>>> {
+    let mut links = BTreeMap::<_, Vec<SentSoFar<'_>>>::new();
     for (place, event) in evidence.events() {
         if let TraceEvent::Messages { to, count } = *event {
             let marks = links.entry((place.node(), to)).or_default();
             let sent = marks.last().map_or(0, |mark| mark.sent).saturating_add(count);
-            marks.push(Mark {
-                place,
-                at: place.at_ns().saturating_sub(evidence.history.header().origin_ns),
-                sent,
-            });
+            marks.push(SentSoFar { place, at: evidence.time(place), sent });
         }
     }
     links
 }
 
 /// Returns the ends of the first window of a link that contains too many messages.
-fn storm<'a>(run: &Conditions<'_>, link: [NodeId; 2], marks: &[Mark<'a>]) -> Option<(Mark<'a>, Mark<'a>)> {
+fn storm<'a>(
+    run: &Conditions<'_>,
+    link: [NodeId; 2],
+    marks: &[SentSoFar<'a>],
+) -> Option<(SentSoFar<'a>, SentSoFar<'a>)> {
     let mut windows = (0..marks.len()).flat_map(|end| {
         WINDOWS.into_iter().filter_map(move |size| {
             let start =
@@ -96,7 +95,7 @@ fn storm<'a>(run: &Conditions<'_>, link: [NodeId; 2], marks: &[Mark<'a>]) -> Opt
         })
     });
     let (first, last, window) = windows.find(|(first, last, _)| {
-        !is_explained(run, link, Period { from: first.at, until: last.at }, last.sent - first.sent)
+        !is_explained(run, link, Window { from: first.at, until: last.at }, last.sent - first.sent)
     })?;
     // The window may begin with the slower traffic before the storm.
     let gap_mean = last.at.saturating_sub(first.at) / (window.len() as u64 - 1);
@@ -105,14 +104,14 @@ fn storm<'a>(run: &Conditions<'_>, link: [NodeId; 2], marks: &[Mark<'a>]) -> Opt
 }
 
 /// Returns whether a correct node can send `sent` messages in the period. Tries the cheapest explanations first.
-fn is_explained(run: &Conditions<'_>, link: [NodeId; 2], period: Period, sent: u64) -> bool {
-    if run.settings.punctual && sent >= FLOOD && period.until <= period.from + SECOND {
+fn is_explained(run: &Conditions<'_>, link: [NodeId; 2], period: Window, sent: u64) -> bool {
+    if run.settings.simulated && sent >= FLOOD && period.until <= period.from + SECOND {
         return false;
     }
     let heartbeats =
-        |period: Period| PER_HEARTBEAT * (period.until.saturating_sub(period.from) / run.heartbeat);
+        |period: Window| PER_HEARTBEAT * (period.until.saturating_sub(period.from) / run.heartbeat);
     let routine = |period| BASE + heartbeats(period) + PER_OPERATION * run.operations(period).len() as u64;
-    let mut period = Period { from: period.from.saturating_sub(run.slack), ..period };
+    let mut period = Window { from: period.from.saturating_sub(run.slack), ..period };
     if sent <= routine(period) || sent <= routine(period) + work(run, link, period) {
         return true;
     }
@@ -133,7 +132,7 @@ fn is_explained(run: &Conditions<'_>, link: [NodeId; 2], period: Period, sent: u
 }
 
 /// Returns the number of messages that the reads of all nodes, and the entries and snapshots of the link explain.
-fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Period) -> u64 {
+fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Window) -> u64 {
     let (mut reads, mut entries_max) = (0, 0);
     for trace in &run.evidence.traces {
         let mut appended = 0;
@@ -157,10 +156,10 @@ fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Period) -> u64 {
 
 /// Returns how often `sender` can have sent a snapshot to `receiver` in the period. A transfer starts again with each
 /// newer snapshot, term or boot. Further `snapshot_sent` events do not count, because a storm can consist of them.
-fn snapshots<'a>(run: &Conditions<'a>, sender: &'a Trace, receiver: &'a Trace, period: Period) -> u64 {
+fn snapshots<'a>(run: &Conditions<'a>, sender: &'a Trace, receiver: &'a Trace, period: Window) -> u64 {
     let begins = |line: &&TraceLine| matches!(line.event, TraceEvent::SnapshotSent { to, .. } if to == receiver.node());
-    let Some(latest) = run.lines(sender, Period { from: 0, ..period }).iter().rfind(begins) else { return 0 };
-    let before = run.lines(receiver, Period { from: run.time(latest), until: period.from });
+    let Some(latest) = run.lines(sender, Window { from: 0, ..period }).iter().rfind(begins) else { return 0 };
+    let before = run.lines(receiver, Window { from: run.time(latest), until: period.from });
     let mut installed = before.iter().skip_while(|line| !matches!(line.event, TraceEvent::Restore { .. }));
     if installed.any(|line| matches!(line.event, TraceEvent::Append { .. })) {
         return 0;

@@ -29,13 +29,12 @@ pub(crate) mod snapshot_matches_log;
 pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod steps;
-mod wipes;
 
-use self::wipes::Wipes;
 use crate::evidence::Evidence;
 use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, NO_TRACE};
-use crate::history::NodeId;
 use crate::history::trace::Place;
+use crate::history::{Event, NodeId, Outcome, Time};
+use crate::text::joined;
 use rustc_hash::FxBuildHasher;
 use rustc_hash::FxHashMap;
 
@@ -46,10 +45,10 @@ fn entry_map<K, V>() -> FxHashMap<K, V> {
 
 /// Returns the nodes without trace events. Such a node may have violated a rule, even if the traces of the other nodes
 /// show no violation.
-fn silent_nodes(evidence: &Evidence) -> Vec<String> {
+fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
     let has_events =
         |node: &NodeId| evidence.traces.iter().any(|t| t.node() == *node && !t.lines().is_empty());
-    evidence.expectations.nodes.iter().filter(|node| !has_events(node)).map(NodeId::to_string).collect()
+    evidence.expectations.nodes.iter().filter(|node| !has_events(node)).copied().collect()
 }
 
 const NOT_SIMULATED: &str = "only a simulated run has exact times";
@@ -75,74 +74,82 @@ fn label(evidence: &Evidence, place: Place<'_>) -> String {
 }
 
 fn time(evidence: &Evidence, place: Place<'_>) -> String {
-    crate::text::seconds(place.at_ns().saturating_sub(evidence.history.header().origin_ns))
+    crate::text::seconds(evidence.time(place))
+}
+
+/// Returns whether this boot is the first one after a fault wiped the disk of the node. The loss of durable data then violates
+/// no rule.
+fn is_wiped(evidence: &Evidence, boot: Place<'_>) -> bool {
+    let (last, now) = (boot.previous().map_or(0, |last| evidence.time(last)), evidence.time(boot));
+    evidence.history.incidents().iter().any(|(_, event)| {
+        let Event::Fault { time, began, receipt, effect, .. } = event else { return false };
+        let is_between = *began <= now && *time >= last;
+        is_between && receipt.outcome != Outcome::Skipped && effect.wiped.contains(&boot.node())
+    })
 }
 
 /// The anomalies of one checker, up to the maximum number that a finding lists.
-struct Anomalies {
+struct Anomalies<'a> {
+    evidence: &'a Evidence,
     /// The earliest anomalies in order of time, each with the time of the violation.
-    listed: Vec<(u64, Anomaly)>,
+    listed: Vec<(Time, Anomaly)>,
     found: usize,
 }
 
-impl Anomalies {
-    fn new() -> Self {
-        Anomalies { listed: Vec::new(), found: 0 }
-    }
-
-    /// Adds an anomaly. The time of the latest event in `places` counts as the time of the violation.
-    fn add(&mut self, kind: AnomalyKind, places: &[Place<'_>], text: impl FnOnce() -> Vec<String>) {
-        self.add_at(places.iter().map(Place::at_ns).max().unwrap_or(0), kind, places, text);
-    }
-
-    /// Adds an anomaly. `at_ns` is the time of the violation. `text` is called only if the anomaly is listed, because a
-    /// broken log can have one anomaly per entry.
-    fn add_at(
-        &mut self,
-        at_ns: u64,
-        kind: AnomalyKind,
-        places: &[Place<'_>],
-        text: impl FnOnce() -> Vec<String>,
-    ) {
-        self.found += 1;
-        let position = self.listed.partition_point(|(listed, _)| *listed <= at_ns);
-        if position < ANOMALIES_MAX {
-            let events = places.iter().map(Place::locate).collect();
-            self.listed.insert(position, (at_ns, Anomaly::new(kind, text(), events)));
-            self.listed.truncate(ANOMALIES_MAX);
-        }
+impl<'a> Anomalies<'a> {
+    fn new(evidence: &'a Evidence) -> Self {
+        Anomalies { evidence, listed: Vec::new(), found: 0 }
     }
 
     /// Adds an anomaly with one line for the wrong step of a node, and one for each event that proves it wrong. Each
     /// text continues a sentence that [`when`] begins.
-    fn add_step<'a>(
-        &mut self,
-        evidence: &Evidence,
-        kind: AnomalyKind,
-        wrong: (Place<'a>, String),
-        proof: impl IntoIterator<Item = (Place<'a>, String)>,
-    ) {
-        let line = |(place, what)| (place, format!("{} {what}", when(evidence, place)));
-        let (places, text): (Vec<_>, Vec<_>) = [wrong].into_iter().chain(proof).map(line).unzip();
-        let at = Some(places[0].at_ns());
-        self.add(kind, &places, || text);
-        // The first line mentions the time of the wrong step, which need not be the latest event.
-        let added = |(_, anomaly): &&mut (u64, Anomaly)| {
-            anomaly.kind == kind && anomaly.events[0] == places[0].locate()
-        };
-        self.listed.iter_mut().filter(added).for_each(|(_, anomaly)| anomaly.at = at);
+    #[cold]
+    fn add(&mut self, kind: AnomalyKind, wrong: Place<'_>, what: &str, proof: &[(Place<'_>, String)]) {
+        let lines = [(wrong, what)].into_iter().chain(proof.iter().map(|(place, what)| (*place, &**what)));
+        let (places, text): (Vec<_>, _) =
+            lines.map(|(place, what)| (place, format!("{} {what}", when(self.evidence, place)))).unzip();
+        let at = self.evidence.time(wrong);
+        if let Some(anomaly) = self.add_text(kind, None, &places, text) {
+            anomaly.at = Some(at);
+        }
     }
 
-    fn finding(self, evidence: &Evidence, valid: String) -> Finding {
-        let silent = silent_nodes(evidence);
+    /// Adds an anomaly of two events that contradict each other, each with its own version.
+    #[cold]
+    fn add_difference(&mut self, kind: AnomalyKind, headline: String, sides: [(Place<'_>, String); 2]) {
+        let places = [sides[0].0, sides[1].0];
+        let [one, other] = sides.map(|(place, side)| format!("{}: {side}", label(self.evidence, place)));
+        self.add_text(kind, None, &places, vec![headline, one, other]);
+    }
+
+    /// Adds an anomaly with any text, and returns it if it is listed. `at` is the time of the violation; by default, that of
+    /// the latest event.
+    #[cold]
+    fn add_text(
+        &mut self,
+        kind: AnomalyKind,
+        at: Option<Time>,
+        places: &[Place<'_>],
+        text: Vec<String>,
+    ) -> Option<&mut Anomaly> {
+        let at = at.or(places.iter().map(|&place| self.evidence.time(place)).max()).unwrap_or(0);
+        let position = self.listed.partition_point(|(listed, _)| *listed <= at);
+        self.found += 1;
+        self.listed
+            .insert(position, (at, Anomaly::new(kind, text, places.iter().map(Place::locate).collect())));
+        self.listed.truncate(ANOMALIES_MAX);
+        self.listed.get_mut(position).map(|(_, anomaly)| anomaly)
+    }
+
+    fn finding(self, valid: String) -> Finding {
+        let silent = silent_nodes(self.evidence);
         if self.found == 0 && !silent.is_empty() {
-            let summary = format!("{} left no trace; the other nodes: {valid}", silent.join(" and "));
-            return Finding::unknown(summary);
+            return Finding::unknown(format!(
+                "{} left no trace; the other nodes: {valid}",
+                joined(&silent, " and ")
+            ));
         }
-        let origin_ns = evidence.history.header().origin_ns;
-        let on_history_clock =
-            |anomaly: Anomaly| Anomaly { at: anomaly.at.map(|at| at.saturating_sub(origin_ns)), ..anomaly };
-        let listed = self.listed.into_iter().map(|(_, anomaly)| on_history_clock(anomaly)).collect();
+        let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
         Finding::from_anomalies(listed, self.found, valid)
     }
 }

@@ -9,7 +9,7 @@
 //! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
 //! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
 
-use super::{Anomalies, Wipes, label, when};
+use super::{Anomalies, is_wiped, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
@@ -32,10 +32,10 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
     for trace in &evidence.traces {
-        let mut node = Progress::new(evidence);
+        let mut node = NodeRecord::default();
         node.judge(trace, &mut anomalies);
         restarts += node.boots.saturating_sub(1);
         steps += node.steps;
@@ -45,7 +45,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let is_logged = !evidence.expectations.trace_coverage.is_everything();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
     let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
-    let finding = anomalies.finding(evidence, valid);
+    let finding = anomalies.finding(valid);
     let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
     if !is_logged {
         return finding;
@@ -70,8 +70,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// The state of one node.
-struct Progress<'a> {
-    evidence: &'a Evidence,
+#[derive(Default)]
+struct NodeRecord<'a> {
     boots: usize,
     /// The number of terms that the node entered, plus the number of changes of its commit index.
     steps: usize,
@@ -91,40 +91,36 @@ struct Progress<'a> {
     snapshot: Option<(LogIndex, Place<'a>)>,
 }
 
-impl<'a> Progress<'a> {
-    fn new(evidence: &'a Evidence) -> Self {
-        Progress {
-            evidence,
-            boots: 0,
-            steps: 0,
-            changes: 0,
-            recovered: 0,
-            terms: Vec::new(),
-            stored: None,
-            commit: None,
-            durable: None,
-            snapshot: None,
-        }
-    }
-
-    fn judge(&mut self, trace: &'a Trace, anomalies: &mut Anomalies) {
-        let mut wipes = Wipes::new(self.evidence);
+impl<'a> NodeRecord<'a> {
+    fn judge(&mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) {
         for (place, event) in trace.events() {
-            let is_wiped = wipes.precede(place, event);
             match *event {
                 TraceEvent::Boot { term, snapshot_index, last_index, .. } => {
                     self.boots += 1;
-                    self.stored = self.stored_term(place).or(self.stored);
-                    if is_wiped {
+                    self.stored = self.stored_term(anomalies.evidence, place).or(self.stored);
+                    if is_wiped(anomalies.evidence, place) {
                         (self.durable, self.snapshot, self.stored) = (None, None, None);
                     }
                     self.terms.clear();
                     self.enter(place, anomalies, term, false);
                     self.commit = None;
                     // If the traces do not contain truncations, a shorter log can be correct.
-                    if self.evidence.expectations.trace_coverage.is_everything() {
-                        self.found(place, anomalies, "log", self.durable, last_index);
-                        self.found(place, anomalies, "snapshot", self.snapshot, snapshot_index);
+                    let parts = [
+                        (AnomalyKind::DurableEntriesLost, "log", self.durable, last_index),
+                        (AnomalyKind::DurableSnapshotLost, "snapshot", self.snapshot, snapshot_index),
+                    ];
+                    for (kind, part, durable, found) in parts {
+                        if let Some((index, shown)) = durable.filter(|(index, _)| *index > found)
+                            && anomalies.evidence.expectations.trace_coverage.is_everything()
+                        {
+                            let what = format!("restarted with a {part} up to {found} instead of {index}");
+                            anomalies.add(
+                                kind,
+                                place,
+                                &what,
+                                &[(shown, format!("had a durable {part} up to {index}"))],
+                            );
+                        }
                     }
                     // From now on, expect only the data that the restart found, so that each loss is reported only
                     // once.
@@ -169,11 +165,11 @@ impl<'a> Progress<'a> {
 
     /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
     /// the event `is_exact`.
-    fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies, term: Term, is_exact: bool) {
-        if term == 0 && !is_exact && !self.evidence.expectations.trace_coverage.is_everything() {
+    fn enter(&mut self, place: Place<'a>, anomalies: &mut Anomalies<'_>, term: Term, is_exact: bool) {
+        if term == 0 && !is_exact && !anomalies.evidence.expectations.trace_coverage.is_everything() {
             return;
         }
-        let (last, evidence) = (self.terms.last().copied(), self.evidence);
+        let last = self.terms.last().copied();
         if last.is_none_or(|(last, _)| last != term) {
             self.terms.push((term, place));
         }
@@ -181,24 +177,22 @@ impl<'a> Progress<'a> {
         self.changes += usize::from(term != from);
         self.recovered += usize::from(last.is_none());
         if term < from && last.is_some() {
-            anomalies.add(AnomalyKind::TermDecreased, &[place], || {
-                vec![format!("{} returned from term {from} to {term}", when(evidence, place))]
-            });
+            let what = format!("returned from term {from} to {term}");
+            anomalies.add(AnomalyKind::TermDecreased, place, &what, &[]);
         } else if term < from {
-            let wrong = (place, format!("was in term {term} after a restart, but had been in term {from}"));
-            let proof = (entered, format!("had entered term {from}, and acknowledged writes in it"));
-            anomalies.add_step(evidence, AnomalyKind::TermLostAtARestart, wrong, [proof]);
+            let what = format!("was in term {term} after a restart, but had been in term {from}");
+            let proof = [(entered, format!("had entered term {from}, and acknowledged writes in it"))];
+            anomalies.add(AnomalyKind::TermLostAtARestart, place, &what, &proof);
         }
     }
 
     /// Returns the last logged term that the node must have stored before this boot.
-    fn stored_term(&self, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
-        let (evidence, history) = (self.evidence, &self.evidence.history);
+    fn stored_term(&self, evidence: &Evidence, boot: Place<'a>) -> Option<(Term, Place<'a>)> {
+        let history = &evidence.history;
         if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
             return None;
         }
-        let time = |place: Place<'_>| place.at_ns().saturating_sub(history.header().origin_ns);
-        let (node, booted, faults) = (boot.node(), time(boot), disturbances(evidence));
+        let (node, booted, faults) = (boot.node(), evidence.time(boot), disturbances(evidence));
         let is_stored = |entered: Time| {
             let writes =
                 history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));
@@ -210,43 +204,14 @@ impl<'a> Progress<'a> {
                 && !on_its_disk.any(|fault| fault.touches(entered, written))
                 && !restorations(history).iter().any(|restored| (entered..booted).contains(&restored.began))
         };
-        self.terms.iter().copied().rfind(|&(_, entered)| is_stored(time(entered)))
+        self.terms.iter().copied().rfind(|&(_, entered)| is_stored(evidence.time(entered)))
     }
 
-    fn commit(&mut self, place: Place<'a>, anomalies: &mut Anomalies, index: LogIndex) {
+    fn commit(&mut self, place: Place<'a>, anomalies: &mut Anomalies<'_>, index: LogIndex) {
         let before = self.commit.replace((index, place));
         let Some((committed, shown)) = before.filter(|(committed, _)| *committed > index) else { return };
-        anomalies.add(AnomalyKind::CommitIndexDecreased, &[shown, place], || {
-            vec![
-                format!(
-                    "{} decreased its commit index from {committed} to {index}",
-                    when(self.evidence, place)
-                ),
-                format!("{} had set it to {committed}", when(self.evidence, shown)),
-            ]
-        });
-    }
-
-    /// Compares the data that a restart found with the data that the node had recorded as durable.
-    fn found(
-        &self,
-        place: Place<'a>,
-        anomalies: &mut Anomalies,
-        what: &str,
-        known: Option<(LogIndex, Place<'a>)>,
-        found: LogIndex,
-    ) {
-        let Some((index, shown)) = known.filter(|(index, _)| *index > found) else { return };
-        let kind =
-            if what == "log" { AnomalyKind::DurableEntriesLost } else { AnomalyKind::DurableSnapshotLost };
-        anomalies.add(kind, &[shown, place], || {
-            vec![
-                format!(
-                    "{} restarted with a {what} up to {found} instead of {index}",
-                    when(self.evidence, place)
-                ),
-                format!("{}: {what} durable up to {index}", label(self.evidence, shown)),
-            ]
-        });
+        let what = format!("decreased its commit index from {committed} to {index}");
+        let proof = [(shown, format!("had set it to {committed}"))];
+        anomalies.add(AnomalyKind::CommitIndexDecreased, place, &what, &proof);
     }
 }

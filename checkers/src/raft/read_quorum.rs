@@ -4,8 +4,8 @@
 //! rare. This checker reports the missing support itself.
 
 use super::check_quorum::lacking_voters;
-use super::conditions::{Conditions, Period};
-use super::steps::{Kind, Node};
+use super::conditions::{Conditions, Window};
+use super::steps::{NodeSteps, StepKind};
 use super::{Anomalies, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
@@ -21,7 +21,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(), 0, false);
+    let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(evidence), 0, false);
     for node in &run.steps().nodes {
         // A commit shows that the leader has a majority, so most reads need no closer look.
         let mut committed_at = 0;
@@ -34,7 +34,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             };
             reads += 1;
             has_leases |= lease_age_ms.is_some();
-            let period = Period::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
+            let period = Window::ending(run.time(line), run.slack + lease_age_ms.map_or(0, |_| run.election));
             if committed_at < period.from
                 && let Some(state) = node.before(period.until).filter(|state| state.role == Role::Leader)
                 && let Some(silent) = lacking_voters(run, node, period)
@@ -46,14 +46,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                     names(&silent),
                     seconds(period.from)
                 );
-                anomalies.add_step(evidence, AnomalyKind::ReadWithoutAQuorum, (place, what), []);
+                anomalies.add(AnomalyKind::ReadWithoutAQuorum, place, &what, &[]);
             }
         }
     }
     run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
     let valid = format!("{}, none without a quorum", count(reads, "read"));
     anomalies
-        .finding(evidence, valid)
+        .finding(valid)
         .with_checked("reads", reads)
         .skipped_if(reads == 0, "no node recorded a read")
         .skipped_if(
@@ -63,22 +63,18 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 }
 
 /// A node may have extended a lease just before it restarted, so it supports no other node for an election timeout.
-fn restarts(run: &Conditions<'_>, node: &Node<'_>, anomalies: &mut Anomalies) {
-    for boot in node.steps.iter().filter(|step| matches!(step.kind, Kind::Boot { .. }) && step.term > 0) {
-        let period = Period { from: boot.at, until: boot.at + run.election / 2 };
+fn restarts(run: &Conditions<'_>, node: &NodeSteps<'_>, anomalies: &mut Anomalies<'_>) {
+    for boot in node.steps.iter().filter(|step| matches!(step.kind, StepKind::Boot { .. }) && step.term > 0) {
+        let period = Window { from: boot.at, until: boot.at + run.election / 2 };
         let mut steps =
             node.between(period.from, period.until).iter().filter(|step| step.role == Role::Follower);
         if let Some(grant) =
-            steps.find(|step| matches!(step.kind, Kind::Answer { answer: PreVoteAnswer::Granted, .. }))
+            steps.find(|step| matches!(step.kind, StepKind::Answer { answer: PreVoteAnswer::Granted, .. }))
             && !run.faults(period).any(|fault| fault.effect.skewed.contains(&node.id))
         {
             let what = "granted a PreVote, although a lease that it had extended before its restart could still be valid";
-            anomalies.add_step(
-                run.evidence,
-                AnomalyKind::LeaseForgottenAtARestart,
-                (grant.place, what.to_owned()),
-                [(boot.place, "restarted".to_owned())],
-            );
+            let proof = [(boot.place, "restarted".to_owned())];
+            anomalies.add(AnomalyKind::LeaseForgottenAtARestart, grant.place, what, &proof);
         }
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
 
-use super::{Anomalies, when};
+use super::Anomalies;
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
@@ -22,33 +22,33 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     // A system that sends its reads through the log needs no no-op.
     if !evidence.events().any(|(_, event)| matches!(event, TraceEvent::Read { .. })) {
         return Finding::skipped("no node recorded a read");
     }
     let mut reads = 0;
     for trace in &evidence.traces {
-        let mut node = Reader::default();
+        let mut node = ReadServer::default();
         for (place, event) in trace.events() {
-            node.check_no_op(evidence, &mut anomalies, place, event);
+            node.check_no_op(&mut anomalies, place, event);
             node.follow(place, event);
             if let TraceEvent::Read { term, index, lease_age_ms } = *event {
                 reads += 1;
-                node.check_read(evidence, &mut anomalies, place, index);
+                node.check_read(&mut anomalies, place, index);
                 if lease_age_ms.is_some() {
-                    node.check_lease(evidence, &mut anomalies, place, term);
+                    node.check_lease(&mut anomalies, place, term);
                 }
             }
         }
     }
     let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
-    anomalies.finding(evidence, valid).with_checked("reads", reads)
+    anomalies.finding(valid).with_checked("reads", reads)
 }
 
 /// The state of one node.
 #[derive(Default)]
-struct Reader<'a> {
+struct ReadServer<'a> {
     term: Term,
     /// The election of the node, while it leads and has not committed an entry of its term.
     unready: Option<Place<'a>>,
@@ -56,9 +56,9 @@ struct Reader<'a> {
     /// The last TimeoutNow that the node sent.
     timeout_now: Option<(Term, Place<'a>)>,
     /// The highest index that the node has applied.
-    applied: Option<Applied<'a>>,
+    applied: Option<HighestApplied<'a>>,
     /// The value of `applied` at the last boot, and this boot.
-    before_boot: Option<(Applied<'a>, Place<'a>)>,
+    before_boot: Option<(HighestApplied<'a>, Place<'a>)>,
 }
 
 /// The first entry of a new leader.
@@ -71,14 +71,14 @@ struct NoOp<'a> {
 }
 
 #[derive(Clone, Copy)]
-struct Applied<'a> {
+struct HighestApplied<'a> {
     index: LogIndex,
     /// The term of the node when it applied the entry.
     term: Term,
     place: Place<'a>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ReadServer<'a> {
     fn follow(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
             TraceEvent::Boot { term, .. } => {
@@ -86,7 +86,12 @@ impl<'a> Reader<'a> {
                 // a node that has lost its term, by a crash or a wipe, may follow an older leader whose clock has
                 // extended its lease.
                 let applied = self.applied.filter(|applied| applied.term <= term);
-                *self = Reader { term, applied, before_boot: applied.zip(Some(place)), ..Reader::default() };
+                *self = ReadServer {
+                    term,
+                    applied,
+                    before_boot: applied.zip(Some(place)),
+                    ..ReadServer::default()
+                };
             }
             TraceEvent::Term { term } => (self.term, self.unready) = (term, None),
             TraceEvent::Role { role, term } => {
@@ -98,7 +103,7 @@ impl<'a> Reader<'a> {
             TraceEvent::Apply { index, .. } | TraceEvent::Restore { index, .. }
                 if self.applied.is_none_or(|applied| applied.index < index) =>
             {
-                self.applied = Some(Applied { index, term: self.term, place });
+                self.applied = Some(HighestApplied { index, term: self.term, place });
             }
             TraceEvent::Transfer { term, phase: TransferPhase::Sent, .. } => {
                 self.timeout_now = Some((term, place));
@@ -109,13 +114,7 @@ impl<'a> Reader<'a> {
 
     /// Checks that the first action of a leader is to append an entry that no client requested. The time until the
     /// append proves nothing, because a busy machine can delay any step.
-    fn check_no_op(
-        &mut self,
-        evidence: &Evidence,
-        anomalies: &mut Anomalies,
-        place: Place<'a>,
-        event: &TraceEvent,
-    ) {
+    fn check_no_op(&mut self, anomalies: &mut Anomalies<'_>, place: Place<'a>, event: &TraceEvent) {
         let Some(NoOp { term, elected, index: appended }) = self.no_op else { return };
         let instead = match (appended, event) {
             (Some(first), &TraceEvent::Apply { index, entry_term, request: Some(_), .. })
@@ -134,54 +133,30 @@ impl<'a> Reader<'a> {
             (None, _) => "continued without an entry of this term",
         };
         self.no_op = None;
-        anomalies.add_at(elected.at_ns(), AnomalyKind::NewLeaderAppendedNoNoOp, &[elected, place], || {
-            vec![
-                format!(
-                    "{} became leader of term {term}, but did not append a no-op",
-                    when(evidence, elected)
-                ),
-                format!("{} {instead}", when(evidence, place)),
-            ]
-        });
+        let what = format!("became leader of term {term}, but did not append a no-op");
+        anomalies.add(AnomalyKind::NewLeaderAppendedNoNoOp, elected, &what, &[(place, instead.to_owned())]);
     }
 
-    fn check_read(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, index: LogIndex) {
-        let served = || format!("{} served a read at index {index}", when(evidence, place));
+    fn check_read(&self, anomalies: &mut Anomalies<'_>, place: Place<'a>, index: LogIndex) {
         if let Some(elected) = self.unready {
-            anomalies.add(AnomalyKind::ReadBeforeAnEntryOfTheTermWasCommitted, &[elected, place], || {
-                vec![
-                    format!("{}, but had not committed an entry of its term {} yet", served(), self.term),
-                    format!("{} became leader of term {}", when(evidence, elected), self.term),
-                ]
-            });
-        } else if let Some((applied, boot)) = self.before_boot.filter(|(applied, _)| index < applied.index) {
-            anomalies.add(
-                AnomalyKind::ReadOfAnOlderStateAfterARestart,
-                &[applied.place, boot, place],
-                || {
-                    vec![
-                        format!("{}, but had applied index {} before its restart", served(), applied.index),
-                        format!("{} applied index {}", when(evidence, applied.place), applied.index),
-                        format!("{} restarted", when(evidence, boot)),
-                    ]
-                },
+            let term = self.term;
+            let what = format!(
+                "served a read at index {index}, but had not committed an entry of its term {term} yet"
             );
+            let proof = [(elected, format!("became leader of term {term}"))];
+            anomalies.add(AnomalyKind::ReadBeforeAnEntryOfTheTermWasCommitted, place, &what, &proof);
+        } else if let Some((applied, boot)) = self.before_boot.filter(|(applied, _)| index < applied.index) {
+            let before = format!("applied index {}", applied.index);
+            let what = format!("served a read at index {index}, but had {before} before its restart");
+            let proof = [(applied.place, before), (boot, "restarted".to_owned())];
+            anomalies.add(AnomalyKind::ReadOfAnOlderStateAfterARestart, place, &what, &proof);
         }
     }
 
-    fn check_lease(&self, evidence: &Evidence, anomalies: &mut Anomalies, place: Place<'a>, term: Term) {
+    fn check_lease(&self, anomalies: &mut Anomalies<'_>, place: Place<'a>, term: Term) {
         let Some((_, sent)) = self.timeout_now.filter(|(sent_in, _)| *sent_in == term) else { return };
-        anomalies.add(AnomalyKind::LeaseReadAfterALeadershipTransfer, &[sent, place], || {
-            vec![
-                format!(
-                    "{} served a read under its lease of term {term} after it had sent TimeoutNow",
-                    when(evidence, place)
-                ),
-                format!(
-                    "{} sent TimeoutNow, so another node can be elected at any time",
-                    when(evidence, sent)
-                ),
-            ]
-        });
+        let what = format!("served a read under its lease of term {term} after it had sent TimeoutNow");
+        let proof = [(sent, "sent TimeoutNow, so another node can be elected at any time".to_owned())];
+        anomalies.add(AnomalyKind::LeaseReadAfterALeadershipTransfer, place, &what, &proof);
     }
 }

@@ -1,11 +1,11 @@
 //! Replication: a follower that is connected to its leader does not stay behind without progress (Raft paper, §5.3).
 //!
 //! The other nodes still serve clients, and the next election or snapshot often repairs such a follower. So the checkers
-//! `availability` and `recovery` rarely notice it. On real processes, load can explain any delay, so only punctual runs
+//! `availability` and `recovery` rarely notice it. On real processes, load can explain any delay, so only simulated runs
 //! are judged.
 
-use super::conditions::{Conditions, Period};
-use super::steps::{Node, Tenure};
+use super::conditions::{Conditions, Window};
+use super::steps::{NodeSteps, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
@@ -25,37 +25,48 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.punctual {
+    if !run.settings.simulated {
         return Finding::skipped(NOT_SIMULATED);
     }
-    let (mut anomalies, steps) = (Anomalies::new(), run.steps());
+    let (mut anomalies, steps) = (Anomalies::new(evidence), run.steps());
     for tenure in &steps.tenures {
         for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
             let Some((period, index)) = stall(run, tenure, follower) else { continue };
-            anomalies.add_at(period.until, AnomalyKind::FollowerDoesNotCatchUp, &[tenure.elected.place], || {
-                let (from, until) = (seconds(period.from), seconds(period.until));
-                vec![
-                    format!("{} made no progress from {from} to {until}, although no fault separated it from {}", follower.id, tenure.leader()),
-                    format!("{} led term {} and had committed index {index}", tenure.leader(), tenure.elected.term),
-                ]
-            });
+            let (from, until, leader) = (seconds(period.from), seconds(period.until), tenure.leader());
+            let text = vec![
+                format!(
+                    "{} made no progress from {from} to {until}, although no fault separated it from {leader}",
+                    follower.id
+                ),
+                format!("{leader} led term {} and had committed index {index}", tenure.elected.term),
+            ];
+            anomalies.add_text(
+                AnomalyKind::FollowerDoesNotCatchUp,
+                Some(period.until),
+                &[tenure.elected.place],
+                text,
+            );
         }
     }
     let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
-    anomalies.finding(evidence, valid).with_checked("leaders", steps.tenures.len())
+    anomalies.finding(valid).with_checked("leaders", steps.tenures.len())
 }
 
 /// Returns the first period in which the follower should have made progress, and the leader's commit index before it.
-fn stall<'a>(run: &Conditions<'a>, tenure: &Tenure<'_>, follower: &Node<'a>) -> Option<(Period, LogIndex)> {
+fn stall<'a>(
+    run: &Conditions<'a>,
+    tenure: &Tenure<'_>,
+    follower: &NodeSteps<'a>,
+) -> Option<(Window, LogIndex)> {
     let leader = run.steps().node(tenure.leader())?;
     let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
     let is_progress = |line: &&TraceLine| {
         matches!(line.event, TraceEvent::Append { .. } | TraceEvent::Commit { .. }) || is_chunk(line)
     };
-    let progress = run.lines(follower.trace, Period { from, until }).iter().filter(is_progress);
+    let progress = run.lines(follower.trace, Window { from, until }).iter().filter(is_progress);
     for next in progress.map(|line| run.time(line)).chain([until]) {
         while from + STALL_TIMEOUTS * run.election < next {
-            let period = Period { from, until: from + STALL_TIMEOUTS * run.election };
+            let period = Window { from, until: from + STALL_TIMEOUTS * run.election };
             let (wanted, reached) = (commit_index(run, leader, from), commit_index(run, follower, from));
             // A snapshot can take any time, and not every trace shows its chunks.
             let sends_snapshot = |line: &TraceLine| matches!(line.event, TraceEvent::SnapshotSent { to, index } if to == follower.id && index > reached);
@@ -63,7 +74,7 @@ fn stall<'a>(run: &Conditions<'a>, tenure: &Tenure<'_>, follower: &Node<'a>) -> 
                 && run.are_connected(leader.id, follower.id, period)
                 && (follower.trace.lines().iter().any(is_chunk)
                     || !run
-                        .lines(leader.trace, Period { from: tenure.elected.at, ..period })
+                        .lines(leader.trace, Window { from: tenure.elected.at, ..period })
                         .iter()
                         .any(sends_snapshot))
             {
@@ -80,10 +91,10 @@ fn is_chunk(line: &TraceLine) -> bool {
     matches!(line.event, TraceEvent::SnapshotChunk { .. })
 }
 
-fn commit_index<'a>(run: &Conditions<'a>, node: &Node<'a>, until: Time) -> LogIndex {
+fn commit_index<'a>(run: &Conditions<'a>, node: &NodeSteps<'a>, until: Time) -> LogIndex {
     let index = |line: &TraceLine| match line.event {
         TraceEvent::Commit { index, .. } | TraceEvent::Boot { snapshot_index: index, .. } => Some(index),
         _ => None,
     };
-    run.lines(node.trace, Period { from: 0, until }).iter().rev().find_map(index).unwrap_or(0)
+    run.lines(node.trace, Window { from: 0, until }).iter().rev().find_map(index).unwrap_or(0)
 }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::{Evidence, receipts};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::NodeId;
-use crate::history::trace::{Configuration, Members, Place, TraceEvent};
+use crate::history::trace::{Members, Place, ReportedSettings, TraceEvent};
 use crate::text::{count, names};
 
-type Report<'a> = (Place<'a>, &'a Configuration);
+type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "same-configuration",
@@ -42,7 +42,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let settings = reports.iter().flat_map(|(_, reported)| reported.settings.keys()).collect::<BTreeSet<_>>();
     for &name in &settings {
-        let value = |reported: &Configuration| {
+        let value = |reported: &ReportedSettings| {
             reported.settings.get(name).map_or("no value", String::as_str).to_owned()
         };
         let text = difference(&reports, value).map(|each| format!("the setting `{name}` differs: {each}"));
@@ -54,15 +54,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let summary = format!("not checked: no configuration reported by {}", names(&silent));
         return Finding::unknown(summary);
     }
-    let found = anomalies.len();
     let anomalies = anomalies.into_iter().map(|(kind, text)| {
         Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
     });
     let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
-    Finding::from_anomalies(anomalies.collect(), found, valid).with_checked("settings", settings.len())
+    Finding::from_all(anomalies.collect(), valid).with_checked("settings", settings.len())
 }
 
-fn reports(evidence: &Evidence) -> impl Iterator<Item = Report<'_>> {
+fn reports(evidence: &Evidence) -> impl Iterator<Item = NodeReport<'_>> {
     evidence.events().filter_map(|(place, event)| match event {
         TraceEvent::Configuration(reported) => Some((place, &**reported)),
         _ => None,
@@ -70,7 +69,7 @@ fn reports(evidence: &Evidence) -> impl Iterator<Item = Report<'_>> {
 }
 
 /// Describes which nodes report which value. Returns `None` if all nodes report the same value.
-fn difference(reports: &[Report<'_>], value: impl Fn(&Configuration) -> String) -> Option<String> {
+fn difference(reports: &[NodeReport<'_>], value: impl Fn(&ReportedSettings) -> String) -> Option<String> {
     let mut groups: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     for (place, reported) in reports {
         groups.entry(value(reported)).or_default().push(place.node());

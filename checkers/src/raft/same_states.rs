@@ -9,7 +9,7 @@ use crate::evidence::Evidence;
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::NodeId;
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
-use crate::text::{count, names};
+use crate::text::{count, joined, names};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "same-states",
@@ -66,16 +66,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let missing = missing(evidence);
     if anomalies.is_empty() && (compared == 0 || !missing.is_empty()) {
-        let missing = missing.iter().map(NodeId::to_string).collect::<Vec<_>>();
         let summary = match &missing[..] {
             [] => "not checked: no two nodes reported their state at the same index".to_owned(),
-            missing => format!("not checked: no state reported by {}", missing.join(" and ")),
+            missing => format!("not checked: no state reported by {}", joined(missing, " and ")),
         };
         return Finding::unknown(summary);
     }
-    let found = anomalies.len();
     let valid = format!("{} compared, all equal", count(compared, "state"));
-    Finding::from_anomalies(anomalies, found, valid).with_checked("states compared", compared)
+    Finding::from_all(anomalies, valid).with_checked("states compared", compared)
 }
 
 fn reported_states(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, LogIndex, Digest)> {

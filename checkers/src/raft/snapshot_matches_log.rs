@@ -8,8 +8,8 @@
 
 use std::cell::OnceCell;
 
-use super::lineage::{Configuration, Lineage};
-use super::{Anomalies, entry_map, label, when};
+use super::lineage::{KnownMembers, Lineage};
+use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
@@ -25,10 +25,10 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut check = Check {
+    let mut check = SnapshotRules {
         evidence,
         applied: applied(evidence),
-        anomalies: Anomalies::new(),
+        anomalies: Anomalies::new(evidence),
         encodings: entry_map(),
         lineage: OnceCell::new(),
         reached: None,
@@ -50,16 +50,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(snapshots, "snapshot"),
         count(restores, "restore")
     );
-    check
-        .anomalies
-        .finding(evidence, valid)
-        .with_checked("snapshots", snapshots)
-        .with_checked("restores", restores)
+    check.anomalies.finding(valid).with_checked("snapshots", snapshots).with_checked("restores", restores)
 }
 
 /// The term and the state that were recorded when an entry was first applied at an index.
 #[derive(Clone, Copy)]
-struct Applied<'a> {
+struct FirstApplied<'a> {
     term: Term,
     state: Digest,
     place: Place<'a>,
@@ -67,23 +63,23 @@ struct Applied<'a> {
 
 /// Returns the earliest event in which a node applied an entry, for each index. The checker `state-machine-safety`
 /// checks that all later events agree with the earliest event.
-fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, Applied<'_>> {
-    let mut applied: FxHashMap<LogIndex, Applied<'_>> = entry_map();
+fn applied(evidence: &Evidence) -> FxHashMap<LogIndex, FirstApplied<'_>> {
+    let mut applied: FxHashMap<LogIndex, FirstApplied<'_>> = entry_map();
     for (place, event) in evidence.events() {
         if let &TraceEvent::Apply { index, entry_term: term, state, .. } = event {
-            let first = applied.entry(index).or_insert(Applied { term, state, place });
+            let first = applied.entry(index).or_insert(FirstApplied { term, state, place });
             if place.at_ns() < first.place.at_ns() {
-                *first = Applied { term, state, place };
+                *first = FirstApplied { term, state, place };
             }
         }
     }
     applied
 }
 
-struct Check<'a> {
+struct SnapshotRules<'a> {
     evidence: &'a Evidence,
-    applied: FxHashMap<LogIndex, Applied<'a>>,
-    anomalies: Anomalies,
+    applied: FxHashMap<LogIndex, FirstApplied<'a>>,
+    anomalies: Anomalies<'a>,
     /// The first snapshot that contains the entries up to each index.
     encodings: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The last index that the node whose trace is being checked has applied since its last boot.
@@ -93,15 +89,11 @@ struct Check<'a> {
     restores: usize,
 }
 
-impl<'a> Check<'a> {
+impl<'a> SnapshotRules<'a> {
     fn event(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
-            TraceEvent::Boot { snapshot_index, .. } => {
-                self.reached = Some(snapshot_index);
-            }
-            TraceEvent::Apply { index, .. } => {
-                self.reached = Some(index);
-            }
+            TraceEvent::Boot { snapshot_index, .. } => self.reached = Some(snapshot_index),
+            TraceEvent::Apply { index, .. } => self.reached = Some(index),
             TraceEvent::Restore { index, state } => {
                 self.restores += 1;
                 self.reached = Some(index);
@@ -127,45 +119,26 @@ impl<'a> Check<'a> {
         let Some(reached) = self.reached.filter(|reached| *reached < index) else {
             return;
         };
-        self.anomalies.add(AnomalyKind::SnapshotOfEntriesThatWereNotApplied, &[place], || {
-            vec![format!(
-                "{} took a snapshot up to index {index}, but had applied entries only up to {reached}",
-                when(self.evidence, place)
-            )]
-        });
+        let what =
+            format!("took a snapshot up to index {index}, but had applied entries only up to {reached}");
+        self.anomalies.add(AnomalyKind::SnapshotOfEntriesThatWereNotApplied, place, &what, &[]);
     }
 
     fn last_term(&mut self, place: Place<'a>, index: LogIndex, term: Term) {
         let Some(&applied) = self.applied.get(&index).filter(|applied| applied.term != term) else { return };
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongLastTerm, &[applied.place, place], || {
-            vec![
-                format!(
-                    "{}: the snapshot up to index {index} records term {term}, but that entry has term {}",
-                    label(self.evidence, place),
-                    applied.term
-                ),
-                format!(
-                    "{} applied entry {index} of term {}",
-                    when(self.evidence, applied.place),
-                    applied.term
-                ),
-            ]
-        });
+        let what =
+            format!("stored a snapshot up to index {index} with term {term} instead of {}", applied.term);
+        let proof = [(applied.place, format!("applied entry {index} of term {}", applied.term))];
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongLastTerm, place, &what, &proof);
     }
 
     fn members(&mut self, place: Place<'a>, index: LogIndex, term: Term, members: &Members) {
-        let found = Configuration { index, voters: &members.voters, learners: &members.learners, place };
+        let found = KnownMembers { index, voters: &members.voters, learners: &members.learners, place };
         let lineage = self.lineage.get_or_init(|| Lineage::of(self.evidence));
         let Some(latest) = lineage.contradiction((index, term), &found) else { return };
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongMembership, &[latest.place, place], || {
-            vec![
-                format!(
-                    "{} stored a snapshot up to index {index} with {found} instead of {latest}",
-                    when(self.evidence, place)
-                ),
-                format!("{} applies at index {index}", latest.source()),
-            ]
-        });
+        let what = format!("stored a snapshot up to index {index} with {found} instead of {latest}");
+        let proof = [(latest.place, format!("used {}, which applies at index {index}", latest.source()))];
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongMembership, place, &what, &proof);
     }
 
     fn encoding(&mut self, place: Place<'a>, index: LogIndex, data: Digest) {
@@ -173,28 +146,18 @@ impl<'a> Check<'a> {
         if known == data {
             return;
         }
-        self.anomalies.add(AnomalyKind::DifferentSnapshotsUpToTheSameIndex, &[first, place], || {
-            vec![
-                format!("{} and {} have different snapshots up to index {index}", first.node(), place.node()),
-                format!("{}: data {known}", label(self.evidence, first)),
-                format!("{}: data {data}", label(self.evidence, place)),
-            ]
-        });
+        let text =
+            format!("{} and {} have different snapshots up to index {index}", first.node(), place.node());
+        let sides = [(first, format!("data {known}")), (place, format!("data {data}"))];
+        self.anomalies.add_difference(AnomalyKind::DifferentSnapshotsUpToTheSameIndex, text, sides);
     }
 
     fn restored(&mut self, place: Place<'a>, index: LogIndex, state: Digest) {
         let Some(&applied) = self.applied.get(&index).filter(|applied| applied.state != state) else {
             return;
         };
-        self.anomalies.add(AnomalyKind::SnapshotWithAWrongState, &[applied.place, place], || {
-            vec![
-                format!(
-                    "{} restored a snapshot up to index {index} whose state differs from the applied state",
-                    when(self.evidence, place)
-                ),
-                format!("{}: state {} after applying", label(self.evidence, applied.place), applied.state),
-                format!("{}: state {state} after restoring", label(self.evidence, place)),
-            ]
-        });
+        let what = format!("restored a snapshot up to index {index} with the wrong state {state}");
+        let proof = [(applied.place, format!("had state {} after applying this index", applied.state))];
+        self.anomalies.add(AnomalyKind::SnapshotWithAWrongState, place, &what, &proof);
     }
 }

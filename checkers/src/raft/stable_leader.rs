@@ -1,11 +1,11 @@
-//! The checker `disturbance`: leaders change and terms rise only if a fault, a transfer or a removal explains it.
+//! The checker `stable-leader`: leaders change and terms rise only if a fault, a transfer or a removal explains it.
 //!
 //! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
 //! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
-//! processes, load can explain any timeout, so only punctual runs are judged.
+//! processes, load can explain any timeout, so only simulated runs are judged.
 
-use super::conditions::{Conditions, Period};
-use super::steps::{Kind, Reason, Step, Tenure};
+use super::conditions::{Conditions, Window};
+use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
@@ -16,7 +16,7 @@ use crate::text::count;
 const EXPLAINED_TIMEOUTS: u64 = 2;
 
 pub(crate) const CHECKER: Checker = Checker {
-    name: "disturbance",
+    name: "stable-leader",
     about: "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it",
     promise: Some("no needless elections"),
     symptom: Symptom::NeedlessElection,
@@ -25,69 +25,65 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.punctual {
+    if !run.settings.simulated {
         return Finding::skipped(NOT_SIMULATED);
     }
     if run.heartbeat > run.election / 2 {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
     }
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     for tenure in &run.steps().tenures {
         step_down(run, tenure, &mut anomalies);
     }
     let mut campaigns = 0;
     for step in run.steps().all() {
-        if let Kind::Term { previous, reason: Reason::Campaign } = step.kind {
+        if let StepKind::Term { previous, reason: Reason::Campaign } = step.kind {
             campaigns += 1;
             if step.term != previous + 1 {
                 let what = format!("raised its term from {previous} to {} for one campaign", step.term);
-                anomalies.add_step(evidence, AnomalyKind::TermJump, (step.place, what), []);
+                anomalies.add(AnomalyKind::TermJump, step.place, &what, &[]);
             }
             challenge(run, step, previous, &mut anomalies);
-        } else if step.kind == Kind::PreVote {
+        } else if step.kind == StepKind::PreVote {
             challenge(run, step, step.term, &mut anomalies);
         }
     }
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
-    anomalies.finding(evidence, valid).with_checked("campaigns", campaigns)
+    anomalies.finding(valid).with_checked("campaigns", campaigns)
 }
 
 /// Judges a leader that gives up its role within its term.
-fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies) {
-    let Some(step) = tenure.ended.filter(|step| step.kind == Kind::Role && step.term == tenure.elected.term)
+fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalies<'_>) {
+    let Some(step) =
+        tenure.ended.filter(|step| step.kind == StepKind::Role && step.term == tenure.elected.term)
     else {
         return;
     };
-    let (leader, period) = (tenure.leader(), Period::ending(step.at, EXPLAINED_TIMEOUTS * run.election));
+    let (leader, period) = (tenure.leader(), Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election));
     if step.voters.contains(&leader) && step.has_majority(|voter| run.are_connected(leader, voter, period)) {
         let what =
             format!("stepped down in term {}, although no fault separated it from a majority", step.term);
-        anomalies.add_step(
-            run.evidence,
-            AnomalyKind::StepDownWithoutACause,
-            (step.place, what),
-            [election(tenure)],
-        );
+        anomalies.add(AnomalyKind::StepDownWithoutACause, step.place, &what, &[election(tenure)]);
     }
 }
 
 /// Judges a campaign or a PreVote round of a node that was in `term`.
-fn challenge(run: &Conditions<'_>, step: &Step<'_>, term: Term, anomalies: &mut Anomalies) {
+fn challenge(run: &Conditions<'_>, step: &NodeStep<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
     let steps = run.steps();
     let Some(tenure) = steps.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
     let (leader, candidate) = (tenure.leader(), step.place.node());
-    let period = Period::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
+    let period = Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
     if candidate == leader || !(established..=tenure.until()).contains(&step.at) {
         return;
     }
     // A PreVote that was granted before the leader was established may arrive at any later time.
-    let granted = Kind::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
+    let granted = StepKind::Answer { term: term + 1, candidate, answer: PreVoteAnswer::Granted };
     let refuses = |voter| {
         run.are_connected(leader, voter, period) && steps.latest(voter, granted, established).is_none()
     };
-    let is_campaign = step.kind != Kind::PreVote;
+    let is_campaign = step.kind != StepKind::PreVote;
     let (kind, connected) = if run.are_connected(leader, candidate, period) {
         (AnomalyKind::ElectionTimeoutWithoutACause, "it")
     } else if is_campaign && run.settings.pre_vote && run.settings.check_quorum && step.has_majority(refuses)
@@ -101,7 +97,7 @@ fn challenge(run: &Conditions<'_>, step: &Step<'_>, term: Term, anomalies: &mut 
         let what = format!(
             "{action}, although no fault separated {connected} from {leader}, the leader of term {term}"
         );
-        anomalies.add_step(run.evidence, kind, (step.place, what), [election(tenure)]);
+        anomalies.add(kind, step.place, &what, &[election(tenure)]);
     }
 }
 

@@ -3,7 +3,7 @@
 //! nodes have the same state after the same index, even after a restart or the installation of a snapshot. The checker
 //! `snapshot-matches-log` checks the content of snapshots.
 
-use super::{Anomalies, entry_map, label, when};
+use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
@@ -19,9 +19,8 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut check = Check {
-        evidence,
-        anomalies: Anomalies::new(),
+    let mut check = AppliedEntries {
+        anomalies: Anomalies::new(evidence),
         entries: entry_map(),
         states: entry_map(),
         terms: entry_map(),
@@ -39,40 +38,37 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let nodes = evidence.traces.iter().filter(|trace| !trace.lines().is_empty()).count();
     let valid = format!("{} applied identically on {}", count(applied, "entry"), count(nodes, "node"));
-    check.anomalies.finding(evidence, valid).with_checked("applied", applied)
+    check.anomalies.finding(valid).with_checked("applied", applied)
 }
 
-struct Check<'a> {
-    evidence: &'a Evidence,
-    anomalies: Anomalies,
+struct AppliedEntries<'a> {
+    anomalies: Anomalies<'a>,
     /// The first entry applied at each index.
     entries: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The first state recorded after each index.
     states: FxHashMap<LogIndex, (Digest, Place<'a>)>,
     /// The first term recorded for each committed or applied index.
     terms: FxHashMap<LogIndex, (Term, Place<'a>)>,
-    /// The progress of the node whose trace is being checked; `None` before its first boot.
-    progress: Option<Progress<'a>>,
+    /// The last index that the current node has applied since its last boot; `None` before its first boot.
+    progress: Option<(LogIndex, Place<'a>)>,
 }
 
-/// The last index that a node has applied since its last boot, and the event that shows this.
-#[derive(Clone, Copy)]
-struct Progress<'a> {
-    applied: LogIndex,
-    place: Place<'a>,
-}
-
-impl<'a> Check<'a> {
+impl<'a> AppliedEntries<'a> {
     fn event(&mut self, place: Place<'a>, event: &TraceEvent) {
         match *event {
-            TraceEvent::Boot { snapshot_index, .. } => {
-                self.progress = Some(Progress { applied: snapshot_index, place });
-            }
+            TraceEvent::Boot { snapshot_index, .. } => self.progress = Some((snapshot_index, place)),
             TraceEvent::Commit { index, entry_term, .. } | TraceEvent::Snapshot { index, entry_term, .. } => {
                 self.term(place, index, entry_term);
             }
             TraceEvent::Apply { index, entry_term, digest, state, .. } => {
-                self.apply_in_order(place, index);
+                if let Some((applied, before)) = self.progress
+                    && index != applied + 1
+                {
+                    let what = format!("applied index {index} right after {applied}");
+                    let proof = [(before, format!("had reached index {applied}"))];
+                    self.anomalies.add(AnomalyKind::AppliedOutOfOrder, place, &what, &proof);
+                }
+                self.progress = self.progress.and(Some((index, place)));
                 // If two nodes applied different entries, the terms and the resulting states usually differ too. One
                 // anomaly is enough for all these differences.
                 if self.same_entry(place, index, digest) {
@@ -80,11 +76,7 @@ impl<'a> Check<'a> {
                     self.state(place, index, state);
                 }
             }
-            TraceEvent::Restore { index, .. } => {
-                if let Some(progress) = &mut self.progress {
-                    *progress = Progress { applied: index, place };
-                }
-            }
+            TraceEvent::Restore { index, .. } => self.progress = self.progress.and(Some((index, place))),
             _ => {}
         }
     }
@@ -93,17 +85,10 @@ impl<'a> Check<'a> {
     fn same_entry(&mut self, place: Place<'a>, index: LogIndex, digest: Digest) -> bool {
         let (known, first) = *self.entries.entry(index).or_insert((digest, place));
         if known != digest {
-            self.anomalies.add(AnomalyKind::DifferentEntriesAppliedAtTheSameIndex, &[first, place], || {
-                vec![
-                    format!(
-                        "{} and {} applied different entries at index {index}",
-                        first.node(),
-                        place.node()
-                    ),
-                    format!("{}: entry {known}", label(self.evidence, first)),
-                    format!("{}: entry {digest}", label(self.evidence, place)),
-                ]
-            });
+            let text =
+                format!("{} and {} applied different entries at index {index}", first.node(), place.node());
+            let sides = [(first, format!("entry {known}")), (place, format!("entry {digest}"))];
+            self.anomalies.add_difference(AnomalyKind::DifferentEntriesAppliedAtTheSameIndex, text, sides);
         }
         known == digest
     }
@@ -111,17 +96,10 @@ impl<'a> Check<'a> {
     fn state(&mut self, place: Place<'a>, index: LogIndex, state: Digest) {
         let (known, first) = *self.states.entry(index).or_insert((state, place));
         if known != state {
-            self.anomalies.add(AnomalyKind::DifferentStatesAfterTheSameIndex, &[first, place], || {
-                vec![
-                    format!(
-                        "{} and {} have different states after index {index}",
-                        first.node(),
-                        place.node()
-                    ),
-                    format!("{}: state {known}", label(self.evidence, first)),
-                    format!("{}: state {state}", label(self.evidence, place)),
-                ]
-            });
+            let text =
+                format!("{} and {} have different states after index {index}", first.node(), place.node());
+            let sides = [(first, format!("state {known}")), (place, format!("state {state}"))];
+            self.anomalies.add_difference(AnomalyKind::DifferentStatesAfterTheSameIndex, text, sides);
         }
     }
 
@@ -129,34 +107,14 @@ impl<'a> Check<'a> {
     fn term(&mut self, place: Place<'a>, index: LogIndex, term: Term) {
         let (known, first) = *self.terms.entry(index).or_insert((term, place));
         if known != term {
-            self.anomalies.add(
+            let text =
+                format!("entries of term {known} and of term {term} were both committed at index {index}");
+            let sides = [(first, format!("term {known}")), (place, format!("term {term}"))];
+            self.anomalies.add_difference(
                 AnomalyKind::EntriesOfDifferentTermsCommittedAtTheSameIndex,
-                &[first, place],
-                || {
-                    vec![
-                        format!(
-                            "entries of term {known} and of term {term} were both committed at index {index}"
-                        ),
-                        format!("{}: term {known}", label(self.evidence, first)),
-                        format!("{}: term {term}", label(self.evidence, place)),
-                    ]
-                },
+                text,
+                sides,
             );
-        }
-    }
-
-    fn apply_in_order(&mut self, place: Place<'a>, index: LogIndex) {
-        let Some(progress) = &mut self.progress else { return };
-        let Progress { applied, place: before, .. } = *progress;
-        progress.applied = index;
-        progress.place = place;
-        if index != applied + 1 {
-            self.anomalies.add(AnomalyKind::AppliedOutOfOrder, &[before, place], || {
-                vec![
-                    format!("{} applied index {index} right after {applied}", when(self.evidence, place)),
-                    "each entry must be applied once, in the order of the log".to_owned(),
-                ]
-            });
         }
     }
 }

@@ -19,7 +19,7 @@ impl std::fmt::Display for LogEnd {
 
 /// The events that concern elections.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum StepKind {
     Boot { vote: Option<NodeId> },
     Exit,
     Term { previous: Term, reason: Reason },
@@ -43,11 +43,11 @@ pub(super) enum Reason {
 
 /// An event, and the state of the node directly after it.
 #[derive(Clone, Copy)]
-pub(super) struct Step<'a> {
+pub(super) struct NodeStep<'a> {
     pub(super) place: Place<'a>,
     /// The time on the clock of the history.
     pub(super) at: Time,
-    pub(super) kind: Kind,
+    pub(super) kind: StepKind,
     pub(super) term: Term,
     pub(super) role: Role,
     /// Empty if the node knows no configuration.
@@ -58,7 +58,7 @@ pub(super) struct Step<'a> {
     pub(super) progress: Option<Place<'a>>,
 }
 
-impl Step<'_> {
+impl NodeStep<'_> {
     /// Returns whether a majority of the voters satisfies `counts`.
     pub(super) fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         2 * self.voters.iter().filter(|&&voter| counts(voter)).count() > self.voters.len()
@@ -66,14 +66,14 @@ impl Step<'_> {
 }
 
 /// The steps of one node.
-pub(super) struct Node<'a> {
+pub(super) struct NodeSteps<'a> {
     pub(super) id: NodeId,
     pub(super) trace: &'a Trace,
-    pub(super) steps: Vec<Step<'a>>,
+    pub(super) steps: Vec<NodeStep<'a>>,
 }
 
-impl<'a> Node<'a> {
-    fn new(trace: &'a Trace, origin_ns: u64) -> Self {
+impl<'a> NodeSteps<'a> {
+    fn new(trace: &'a Trace, evidence: &Evidence) -> Self {
         let mut steps = Vec::with_capacity(64);
         let (mut term, mut role, mut voters) = (0, Role::Follower, &[][..]);
         let (mut log, mut committed, mut progress) = (None::<LogEnd>, None, None);
@@ -104,69 +104,72 @@ impl<'a> Node<'a> {
                 TraceEvent::Boot { term: found, vote, last_index, last_term, .. } => {
                     (term, role, progress) = (found, Role::Follower, None);
                     log = Some(LogEnd { term: last_term, index: last_index });
-                    Kind::Boot { vote }
+                    StepKind::Boot { vote }
                 }
                 TraceEvent::Term { term: entered } => {
                     progress = None;
-                    Kind::Term { previous: std::mem::replace(&mut term, entered), reason: Reason::Unknown }
+                    StepKind::Term {
+                        previous: std::mem::replace(&mut term, entered),
+                        reason: Reason::Unknown,
+                    }
                 }
                 TraceEvent::Role { role: taken, term: current } => {
                     (term, role, progress) = (current, taken, None);
-                    Kind::Role
+                    StepKind::Role
                 }
                 TraceEvent::Members { voters: ref current, .. } => {
                     voters = current;
-                    Kind::Members
+                    StepKind::Members
                 }
-                TraceEvent::Vote { term, candidate } => Kind::Vote { term, candidate },
-                TraceEvent::PreVote { .. } => Kind::PreVote,
+                TraceEvent::Vote { term, candidate } => StepKind::Vote { term, candidate },
+                TraceEvent::PreVote { .. } => StepKind::PreVote,
                 TraceEvent::PreVoteAnswer { term, candidate, answer } => {
-                    Kind::Answer { term, candidate, answer }
+                    StepKind::Answer { term, candidate, answer }
                 }
-                TraceEvent::CampaignLost { .. } => Kind::CampaignLost,
-                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => Kind::TransferSent { to },
-                TraceEvent::Exit | TraceEvent::Failpoint { .. } => Kind::Exit,
+                TraceEvent::CampaignLost { .. } => StepKind::CampaignLost,
+                TraceEvent::Transfer { to, phase: TransferPhase::Sent, .. } => StepKind::TransferSent { to },
+                TraceEvent::Exit | TraceEvent::Failpoint { .. } => StepKind::Exit,
                 _ => continue,
             };
-            let at = place.at_ns().saturating_sub(origin_ns);
-            steps.push(Step { place, at, kind, term, role, voters, log, progress });
+            let at = evidence.time(place);
+            steps.push(NodeStep { place, at, kind, term, role, voters, log, progress });
         }
         for index in 0..steps.len() {
-            if let Kind::Term { previous, .. } = steps[index].kind {
-                steps[index].kind = Kind::Term { previous, reason: reason(&steps[index + 1..]) };
+            if let StepKind::Term { previous, .. } = steps[index].kind {
+                steps[index].kind = StepKind::Term { previous, reason: reason(&steps[index + 1..]) };
             }
         }
         Self { id: trace.node(), trace, steps }
     }
 
     /// Returns the steps from `from` to `until`, both included.
-    pub(super) fn between(&self, from: Time, until: Time) -> &[Step<'a>] {
+    pub(super) fn between(&self, from: Time, until: Time) -> &[NodeStep<'a>] {
         let steps = &self.steps[..self.steps.partition_point(|step| step.at <= until)];
         &steps[steps.partition_point(|step| step.at < from)..]
     }
 
     /// Returns the last step before the time `at`.
-    pub(super) fn before(&self, at: Time) -> Option<&Step<'a>> {
+    pub(super) fn before(&self, at: Time) -> Option<&NodeStep<'a>> {
         self.steps[..self.steps.partition_point(|step| step.at < at)].last()
     }
 }
 
 /// Derives why a node entered a term from the steps that follow. A candidate that campaigns again records only the end
 /// of its previous campaign, because its role does not change.
-fn reason(following: &[Step<'_>]) -> Reason {
-    let lost = following.first().is_some_and(|step| step.kind == Kind::CampaignLost);
+fn reason(following: &[NodeStep<'_>]) -> Reason {
+    let lost = following.first().is_some_and(|step| step.kind == StepKind::CampaignLost);
     match following.get(usize::from(lost)) {
-        None | Some(Step { kind: Kind::Exit | Kind::Boot { .. }, .. }) => Reason::Unknown,
-        Some(Step { role: Role::Candidate, .. }) => Reason::Campaign,
+        None | Some(NodeStep { kind: StepKind::Exit | StepKind::Boot { .. }, .. }) => Reason::Unknown,
+        Some(NodeStep { role: Role::Candidate, .. }) => Reason::Campaign,
         Some(_) => Reason::Message,
     }
 }
 
 /// The period in which a node led a term.
 pub(super) struct Tenure<'a> {
-    pub(super) elected: Step<'a>,
+    pub(super) elected: NodeStep<'a>,
     /// `None` if the node leads at the end of its trace.
-    pub(super) ended: Option<Step<'a>>,
+    pub(super) ended: Option<NodeStep<'a>>,
 }
 
 impl Tenure<'_> {
@@ -180,23 +183,22 @@ impl Tenure<'_> {
 }
 
 /// The steps of all nodes.
-pub(super) struct Steps<'a> {
-    pub(super) nodes: Vec<Node<'a>>,
+pub(super) struct ClusterSteps<'a> {
+    pub(super) nodes: Vec<NodeSteps<'a>>,
     pub(super) tenures: Vec<Tenure<'a>>,
 }
 
-impl<'a> Steps<'a> {
+impl<'a> ClusterSteps<'a> {
     /// Returns no steps if a node left no trace, because the missing events could justify what the other nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
         let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
-        let origin_ns = evidence.history.header().origin_ns;
-        let nodes: Vec<_> = traces.iter().map(|trace| Node::new(trace, origin_ns)).collect();
+        let nodes: Vec<_> = traces.iter().map(|trace| NodeSteps::new(trace, evidence)).collect();
         let mut tenures = Vec::new();
-        for Node { steps, .. } in &nodes {
+        for NodeSteps { steps, .. } in &nodes {
             for (index, step) in steps.iter().enumerate() {
-                if step.kind == Kind::Role && step.role == Role::Leader {
-                    let ends = |later: &&Step<'_>| {
-                        later.role != Role::Leader || later.term != step.term || later.kind == Kind::Exit
+                if step.kind == StepKind::Role && step.role == Role::Leader {
+                    let ends = |later: &&NodeStep<'_>| {
+                        later.role != Role::Leader || later.term != step.term || later.kind == StepKind::Exit
                     };
                     tenures.push(Tenure { elected: *step, ended: steps[index..].iter().find(ends).copied() });
                 }
@@ -205,22 +207,23 @@ impl<'a> Steps<'a> {
         Self { nodes, tenures }
     }
 
-    pub(super) fn node(&self, id: NodeId) -> Option<&Node<'a>> {
+    pub(super) fn node(&self, id: NodeId) -> Option<&NodeSteps<'a>> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
     /// Returns all steps, grouped by node.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Step<'a>> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &NodeStep<'a>> {
         self.nodes.iter().flat_map(|node| &node.steps)
     }
 
     /// Returns the latest step of this kind that `node` took at or before `until`.
-    pub(super) fn latest(&self, node: NodeId, kind: Kind, until: Time) -> Option<&Step<'a>> {
+    pub(super) fn latest(&self, node: NodeId, kind: StepKind, until: Time) -> Option<&NodeStep<'a>> {
         self.node(node)?.between(0, until).iter().rfind(|step| step.kind == kind)
     }
 
     /// Returns whether the leader of `term` asked `to` to campaign, at or before `until`.
     pub(super) fn is_transferred(&self, to: NodeId, term: Term, until: Time) -> bool {
-        self.all().any(|step| step.kind == Kind::TransferSent { to } && step.term == term && step.at <= until)
+        self.all()
+            .any(|step| step.kind == StepKind::TransferSent { to } && step.term == term && step.at <= until)
     }
 }

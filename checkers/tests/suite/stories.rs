@@ -46,7 +46,7 @@ stories! {
     read_quorum: isolated, lease, restart;
     replication: cut_off, stalled, stalled_snapshot;
     check_quorum: followers_halted, loaded_machine, slow_clock, stays, steps_down;
-    disturbance: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
+    stable_leader: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
         transfer;
     message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
     election_safety: reset_beside_a_leader, elected_twice, no_traces, nobody_led, one_leader_a_term,
@@ -84,7 +84,7 @@ stories! {
         one_node_silent, reads_only, slow_one_first, too_late, one_node_only_reads, followers_never_write,
         late_on_an_overloaded_machine, never_on_an_overloaded_machine;
     bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within,
-        overload_excuses_no_term;
+        overload_explains_no_term;
     crashes: a_slow_disk_is_no_reason_to_stop, a_death_is_judged_by_when_it_happened,
         a_node_may_stop_where_its_disk_refuses, a_node_needs_a_moment_to_stop,
         a_panic_is_a_crash_also_where_the_disk_refuses, disk_full, nobody_died, panic,
@@ -102,9 +102,9 @@ stories! {
     snapshot_matches_log: agrees, ahead_of_the_state, another_term, later_members, members_of_its_index,
         none_taken, snapshot_lost_data, two_encodings;
     availability: star_with_a_late_centre,
-        constrained_election, faulty_follower_is_no_excuse, faulty_leader, late_machine,
+        constrained_election, faulty_follower_is_not_exempt, faulty_leader, late_machine,
         leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
-        nobody_asked, old_leader_blocks_a_majority, one_node_down_is_no_excuse, the_minority_side,
+        nobody_asked, old_leader_blocks_a_majority, one_node_down_is_not_exempt, the_minority_side,
         leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star, overloaded_outage,
         short_faults, served_under_a_fault;
     sequential: keys_contradict, lost_update, nothing_shown, out_of_budget, own_write_missed,

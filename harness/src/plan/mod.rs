@@ -147,7 +147,7 @@ impl Plan {
             election_ms: self.settings.election_ms,
             pre_vote: self.settings.has_pre_vote(),
             check_quorum: self.settings.has_check_quorum(),
-            punctual: simulation.is_some(),
+            simulated: simulation.is_some(),
             approximate: !system.is_ok_and(|system| system.facts().has_exact_timers),
         });
         self

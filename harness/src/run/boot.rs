@@ -119,7 +119,7 @@ async fn wait_until_serving(
 async fn probe(client: &mut dyn Client, workload: &Workload, key: &str) -> std::result::Result<(), String> {
     for op in workload::probe(workload, key) {
         if let Completion::Fail { reason } | Completion::Info { reason } = client.invoke(&op).await {
-            return Err(format!("{op} on {key}: {}", printable(&reason, REASON_CHARS)));
+            return Err(format!("{op} on {key}: {}", printable(&reason.text, REASON_CHARS)));
         }
     }
     Ok(())

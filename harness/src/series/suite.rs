@@ -296,7 +296,7 @@ fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
     let all =
         if is_simulated { "" } else { "--faults all --time-limit 20s --rate 60 --snapshot-entries 100" };
     // Some bugs cause only elections or messages, each of which a fault could have caused too.
-    let higher = bug.breaks.contains(&"disturbance");
+    let higher = bug.breaks.contains(&"stable-leader");
     let entry = |kind: &str, mut run: RunSpec, real_runs: u32, optional: bool| {
         run.cluster.bug = Some(bug.name.to_owned());
         let Json::Object(entry) = json!({

@@ -24,9 +24,9 @@ fn generate(workload: &Workload, seed: u64, fail_every: usize, info_every: usize
         let op = generator.next(slot, &mut rng);
         let reason = || "injected by the test".to_owned();
         let completion = if turn % fail_every == fail_every - 1 {
-            Completion::Fail { reason: reason() }
+            Completion::Fail { reason: reason().into() }
         } else if turn % info_every == info_every - 1 {
-            Completion::Info { reason: reason() }
+            Completion::Info { reason: reason().into() }
         } else {
             Completion::Ok(reply(&op))
         };

@@ -112,9 +112,9 @@ fn other(operation: RecordedOperation<'_>, key: String) -> (Op, Completion) {
 fn without_reply(outcome: &RecordedOutcome) -> Completion {
     let reason = |error: &Option<Edn>| error.as_ref().map_or_else(|| "no reason given".to_owned(), Edn::name);
     match outcome {
-        RecordedOutcome::Unknown(error) => Completion::Info { reason: reason(error) },
-        RecordedOutcome::Fail(error) => Completion::Fail { reason: reason(error) },
-        RecordedOutcome::Ok(_) => Completion::Fail { reason: "the result was not recorded".to_owned() },
+        RecordedOutcome::Unknown(error) => Completion::Info { reason: reason(error).into() },
+        RecordedOutcome::Fail(error) => Completion::Fail { reason: reason(error).into() },
+        RecordedOutcome::Ok(_) => Completion::Fail { reason: "the result was not recorded".into() },
     }
 }
 

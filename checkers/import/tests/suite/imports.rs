@@ -23,8 +23,8 @@ fn error(text: &str) -> String {
 fn operations(history: &History) -> Vec<String> {
     let shown = |completion: &Option<Completion>| match completion {
         Some(Completion::Ok(reply)) => format!("{reply:?}"),
-        Some(Completion::Fail { reason }) => format!("fail {reason}"),
-        Some(Completion::Info { reason }) => format!("info {reason}"),
+        Some(Completion::Fail { reason }) => format!("fail {}", reason.text),
+        Some(Completion::Info { reason }) => format!("info {}", reason.text),
         None => "open".to_owned(),
     };
     history

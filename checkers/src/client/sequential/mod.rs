@@ -57,36 +57,26 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     if operations.iter().all(|operation| operation.reply().is_none()) {
         return Finding::unknown("no operation succeeded, so there is nothing to check");
     }
+    let all = count(operations.len(), "operation");
     let finding = match judge(history, &operations, budget) {
-        Judgement::Sequential => {
-            let summary = format!("found a valid order for all {}", count(operations.len(), "operation"));
-            Finding::valid(summary)
-        }
-        Judgement::NotSequential(anomalies) => {
-            let found = anomalies.len();
-            Finding::from_anomalies(anomalies, found, "")
-        }
-        Judgement::Unknown { configurations } => Finding::unknown(format!(
-            "no verdict for {} after {configurations} configurations; a larger budget, fewer processes \
-                 or shorter histories make them decidable",
-            count(operations.len(), "operation")
+        Ok(anomalies) => Finding::from_all(anomalies, format!("found a valid order for all {all}")),
+        Err(configurations) => Finding::unknown(format!(
+            "no verdict for {all} after {configurations} configurations; a larger budget, fewer processes \
+             or shorter histories make them decidable"
         )),
     };
     finding.with_checked("operations", operations.len())
 }
 
-enum Judgement {
-    Sequential,
-    NotSequential(Vec<Anomaly>),
-    Unknown { configurations: u64 },
-}
+/// The violations, or the number of configurations after which the search gave up.
+type Violations = Result<Vec<Anomaly>, u64>;
 
 /// Judges a history of registers, one key at a time if possible. A valid order of all operations contains a valid order
 /// for each key. So a key without a valid order proves a violation.
-fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> Judgement {
+fn judge_registers(history: &History, operations: &[&Operation], budget: Budget) -> Violations {
     let keys = by_key(operations.iter().copied());
     let mut anomalies = Vec::new();
-    let mut last = None;
+    let mut is_ordered = false;
     for (key, operations) in &keys {
         match blocks::judge(operations) {
             Blocks::Ordered(order) => {
@@ -94,19 +84,16 @@ fn judge_registers(history: &History, operations: &[&Operation], budget: Budget)
                     search::replay::<Register>(operations, &order),
                     "the order from the blocks of a register can be replayed"
                 );
-                last = Some(Judgement::Sequential);
+                is_ordered = true;
             }
             Blocks::Impossible(argument) => anomalies.push(argument.to_anomaly(history, key, operations)),
-            Blocks::NotUnique => last = None,
+            Blocks::NotUnique => is_ordered = false,
         }
     }
-    if !anomalies.is_empty() {
-        return Judgement::NotSequential(anomalies);
+    if !anomalies.is_empty() || (is_ordered && keys.len() == 1) {
+        return Ok(anomalies);
     }
-    match last {
-        Some(judgement) if keys.len() == 1 => judgement,
-        _ => judge::<Register>(history, operations, budget),
-    }
+    judge::<Register>(history, operations, budget)
 }
 
 /// Returns whether every key is linearizable if the positions of events are used as times. If every key is
@@ -135,9 +122,9 @@ fn is_linearizable<M: ObjectModel>(operations: &[&Operation], budget: Budget) ->
 
 /// Judges the operations on all keys. First checks whether each key is linearizable. If a key is not linearizable,
 /// searches for an order of the operations on all keys.
-fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> Judgement {
+fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: Budget) -> Violations {
     if is_linearizable::<M>(operations, budget) {
-        return Judgement::Sequential;
+        return Ok(Vec::new());
     }
     match search::<M>(operations, budget) {
         Searched::Ordered(order) => {
@@ -145,15 +132,15 @@ fn judge<M: ObjectModel>(history: &History, operations: &[&Operation], budget: B
                 search::replay::<M>(operations, &order),
                 "the order that the search found can be replayed"
             );
-            Judgement::Sequential
+            Ok(Vec::new())
         }
         Searched::Impossible { configurations } => {
             let left =
                 Budget { configurations: budget.configurations.saturating_sub(configurations), ..budget };
             let core = search::shrink::<M>(operations, left);
-            Judgement::NotSequential(vec![no_order(history, &core)])
+            Ok(vec![no_order(history, &core)])
         }
-        Searched::OutOfBudget { configurations } => Judgement::Unknown { configurations },
+        Searched::OutOfBudget { configurations } => Err(configurations),
     }
 }
 
@@ -192,12 +179,10 @@ impl blocks::Argument {
         } else {
             text.extend(reasons);
         }
-        let mut events = Vec::new();
-        for &id in &shown {
-            events.push(history.locate(operations[id].invoke_event));
-            events.extend(operations[id].complete_event.map(|event| history.locate(event)));
-        }
-        events.sort_unstable();
-        Anomaly::new(self.kind(), text, events)
+        Anomaly::new(
+            self.kind(),
+            text,
+            history.places(&Vec::from_iter(shown.iter().map(|&id| operations[id]))),
+        )
     }
 }

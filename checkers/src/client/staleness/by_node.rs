@@ -9,11 +9,11 @@ use crate::history::{NodeId, Operation, Time};
 /// The number and the maximum age of the reads from each node.
 #[derive(Default)]
 pub(super) struct ByNode {
-    of: BTreeMap<NodeId, Reads>,
+    of: BTreeMap<NodeId, NodeReads>,
 }
 
 #[derive(Default)]
-struct Reads {
+struct NodeReads {
     all: usize,
     stale: usize,
     oldest: Time,
@@ -41,7 +41,7 @@ impl ByNode {
 
     /// Returns the counters for the report, with their names.
     pub(super) fn checked(&self) -> Vec<(String, usize)> {
-        let of_node = |(node, reads): (&NodeId, &Reads)| {
+        let of_node = |(node, reads): (&NodeId, &NodeReads)| {
             [
                 (format!("{node} stale reads"), reads.stale),
                 (format!("{node} oldest read ms"), (reads.oldest / 1_000_000) as usize),

@@ -47,11 +47,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let bound = match evidence.expectations.consistency {
         Consistency::StaleWithinMs(bound_ms) => Some(bound_ms.saturating_mul(1_000_000)),
         // Without a limit, the checker reports the ages of the reads, but no read is too old.
-        Consistency::Linearizable
-        | Consistency::Exclusive
-        | Consistency::Sequential
-        | Consistency::AtLeastOnce
-        | Consistency::Isolation(_) => None,
+        _ => None,
     };
     let unsupported = Object::Register.first_unsupported(history);
     if history.object() != Object::Register || unsupported.is_some() {
@@ -66,31 +62,28 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let mut nodes = ByNode::default();
     for (key, operations) in &keys {
         match judge_updates(history, key, operations, budget) {
-            Updates::Linearizable => {}
-            Updates::NotLinearizable(anomaly) => anomalies.push(anomaly),
-            Updates::Unknown => {
-                undecided.push(format!("no verdict for the updates of {key} within the budget"));
-            }
+            Ok(anomaly) => anomalies.extend(anomaly),
+            Err(reason) => undecided.push(reason),
         }
-        let Some(values) = Values::of(operations) else {
+        let Some(values) = Overwrites::of(operations) else {
             undecided.push(format!("values of {key} repeat, so the age of its reads is unknown"));
             continue;
         };
         for &read in operations {
             match values.judge(read) {
-                Seen::NotARead => {}
-                Seen::Fresh => {
+                ReadAge::NotARead => {}
+                ReadAge::Fresh => {
                     ages.push(0);
                     nodes.add(read, 0);
                 }
-                Seen::Stale { age, overwriter } => {
+                ReadAge::Stale { age, overwriter } => {
                     ages.push(age);
                     nodes.add(read, age);
                     if bound.is_some_and(|bound| age > bound) {
                         anomalies.push(too_old(history, key, read, age, overwriter));
                     }
                 }
-                Seen::Impossible(why) => anomalies.push(impossible(history, key, read, &why)),
+                ReadAge::Impossible(why) => anomalies.push(impossible(history, key, read, &why)),
             }
         }
     }
@@ -98,8 +91,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let stale = ages.iter().filter(|&&age| age > 0).count();
     let oldest = ages.last().copied().unwrap_or(0);
     let finding = if !anomalies.is_empty() {
-        let found = anomalies.len();
-        Finding::from_anomalies(anomalies, found, "")
+        Finding::from_all(anomalies, "")
     } else if let Some(why) = undecided.first() {
         Finding::unknown(why.clone())
     } else if ages.is_empty() {
@@ -133,15 +125,14 @@ fn percentile(sorted: &[Time], percent: usize) -> Time {
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(0)
 }
 
-enum Updates {
-    Linearizable,
-    NotLinearizable(Anomaly),
-    Unknown,
-}
-
 /// Judges whether the updates of a key are linearizable. A compare-and-set that did not find the expected value counts
 /// as a read, because a follower may have answered it.
-fn judge_updates(history: &History, key: &str, operations: &[&Operation], budget: Budget) -> Updates {
+fn judge_updates(
+    history: &History,
+    key: &str,
+    operations: &[&Operation],
+    budget: Budget,
+) -> Result<Option<Anomaly>, String> {
     let is_update = |operation: &Operation| !Register::is_pure(&operation.op, operation.reply());
     let call = |(id, operation): (usize, &&Operation)| Call::<Register> {
         id,
@@ -152,14 +143,16 @@ fn judge_updates(history: &History, key: &str, operations: &[&Operation], budget
     };
     let updates = operations.iter().enumerate().filter(|(_, operation)| is_update(operation)).map(call);
     match judge(&Register::default(), &updates.collect::<Vec<_>>(), budget) {
-        ObjectJudgement::Linearizable => Updates::Linearizable,
-        ObjectJudgement::Unknown { .. } => Updates::Unknown,
+        ObjectJudgement::Linearizable => Ok(None),
+        ObjectJudgement::Unknown { .. } => {
+            Err(format!("no verdict for the updates of {key} within the budget"))
+        }
         ObjectJudgement::NotLinearizable(core) => {
             let mut text =
                 vec![format!("no valid order exists for these {} on {key}", count(core.len(), "update"))];
             text.extend(core.iter().take(LISTED_MAX).map(|call| history.row(operations[call.id])));
             let events = core.iter().map(|call| history.locate(operations[call.id].invoke_event)).collect();
-            Updates::NotLinearizable(Anomaly::new(AnomalyKind::UpdatesNotLinearizable, text, events))
+            Ok(Some(Anomaly::new(AnomalyKind::UpdatesNotLinearizable, text, events)))
         }
     }
 }
@@ -168,23 +161,23 @@ fn judge_updates(history: &History, key: &str, operations: &[&Operation], budget
 const LISTED_MAX: usize = 12;
 
 /// The writer of each value of a key, and the time when the value was certainly overwritten.
-struct Values<'a> {
+struct Overwrites<'a> {
     writers: BTreeMap<u64, &'a Operation>,
     /// For each value, the time when the value was certainly overwritten, and the operation that overwrote it.
     overwritten: BTreeMap<Held, (Time, &'a Operation)>,
 }
 
 /// The staleness of a read.
-enum Seen<'a> {
+enum ReadAge<'a> {
     NotARead,
     Fresh,
     Stale { age: Time, overwriter: &'a Operation },
     Impossible(String),
 }
 
-impl<'a> Values<'a> {
+impl<'a> Overwrites<'a> {
     /// Evaluates the operations of a key. Returns `None` if a value was written more than once or the key was deleted.
-    fn of(operations: &[&'a Operation]) -> Option<Values<'a>> {
+    fn of(operations: &[&'a Operation]) -> Option<Overwrites<'a>> {
         let mut writers = BTreeMap::new();
         let mut replaced: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         let mut shown: BTreeMap<u64, Time> = BTreeMap::new();
@@ -193,10 +186,7 @@ impl<'a> Values<'a> {
             match view {
                 RegisterView::Clear => return None,
                 RegisterView::Swap { from, to } => replaced.entry(from).or_default().push(to),
-                RegisterView::Read(_)
-                | RegisterView::Write(_)
-                | RegisterView::Differs(_)
-                | RegisterView::Opaque => {}
+                _ => {}
             }
             if let Some(value) = view.writes()
                 && writers.insert(value, operation).is_some()
@@ -240,26 +230,26 @@ impl<'a> Values<'a> {
                 overwritten.insert(value, first);
             }
         }
-        Some(Values { writers, overwritten })
+        Some(Overwrites { writers, overwritten })
     }
 
-    fn judge(&self, read: &Operation) -> Seen<'a> {
-        let RegisterView::Read(held) = view(read) else { return Seen::NotARead };
+    fn judge(&self, read: &Operation) -> ReadAge<'a> {
+        let RegisterView::Read(held) = view(read) else { return ReadAge::NotARead };
         if let Some(value) = held {
             match self.writers.get(&value) {
-                None => return Seen::Impossible(format!("no operation wrote {value}")),
+                None => return ReadAge::Impossible(format!("no operation wrote {value}")),
                 Some(writer) if read.completed_at.is_some_and(|at| at < writer.invoked_at) => {
                     let began = seconds(writer.invoked_at);
-                    return Seen::Impossible(format!("{value} was written later, from {began} on"));
+                    return ReadAge::Impossible(format!("{value} was written later, from {began} on"));
                 }
                 Some(_) => {}
             }
         }
         match self.overwritten.get(&held) {
             Some(&(at, overwriter)) if at < read.invoked_at => {
-                Seen::Stale { age: read.invoked_at - at, overwriter }
+                ReadAge::Stale { age: read.invoked_at - at, overwriter }
             }
-            _ => Seen::Fresh,
+            _ => ReadAge::Fresh,
         }
     }
 }
@@ -282,19 +272,10 @@ fn too_old(history: &History, key: &str, read: &Operation, age: Time, overwriter
             seconds(read.invoked_at)
         ),
     ];
-    Anomaly::new(AnomalyKind::ReadTooOld, text, events(history, &[overwriter, read]))
+    Anomaly::new(AnomalyKind::ReadTooOld, text, history.places(&[overwriter, read]))
 }
 
 fn impossible(history: &History, key: &str, read: &Operation, why: &str) -> Anomaly {
     let text = vec![format!("{} on {key}: {why}", history.phrase(read)), history.row(read)];
-    Anomaly::new(AnomalyKind::ImpossibleRead, text, events(history, &[read]))
-}
-
-fn events(history: &History, operations: &[&Operation]) -> Vec<crate::history::EventRef> {
-    let both = |operation: &&Operation| {
-        std::iter::once(operation.invoke_event).chain(operation.complete_event).collect::<Vec<_>>()
-    };
-    let mut events: Vec<_> = operations.iter().flat_map(both).map(|event| history.locate(event)).collect();
-    events.sort_unstable();
-    events
+    Anomaly::new(AnomalyKind::ImpossibleRead, text, history.places(&[read]))
 }

@@ -181,8 +181,8 @@ impl Violation {
 
     fn anomaly(&self, history: &History) -> Anomaly {
         let rows = self.proof(history).map(|operation| {
-            let key = operation.op.key().map(|key| format!(" on {key}")).unwrap_or_default();
-            let what = history.values().result(&operation.op, operation.completion.as_ref());
+            let key = operation.op.on_key();
+            let what = history.result(operation);
             let (from, until) = (seconds(operation.invoked_at), seconds(ended(operation)));
             format!("  {from} – {until}  {}: {what}{key}", client(operation))
         });

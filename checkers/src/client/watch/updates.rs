@@ -22,7 +22,7 @@ type Located<'h> = (Revision, &'h Operation);
 /// revision that no watch covered.
 pub(super) fn check(history: &History, watched: &Watched<'_>, violations: &mut Vec<Violation>) -> usize {
     let located = locate(history, watched, violations);
-    let order = Order::of(located.values().copied().collect());
+    let order = RevisionOrder::of(located.values().copied().collect());
     let covered = covered(watched);
     let mut unchecked = 0;
     for update in history.operations() {
@@ -139,14 +139,14 @@ fn covered(watched: &Watched<'_>) -> BTreeMap<Revision, Revision> {
 }
 
 /// Finds the writes whose revisions are the closest known limits for the revision of an update.
-struct Order<'h> {
+struct RevisionOrder<'h> {
     /// For each time, the write with the highest revision that was acknowledged until then.
     acknowledged: BTreeMap<Time, Located<'h>>,
     /// For each time, the write with the lowest revision that was invoked from then on.
     invoked: BTreeMap<Time, Located<'h>>,
 }
 
-impl<'h> Order<'h> {
+impl<'h> RevisionOrder<'h> {
     fn of(mut writes: Vec<Located<'h>>) -> Self {
         writes.sort_by_key(|(revision, _)| *revision);
         let (mut acknowledged, mut invoked) = (BTreeMap::new(), BTreeMap::new());

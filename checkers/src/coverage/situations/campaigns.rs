@@ -5,23 +5,14 @@
 //! roles.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
-use super::{Detector, Sightings, Situation};
+use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
-
-/// Returns the node that starts a campaign with this event, and the term of the campaign.
-fn campaigner(now: &RunEvent<'_>) -> Option<(NodeId, Term)> {
-    match now.traced() {
-        Some((id, &TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, term })) => {
-            Some((id, term))
-        }
-        _ => None,
-    }
-}
 
 /// A leader counts as working if an update succeeds that a client invoked after the campaign. A leader that is only
 /// alive does not count as working: a campaign against an isolated leader is necessary.
@@ -62,7 +53,7 @@ impl Detector for WorkingLeader {
         for id in cluster.ended_by(now) {
             self.campaigns.retain(|_, campaign| campaign.leader != id);
         }
-        if let Some((id, _)) = campaigner(now)
+        if let Some((id, TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, .. })) = now.traced()
             && let Some((leader, leading)) = cluster.leader().filter(|(leader, _)| *leader != id)
         {
             seen.step(0);
@@ -91,11 +82,11 @@ impl Detector for WorkingLeader {
                 let served = |_: &NodeId, campaign: &mut Campaign| campaign.at < operation.invoked_at;
                 for (id, campaign) in self.campaigns.extract_if(.., served) {
                     let Campaign { leader, leader_term, mut events, .. } = campaign;
-                    events.extend([now.history().locate(operation.invoke_event), now.locate()]);
+                    events.push(now.history().locate(operation.invoke_event));
                     let text = format!(
                         "{id} campaigned, and {leader} still served updates as leader of term {leader_term}"
                     );
-                    seen.reached(now.time, || (text, events));
+                    seen.reached(now, text, &events);
                 }
             }
             Recorded::Invoke(_) | Recorded::Complete(..) | Recorded::Incident(_) => {}
@@ -110,23 +101,19 @@ pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
     source: "Raft thesis, section 4.2.3: disruptive servers",
     needs: TraceCoverage::Leadership,
     steps: &["a node was removed", "it campaigned after that"],
-    detector: || Box::new(RemovedServer),
+    detector: || Box::new(Stateless(removed_server)),
 };
 
-struct RemovedServer;
-
-impl Detector for RemovedServer {
-    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        let Some((id, term)) = campaigner(now) else { return };
-        if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
-            let events = vec![removed.at.clone(), now.locate()];
-            seen.reached(now.time, || (format!("{id} campaigned in term {term} after its removal"), events));
-        }
+fn removed_server(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    if ClusterState::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
+        seen.step(0);
     }
-
-    fn after(&mut self, now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        if ClusterState::installed(now).is_some_and(|effect| !effect.removed.is_empty()) {
-            seen.step(0);
-        }
+    let Some((id, &TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, term })) = now.traced()
+    else {
+        return;
+    };
+    if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
+        let text = format!("{id} campaigned in term {term} after its removal");
+        seen.reached(now, text, from_ref(&removed.at));
     }
 }

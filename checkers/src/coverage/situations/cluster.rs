@@ -72,7 +72,7 @@ impl NodeState<'_> {
     }
 
     /// Returns the event that recorded the role of the node, as a list for
-    /// [`Occurrence::events`](super::Occurrence::events).
+    /// [`Sighting::events`](super::Sighting::events).
     pub(super) fn role_event(&self) -> Vec<EventRef> {
         self.role_at.iter().map(Place::locate).collect()
     }
@@ -214,11 +214,11 @@ impl<'a> ClusterState<'a> {
     fn follow_recorded(&mut self, event: &Event, index: EventIndex, now: &RunEvent<'_>) {
         match event {
             // A fault that ends immediately, such as a leadership transfer, is never in force.
-            Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. } => {
-                if receipt.outcome == Outcome::Installed && !effect.is_empty() {
-                    let (fault, effect) = (fault.clone(), (**effect).clone());
-                    self.faults.push(FaultInForce { fault, effect, at: now.locate(), injection: index });
-                }
+            Event::Fault { fault, phase: FaultPhase::Inject, receipt, effect, .. }
+                if receipt.outcome == Outcome::Installed && !effect.is_empty() =>
+            {
+                let (fault, effect) = (fault.clone(), (**effect).clone());
+                self.faults.push(FaultInForce { fault, effect, at: now.locate(), injection: index });
             }
             Event::Fault { phase: FaultPhase::Heal, .. } => {
                 let healed = self.healed.get(&index);
@@ -226,12 +226,7 @@ impl<'a> ClusterState<'a> {
             }
             // All remaining faults are healed before the recovery phase begins.
             Event::Phase { phase: Phase::Recovery, .. } => self.faults.clear(),
-            Event::NodeError { .. }
-            | Event::Overload { .. }
-            | Event::Phase { .. }
-            | Event::Death { .. }
-            | Event::Invoke { .. }
-            | Event::Complete { .. } => {}
+            _ => {}
         }
     }
 

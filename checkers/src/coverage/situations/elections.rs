@@ -1,5 +1,7 @@
 //! Situations around elections: refused PreVotes, early campaigns, and transfers of the leadership.
 
+use std::slice::from_ref;
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
@@ -33,10 +35,8 @@ fn pre_vote_refused(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut S
     }
     seen.step(1);
     if let Some((leader, leading)) = cluster.leader() {
-        seen.reached(now.time, || {
-            let text = format!("{id} rejected the PreVote of {candidate} for term {term}: {leader} leads");
-            (text, leading.role_event().into_iter().chain([now.locate()]).collect())
-        });
+        let text = format!("{id} rejected the PreVote of {candidate} for term {term}: {leader} leads");
+        seen.reached(now, text, &leading.role_event());
     }
 }
 
@@ -67,10 +67,8 @@ fn constrained_election(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &m
     };
     seen.step(1);
     if answer == PreVoteAnswer::LogBehind {
-        seen.reached(now.time, || {
-            let text = format!("{id} rejected {candidate}, whose log was behind, during {}", cut.fault);
-            (text, vec![cut.at.clone(), now.locate()])
-        });
+        let text = format!("{id} rejected {candidate}, whose log was behind, during {}", cut.fault);
+        seen.reached(now, text, from_ref(&cut.at));
     }
 }
 
@@ -93,10 +91,8 @@ fn skewed_clock(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sight
         return;
     };
     if let Some(skew) = cluster.fault_on(|effect| &effect.skewed, id) {
-        seen.reached(now.time, || {
-            let text = format!("{id} campaigned in term {term} during {}", skew.fault);
-            (text, vec![skew.at.clone(), now.locate()])
-        });
+        let text = format!("{id} campaigned in term {term} during {}", skew.fault);
+        seen.reached(now, text, from_ref(&skew.at));
     }
 }
 
@@ -133,9 +129,7 @@ impl Detector for Transfers {
             },
             Some((id, &TraceEvent::Role { role: Role::Leader, term })) => {
                 let Some((_, sent_at)) = self.target.take().filter(|(to, _)| *to == id) else { return };
-                seen.reached(now.time, || {
-                    (format!("{id} leads term {term} after the transfer"), vec![sent_at, now.locate()])
-                });
+                seen.reached(now, format!("{id} leads term {term} after the transfer"), &[sent_at]);
             }
             _ => {}
         }

@@ -1,11 +1,13 @@
 //! Situations caused by faults alone, independent of how the nodes react.
 
+use std::slice::from_ref;
+
 use super::cluster::ClusterState;
-use super::moment::{RunEvent, What};
+use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::TraceEvent;
-use crate::history::{Event, FaultEffect, FaultPhase, Outcome};
+use crate::history::{Event, FaultEffect};
 
 /// If no running node can exchange messages with a majority of the nodes, Raft guarantees safety, but not progress.
 pub(super) const QUORUM_LOST: Situation = Situation {
@@ -24,13 +26,8 @@ struct QuorumLost {
 
 impl Detector for QuorumLost {
     fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        let changes = match now.what {
-            What::Recorded(..) => true,
-            What::Traced(_, event) => {
-                matches!(event, TraceEvent::Boot { .. } | TraceEvent::Exit)
-            }
-        };
-        if !changes {
+        if now.traced().is_some_and(|(_, event)| !matches!(event, TraceEvent::Boot { .. } | TraceEvent::Exit))
+        {
             return;
         }
         let parts = |FaultEffect { down, stopped, cut, .. }: &FaultEffect| {
@@ -46,15 +43,11 @@ impl Detector for QuorumLost {
         }
         let lost = !cluster.is_majority(cluster.largest_group().into_iter());
         if lost && !self.lost {
-            seen.reached(now.time, || {
-                let faults: Vec<&str> = in_force().map(|fault| fault.fault.as_str()).collect();
-                let text = format!(
-                    "{} left at most {} connected",
-                    faults.join(" and "),
-                    cluster.largest_group().len()
-                );
-                (text, in_force().map(|fault| fault.at.clone()).collect())
-            });
+            let (faults, events): (Vec<_>, Vec<_>) =
+                in_force().map(|fault| (&*fault.fault, fault.at.clone())).unzip();
+            let text =
+                format!("{} left at most {} connected", faults.join(" and "), cluster.largest_group().len());
+            seen.reached(now, text, &events);
         }
         self.lost = lost;
     }
@@ -67,25 +60,16 @@ pub(super) const OVERLAPPING_FAULTS: Situation = Situation {
     source: "OmniPaxos, EuroSys 2023, section 2: partial connectivity and crashes together",
     needs: TraceCoverage::Nothing,
     steps: &["a fault was injected", "a fault of another kind was in force"],
-    detector: || Box::new(OverlappingFaults),
+    detector: || Box::new(Stateless(overlapping_faults)),
 };
 
-struct OverlappingFaults;
-
-impl Detector for OverlappingFaults {
-    fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        let Some(Event::Fault { phase: FaultPhase::Inject, fault, receipt, .. }) = now.recorded() else {
-            return;
-        };
-        if receipt.outcome != Outcome::Installed {
-            return;
-        }
-        seen.step(0);
-        if let Some(other) = cluster.faults().find(|other| other.fault != *fault) {
-            seen.reached(now.time, || {
-                (format!("{fault} while {} was in force", other.fault), vec![other.at.clone(), now.locate()])
-            });
-        }
+fn overlapping_faults(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    let (Some(Event::Fault { fault, .. }), Some(_)) = (now.recorded(), ClusterState::installed(now)) else {
+        return;
+    };
+    seen.step(0);
+    if let Some(other) = cluster.faults().find(|other| other.fault != *fault) {
+        seen.reached(now, format!("{fault} while {} was in force", other.fault), from_ref(&other.at));
     }
 }
 
@@ -101,6 +85,6 @@ pub(super) const DIED_AT_FAILPOINT: Situation = Situation {
 
 fn died_at_failpoint(now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
     if let Some((id, TraceEvent::Failpoint { name })) = now.traced() {
-        seen.reached(now.time, || (format!("{id} died at {name}"), vec![now.locate()]));
+        seen.reached(now, format!("{id} died at {name}"), &[]);
     }
 }

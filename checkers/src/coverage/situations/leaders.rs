@@ -8,7 +8,7 @@ use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
 use crate::evidence::TraceCoverage;
 use crate::history::trace::{LogIndex, Role, Term, TraceEvent};
-use crate::history::{Event, EventRef, FaultPhase, NodeId, Outcome};
+use crate::history::{Event, EventRef, FaultPhase, NodeId};
 use crate::text::count;
 
 /// Two leaders at the same time are correct, because Raft guarantees at most one leader per *term*. But the replies of
@@ -34,10 +34,8 @@ fn two_leaders(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sighti
     }
     let mut others = cluster.nodes().filter(|&(id, node)| id != new && node.leads() && node.term < term);
     if let Some((old, node)) = others.next() {
-        seen.reached(now.time, || {
-            let text = format!("{new} leads term {term} while {old} still leads term {}", node.term);
-            (text, node.role_event().into_iter().chain([now.locate()]).collect())
-        });
+        let text = format!("{new} leads term {term} while {old} still leads term {}", node.term);
+        seen.reached(now, text, &node.role_event());
     }
 }
 
@@ -52,13 +50,7 @@ pub(super) const ISOLATED_LEADER_WITH_UNCOMMITTED_TAIL: Situation = Situation {
         "it held an uncommitted entry during the isolation",
         "another leader was elected, or the old one died",
     ],
-    detector: || {
-        Box::new(IsolatedLeaders {
-            cut: BTreeMap::new(),
-            tails: BTreeMap::new(),
-            until: IsolationEnd::Overtaken,
-        })
-    },
+    detector: || Box::<IsolatedLeaders>::default(),
 };
 
 /// When an isolated leader rejoins the cluster, the entries of the new leader replace its uncommitted entries.
@@ -73,31 +65,18 @@ pub(super) const ISOLATED_LEADER_RETURNS: Situation = Situation {
         "another leader was elected",
         "the old leader rejoined, and the entry was removed",
     ],
-    detector: || {
-        Box::new(IsolatedLeaders {
-            cut: BTreeMap::new(),
-            tails: BTreeMap::new(),
-            until: IsolationEnd::Returned,
-        })
-    },
+    detector: || Box::new(IsolatedLeaders { until_return: true, ..IsolatedLeaders::default() }),
 };
 
-/// The event that completes the situation of an isolated leader.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum IsolationEnd {
-    /// Another leader was elected, or the isolated leader died.
-    Overtaken,
-    /// The isolated leader rejoined and removed its uncommitted entries.
-    Returned,
-}
-
+#[derive(Default)]
 struct IsolatedLeaders {
     /// Leaders that are isolated now.
     cut: BTreeMap<NodeId, CutLeader>,
     /// The isolated leaders that were replaced, each with the index of its first uncommitted entry and the events of
     /// the situation so far.
     tails: BTreeMap<NodeId, (LogIndex, Vec<EventRef>)>,
-    until: IsolationEnd,
+    /// Whether the situation is complete only when the old leader has rejoined and removed its uncommitted entries.
+    until_return: bool,
 }
 
 struct CutLeader {
@@ -121,26 +100,25 @@ impl Detector for IsolatedLeaders {
                 continue;
             }
             let events = vec![leader.cut_at, now.locate()];
-            match self.until {
-                IsolationEnd::Overtaken => seen.reached(now.time, || {
-                    let (first, last) = (tail.start(), tail.end());
-                    let text = format!("{id}, leader of term {}, held {first} to {last}", leader.term);
-                    (format!("{text} uncommitted"), events)
-                }),
-                IsolationEnd::Returned => {
+            match self.until_return {
+                false => {
+                    let (first, last, term) = (tail.start(), tail.end(), leader.term);
+                    let text = format!("{id}, leader of term {term}, held {first} to {last} uncommitted");
+                    seen.reached(now, text, &events);
+                }
+                true => {
                     seen.step(2);
                     self.tails.insert(id, (*tail.start(), events));
                 }
             }
         }
         if let Some((id, &TraceEvent::Truncate { from_index })) = now.traced()
-            && let Some((first, mut events)) = self.tails.remove(&id)
+            && let Some((first, events)) = self.tails.remove(&id)
         {
             // The truncation counts only if it removed entries that were uncommitted when the leader was replaced.
             if cluster.node(id).is_some_and(|node| *node.tail().end() >= first.max(from_index)) {
-                events.push(now.locate());
                 let text = format!("{id} removed its entries from index {} on", first.max(from_index));
-                seen.reached(now.time, || (text, events));
+                seen.reached(now, text, &events);
             }
         }
     }
@@ -218,22 +196,19 @@ impl Detector for PausedLeader {
         // The heal is recorded after the node has resumed, so the node may already have recorded that it stepped
         // down.
         for id in nodes.iter().filter(|id| cluster.fault_on(|effect| &effect.stopped, **id).is_some()) {
-            if let Some((term, mut events)) = self.paused.remove(id)
+            if let Some((term, events)) = self.paused.remove(id)
                 && events.len() == 2
             {
-                events.push(now.locate());
-                seen.reached(now.time, || (format!("{id} resumed as leader of term {term}"), events));
+                seen.reached(now, format!("{id} resumed as leader of term {term}"), &events);
             }
         }
     }
 
     fn after(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-        let Some(Event::Fault { phase: FaultPhase::Inject, nodes, receipt, .. }) = now.recorded() else {
+        let (Some(Event::Fault { nodes, .. }), Some(_)) = (now.recorded(), ClusterState::installed(now))
+        else {
             return;
         };
-        if receipt.outcome != Outcome::Installed {
-            return;
-        }
         for &id in nodes {
             let leads = cluster.node(id).filter(|node| node.leads());
             if let Some(node) = leads.filter(|_| cluster.fault_on(|effect| &effect.stopped, id).is_some())
@@ -262,12 +237,9 @@ fn leader_killed(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sigh
         seen.step(0);
         let tail = node.tail();
         if !tail.is_empty() {
-            seen.reached(now.time, || {
-                let entries = count(tail.count(), "entry");
-                let text = format!("{id} died as leader of term {} with {entries}", node.term);
-                let events = node.role_event().into_iter().chain([now.locate()]).collect();
-                (format!("{text} uncommitted"), events)
-            });
+            let entries = count(tail.count(), "entry");
+            let text = format!("{id} died as leader of term {} with {entries} uncommitted", node.term);
+            seen.reached(now, text, &node.role_event());
         }
     }
 }
@@ -289,9 +261,6 @@ fn stepped_down(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sight
     let Some(node) = cluster.node(id).filter(led).filter(|_| role != Role::Leader) else { return };
     seen.step(0);
     if node.role_term == term {
-        seen.reached(now.time, || {
-            let events = node.role_event().into_iter().chain([now.locate()]).collect();
-            (format!("{id} stepped down in term {term}"), events)
-        });
+        seen.reached(now, format!("{id} stepped down in term {term}"), &node.role_event());
     }
 }

@@ -1,5 +1,7 @@
 //! Situations in which the log of a node is repaired: by the removal of entries, or by a snapshot.
 
+use std::slice::from_ref;
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Sightings, Situation, Stateless};
@@ -22,7 +24,7 @@ fn snapshot_installed(now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mu
     if origin == SnapshotOrigin::Taken {
         return seen.step(0);
     }
-    seen.reached(now.time, || (format!("{id} installed a snapshot up to {index}"), vec![now.locate()]));
+    seen.reached(now, format!("{id} installed a snapshot up to {index}"), &[]);
 }
 
 /// The transfer of a snapshot takes long, and a partition can interrupt it.
@@ -43,7 +45,7 @@ fn snapshot_during_partition(now: &RunEvent<'_>, cluster: &ClusterState<'_>, see
         seen.step(1);
         let Some(cut) = cluster.cut() else { return };
         let text = format!("{id} installed a snapshot up to {index} during {}", cut.fault);
-        seen.reached(now.time, || (text, vec![cut.at.clone(), now.locate()]));
+        seen.reached(now, text, from_ref(&cut.at));
     }
 }
 
@@ -60,11 +62,9 @@ pub(super) const TAIL_TRUNCATED: Situation = Situation {
 fn tail_truncated(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
     let Some((id, &TraceEvent::Truncate { from_index })) = now.traced() else { return };
     let last = cluster.node(id).and_then(|node| node.log.last());
-    seen.reached(now.time, || {
-        let text = match last {
-            Some(last) => format!("{id} removed entries {from_index} to {last}"),
-            None => format!("{id} removed entries from {from_index} on"),
-        };
-        (text, vec![now.locate()])
-    });
+    let text = match last {
+        Some(last) => format!("{id} removed entries {from_index} to {last}"),
+        None => format!("{id} removed entries from {from_index} on"),
+    };
+    seen.reached(now, text, &[]);
 }

@@ -102,7 +102,7 @@ const SIGHTINGS_MAX: usize = 10;
 
 /// One occurrence of a situation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Occurrence {
+pub struct Sighting {
     /// The time of the last step of the situation, on the clock of the history.
     pub time: Time,
     /// What happened, on which nodes, in one line.
@@ -119,7 +119,7 @@ pub struct Observed {
     /// The number of occurrences.
     pub times: u64,
     /// The first occurrences.
-    pub sightings: Vec<Occurrence>,
+    pub sightings: Vec<Sighting>,
     /// The steps of the situation, and how often each step was observed.
     pub steps: Vec<(&'static str, u64)>,
 }
@@ -148,7 +148,7 @@ impl Observed {
 #[derive(Default)]
 struct Sightings {
     times: u64,
-    sightings: Vec<Occurrence>,
+    sightings: Vec<Sighting>,
     steps: Vec<u64>,
 }
 
@@ -158,13 +158,14 @@ impl Sightings {
         self.steps[step] += 1;
     }
 
-    /// Counts an occurrence of the whole situation. `describe` is called only if the occurrence is kept.
-    fn reached(&mut self, time: Time, describe: impl FnOnce() -> (String, Vec<EventRef>)) {
+    /// Counts an occurrence of the whole situation, which the `earlier` events and the current one prove.
+    fn reached(&mut self, now: &RunEvent<'_>, text: String, earlier: &[EventRef]) {
         self.times += 1;
         *self.steps.last_mut().expect("every situation has a last step") = self.times;
         if self.sightings.len() < SIGHTINGS_MAX {
-            let (text, events) = describe();
-            self.sightings.push(Occurrence { time, text, events });
+            let mut events = earlier.to_vec();
+            events.extend(Some(now.locate()).filter(|now| !earlier.contains(now)));
+            self.sightings.push(Sighting { time: now.time, text, events });
         }
     }
 }

@@ -83,28 +83,22 @@ pub(super) fn moments(evidence: &Evidence) -> impl Iterator<Item = RunEvent<'_>>
 /// Returns the events of the history, ordered by time. A fault takes effect before its evidence is complete, so an
 /// injection is placed at the time when it began.
 fn in_order(history: &History) -> impl Iterator<Item = RunEvent<'_>> {
-    let began = |event: &Event| match *event {
-        Event::Fault { began, phase: FaultPhase::Inject, .. } => Some(began),
+    let began = |recorded: Recorded<'_>| match recorded {
+        Recorded::Incident(&Event::Fault { began, phase: FaultPhase::Inject, .. }) => Some(began),
         _ => None,
     };
     let moment =
         move |index, recorded, time| RunEvent { time, what: What::Recorded(index, recorded), history };
-    let incidents = history.incidents().iter();
-    let injections = incidents.filter_map(|&(index, ref event)| {
-        Some((began(event)?, index, moment(index, Recorded::Incident(event), began(event)?)))
-    });
-    let mut injections = injections.collect::<Vec<_>>();
-    injections.sort_by_key(|&(began, index, _)| (began, index));
+    let incidents = history.incidents().iter().map(|(index, event)| (*index, Recorded::Incident(event)));
+    let mut injections: Vec<_> =
+        incidents.filter_map(|(index, event)| Some((began(event)?, index, event))).collect();
+    injections.sort_by_key(|&(began, ..)| began);
     let mut injections = injections.into_iter().peekable();
-    let others = history.recorded().filter(move |(_, recorded)| match recorded {
-        Recorded::Incident(event) => began(event).is_none(),
-        Recorded::Invoke(_) | Recorded::Complete(..) => true,
-    });
-    let mut others = others.peekable();
+    let mut others = history.recorded().filter(move |(_, recorded)| began(*recorded).is_none()).peekable();
     iter::from_fn(move || {
         let next = others.peek().map(|&(index, recorded)| (recorded.time(), index));
         match injections.next_if(|&(began, index, _)| next.is_none_or(|next| (began, index) < next)) {
-            Some((.., injection)) => Some(injection),
+            Some((began, index, injection)) => Some(moment(index, injection, began)),
             None => others.next().map(|(index, recorded)| moment(index, recorded, recorded.time())),
         }
     })

@@ -1,6 +1,7 @@
 //! The situation in which a stale read is possible.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
@@ -51,13 +52,11 @@ impl Detector for DeposedRead {
                     && let Some((term, written_at)) = self.written.get(key)
                     && let Some(old) = cluster.node(id).filter(|node| node.leads() && node.term < *term)
                 {
-                    seen.reached(now.time, || {
-                        let text = format!(
-                            "{id}, leader of term {}, received a read of {key} after a write in term {term}",
-                            old.term
-                        );
-                        (text, vec![written_at.clone(), now.locate()])
-                    });
+                    let text = format!(
+                        "{id}, leader of term {}, received a read of {key} after a write in term {term}",
+                        old.term
+                    );
+                    seen.reached(now, text, from_ref(written_at));
                 }
             }
             Recorded::Complete(..) | Recorded::Incident(_) => {}

@@ -9,9 +9,9 @@
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::leadership_intervals;
-use crate::history::trace::Trace;
-use crate::history::{Completion, NodeId, OpKind, Phase, Time};
-use crate::liveness::measures::{candidacies, pre_candidacies};
+use crate::history::trace::{Role, Trace, TraceEvent};
+use crate::history::{NodeId, OpKind, Operation, Phase, Time};
+use crate::text::joined;
 
 use super::svg::{Svg, width_of};
 use super::time_axis::{Span, TimeAxis};
@@ -37,13 +37,13 @@ const MARKS_MAX: usize = 400;
 /// Draws the panels one above the other.
 pub fn leadership(title: &str, panels: &[Panel<'_>]) -> String {
     let axis = TimeAxis::new((LEFT, RIGHT), panels.iter().map(|panel| drawn_span(panel.evidence)));
-    let mut svg = Svg::new();
+    let mut svg = Svg::default();
     let mut y = 30.0;
     svg.text("title", (16.0, y), "start", title);
     y += 30.0;
     for panel in panels {
         let (span, evidence) = (drawn_span(panel.evidence), panel.evidence);
-        y = Rows { svg: &mut svg, span, axis, evidence }.draw(panel.title, y);
+        y = PanelRows { svg: &mut svg, span, axis, evidence }.draw(panel.title, y);
     }
     y = legend(&mut svg, y);
     svg.finish(WIDTH, y)
@@ -58,14 +58,14 @@ fn drawn_span(evidence: &Evidence) -> Span {
 }
 
 /// A panel that is being drawn.
-struct Rows<'a> {
+struct PanelRows<'a> {
     svg: &'a mut Svg,
     span: Span,
     axis: TimeAxis,
     evidence: &'a Evidence,
 }
 
-impl Rows<'_> {
+impl PanelRows<'_> {
     /// Draws the panel, and returns the top of the next panel.
     fn draw(&mut self, title: &str, top: f64) -> f64 {
         self.svg.text("", (16.0, top), "start", &clipped(title));
@@ -92,8 +92,7 @@ impl Rows<'_> {
     fn faults(&mut self, y: f64) -> f64 {
         let mut free = LEFT;
         for fault in self.visible_faults() {
-            let nodes = fault.nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join("+");
-            let label = clipped(&format!("{} {nodes}", fault.fault));
+            let label = clipped(&format!("{} {}", fault.fault, joined(&fault.nodes, "+")));
             let left = self.place(fault.began);
             // A name that would overlap the previous name is left out, but the shading of the fault is still drawn.
             if left >= free {
@@ -108,36 +107,27 @@ impl Rows<'_> {
         self.svg.text("faint", (LEFT - 12.0, y + 13.5), "end", &node.to_string());
         let intervals = leadership_intervals(self.evidence);
         let own = intervals.iter().filter(|interval| interval.node == node);
-        let visible =
-            own.filter(|interval| interval.until >= self.span.from && interval.from <= self.span.until);
+        let visible = own.filter(|interval| interval.touches(self.span.from, self.span.until));
         for interval in visible.take(MARKS_MAX) {
             let (left, right) = (self.place(interval.from), self.place(interval.until));
             let width = (right - left).max(2.0);
             let label = format!("term {}", interval.term);
-            self.svg.rect_with_tooltip(
-                "lead",
-                (left, y),
-                (width, BAR),
-                &format!("{node} leads term {}", interval.term),
-            );
+            self.svg.rect_with_tooltip("lead", (left, y), (width, BAR), &format!("{node} leads {label}"));
             if width_of(&label) + 8.0 < width {
                 self.svg.text("", (left + 5.0, y + 13.5), "start", &label);
             }
         }
-        for trace in self.evidence.traces.iter().filter(|trace| trace.node() == node) {
-            self.ticks("seen", pre_candidacies(trace), y);
-            self.ticks("before", candidacies(trace), y);
-        }
-    }
-
-    /// Draws a tick at each of the given times, which are on the clock of the traces.
-    fn ticks(&mut self, class: &str, at_ns: impl Iterator<Item = u64>, y: f64) {
-        let origin_ns = self.evidence.history.header().origin_ns;
-        let times = at_ns.map(|at_ns| at_ns.saturating_sub(origin_ns));
-        let visible = times.filter(|at| (self.span.from..=self.span.until).contains(at));
-        for at in visible.take(MARKS_MAX).collect::<Vec<_>>() {
-            let x = self.place(at);
-            self.svg.line(class, (x, y), (x, y + BAR));
+        // If a trace contains only role changes, repeated PreVote requests in the same role count as one request.
+        let requests = self.evidence.of_node(node).filter(|(_, event)| {
+            matches!(event, TraceEvent::PreVote { .. } | TraceEvent::Role { role: Role::PreCandidate, .. })
+        });
+        let requests = requests.map(|(at, _)| at).collect();
+        for (class, mut times) in [("seen", requests), ("before", self.evidence.campaigns(node))] {
+            times.retain(|at| (self.span.from..=self.span.until).contains(at));
+            for at in times.into_iter().take(MARKS_MAX) {
+                let x = self.place(at);
+                self.svg.line(class, (x, y), (x, y + BAR));
+            }
         }
     }
 
@@ -160,10 +150,8 @@ impl Rows<'_> {
     /// Returns the times of the acknowledged writes, in order.
     fn acknowledged(&self) -> Vec<Time> {
         let operations = self.evidence.history.operations().iter();
-        let wrote = operations.filter(|operation| {
-            operation.op.kind() != OpKind::Read && matches!(operation.completion, Some(Completion::Ok(_)))
-        });
-        let times = wrote.filter_map(|operation| operation.completed_at);
+        let times =
+            operations.filter(|known| known.op.kind() != OpKind::Read).filter_map(Operation::returned);
         let mut times =
             times.filter(|at| (self.span.from..=self.span.until).contains(at)).collect::<Vec<_>>();
         times.sort_unstable();
@@ -192,9 +180,7 @@ impl Rows<'_> {
 fn legend(svg: &mut Svg, y: f64) -> f64 {
     let mut x = 16.0;
     for (class, label) in [("lead", "leads"), ("ok", "writes acknowledged"), ("fault", "fault in force")] {
-        svg.rect(class, (x, y - 10.0), (18.0, 12.0));
-        svg.text("faint", (x + 24.0, y), "start", label);
-        x += width_of(label) + 44.0;
+        x = svg.legend_box(class, (x, y), 12.0, label);
     }
     for (class, label) in [("before", "campaigns"), ("seen", "requests PreVotes")] {
         svg.line(class, (x + 4.0, y - 12.0), (x + 4.0, y + 3.0));

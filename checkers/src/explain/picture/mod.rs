@@ -29,8 +29,8 @@ use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::leadership_intervals;
 use crate::explain::counterexample::Counterexample;
 use crate::finding::{Anomaly, Finding, Verdict};
-use crate::history::{Completion, NodeId, ProcessId, Time};
-use crate::text::seconds;
+use crate::history::{Completion, NodeId, Operation, ProcessId, Time};
+use crate::text::{joined, seconds};
 
 /// The maximum size of a picture, in bytes.
 pub const BYTES_MAX: usize = 200_000;
@@ -71,7 +71,7 @@ pub fn draw(evidence: &Evidence, finding: &Finding) -> Option<String> {
     // In a long counterexample, the last operations matter most.
     core.operations.drain(..core.operations.len().saturating_sub(CORE_MAX));
     core.trace.truncate(EVENTS_MAX);
-    (!core.is_empty()).then(|| Picture::new(evidence, core).draw(finding, anomaly))
+    (!core.times().is_empty()).then(|| Picture::new(evidence, core).draw(finding, anomaly))
 }
 
 struct Picture<'a> {
@@ -85,12 +85,7 @@ struct Picture<'a> {
 
 impl<'a> Picture<'a> {
     fn new(evidence: &'a Evidence, core: Counterexample) -> Self {
-        let mut important: Vec<Time> = Vec::new();
-        for operation in &core.operations {
-            important.push(operation.invoked_ns);
-            important.extend(operation.completed_ns);
-        }
-        important.extend(core.trace.iter().map(|event| event.time_ns));
+        let mut important = core.times();
         // Include the last election: a stale read is easier to understand if the picture shows when the leader was
         // replaced.
         let last = important.iter().copied().max().unwrap_or_default();
@@ -102,7 +97,7 @@ impl<'a> Picture<'a> {
         others.extend(known.iter().filter_map(|known| known.ended));
         others.extend(intervals.iter().flat_map(|interval| [interval.from, interval.until]));
         let scale = Scale::new(&important, &others, LEFT, RIGHT);
-        Picture { evidence, core, scale, svg: Svg::new(), y: 30.0 }
+        Picture { evidence, core, scale, svg: Svg::default(), y: 30.0 }
     }
 
     fn draw(mut self, finding: &Finding, anomaly: &Anomaly) -> String {
@@ -136,10 +131,7 @@ impl<'a> Picture<'a> {
     fn leaders(&mut self) {
         let (from, until) = self.scale.window();
         let intervals = leadership_intervals(self.evidence);
-        let visible = intervals
-            .iter()
-            .filter(|interval| interval.from <= until && interval.until >= from)
-            .take(EVENTS_MAX);
+        let visible = intervals.iter().filter(|interval| interval.touches(from, until)).take(EVENTS_MAX);
         let mut lanes = Lanes::default();
         for interval in visible {
             let (left, right) = (self.scale.place(interval.from), self.scale.place(interval.until));
@@ -165,9 +157,9 @@ impl<'a> Picture<'a> {
         let mut lanes = Lanes::default();
         for fault in &known {
             let (left, right) = self.span(fault.began, fault.ended);
-            let nodes: Vec<String> = fault.nodes.iter().map(NodeId::to_string).collect();
+
             let doubt = if fault.shown { "" } else { " (uncertain)" };
-            let label = clipped(&format!("{} {}{doubt}", fault.fault, nodes.join("+")));
+            let label = clipped(&format!("{} {}{doubt}", fault.fault, joined(&fault.nodes, "+")));
             let (start, end, anchor, at) = label_position(left, right, &label);
             let y = self.y + lanes.take(start, end) as f64 * ROW;
             self.svg.rect("cause", (left, y), ((right - left).max(2.0), BAR));
@@ -187,28 +179,14 @@ impl<'a> Picture<'a> {
         let mut rows: BTreeMap<ProcessId, Vec<Bar>> = BTreeMap::new();
         for (index, operation) in self.core.operations.iter().enumerate() {
             let ended = never_returned(operation.completion.as_ref()).then_some(window.1);
-            rows.entry(operation.process).or_default().push(Bar {
-                core: Some(index),
-                span: self.span(operation.invoked_ns, ended.or(operation.completed_ns)),
-                label: self.label(
-                    &self.evidence.history.values().result(&operation.op, operation.completion.as_ref()),
-                    operation.node,
-                ),
-                class: class_of(operation.completion.as_ref()),
-            });
+            let span = self.span(operation.invoked_ns, ended.or(operation.completed_ns));
+            let whole = &self.evidence.history.operations()[operation.index];
+            rows.entry(operation.process).or_default().push(self.bar(whole, Some(index), span));
         }
         for operation in concurrent(self.evidence, &self.core, window).into_iter().take(CONCURRENT_MAX) {
-            let room = rows.len() < ROWS_MAX || rows.contains_key(&operation.process);
-            if room {
-                rows.entry(operation.process).or_default().push(Bar {
-                    core: None,
-                    span: self.span(operation.invoked_at, operation.completed_at),
-                    label: self.label(
-                        &self.evidence.history.values().result(&operation.op, operation.completion.as_ref()),
-                        operation.node,
-                    ),
-                    class: class_of(operation.completion.as_ref()),
-                });
+            if rows.len() < ROWS_MAX || rows.contains_key(&operation.process) {
+                let span = self.span(operation.invoked_at, operation.completed_at);
+                rows.entry(operation.process).or_default().push(self.bar(operation, None, span));
             }
         }
         let mut spots = vec![Spot::default(); self.core.operations.len()];
@@ -289,12 +267,11 @@ impl<'a> Picture<'a> {
                 self.svg.shade("fault", (left, top), ((right - left).max(2.0), bottom - top));
             }
         }
-        let mut moments: Vec<Time> = Vec::new();
+        let mut moments = Vec::from_iter(self.core.trace.iter().map(|event| event.time_ns));
         for operation in &self.core.operations {
             moments.push(operation.invoked_ns);
             moments.extend(operation.completed_ns.filter(|_| !never_returned(operation.completion.as_ref())));
         }
-        moments.extend(self.core.trace.iter().map(|event| event.time_ns));
         moments.sort_unstable();
         self.svg.line("rule", (LEFT, bottom), (RIGHT, bottom));
         let mut free = LEFT;
@@ -322,24 +299,19 @@ impl<'a> Picture<'a> {
 
     fn legend(&mut self) {
         let mut x = 16.0;
-        if self.core.operations.is_empty() {
-            self.svg.text("faint", (x, self.y), "start", "time is not to scale");
-            self.y += 6.0;
-            return;
-        }
-        for (class, label) in
-            [("ok", "ok"), ("fail", "fail: no effect"), ("info", "unknown, may take effect later")]
-        {
-            self.svg.rect(class, (x, self.y - 10.0), (18.0, 12.0));
-            self.svg.text("faint", (x + 24.0, self.y), "start", label);
-            x += width_of(label) + 44.0;
-        }
-        for (class, label) in
-            [("before", "returned before the other started"), ("seen", "its value was read")]
-        {
-            self.svg.arrow(class, (x, self.y - 4.0), (x + 34.0, self.y - 4.0));
-            self.svg.text("faint", (x + 42.0, self.y), "start", label);
-            x += width_of(label) + 62.0;
+        if !self.core.operations.is_empty() {
+            for (class, label) in
+                [("ok", "ok"), ("fail", "fail: no effect"), ("info", "unknown, may take effect later")]
+            {
+                x = self.svg.legend_box(class, (x, self.y), 12.0, label);
+            }
+            for (class, label) in
+                [("before", "returned before the other started"), ("seen", "its value was read")]
+            {
+                self.svg.arrow(class, (x, self.y - 4.0), (x + 34.0, self.y - 4.0));
+                self.svg.text("faint", (x + 42.0, self.y), "start", label);
+                x += width_of(label) + 62.0;
+            }
         }
         self.svg.text("faint", (x, self.y), "start", "time is not to scale");
         self.y += 6.0;
@@ -354,8 +326,14 @@ impl<'a> Picture<'a> {
         (self.scale.place(from), self.scale.place(until.unwrap_or(Time::MAX)))
     }
 
-    fn label(&self, phrase: &str, node: Option<NodeId>) -> String {
-        clipped(&node.map_or_else(|| phrase.to_owned(), |node| format!("{phrase}  @{node}")))
+    fn bar(&self, operation: &Operation, core: Option<usize>, span: (f64, f64)) -> Bar {
+        let node = operation.node.map(|node| format!("  @{node}")).unwrap_or_default();
+        let class = match operation.completion {
+            Some(Completion::Ok(_)) => "ok",
+            Some(Completion::Fail { .. }) => "fail",
+            Some(Completion::Info { .. }) | None => "info",
+        };
+        Bar { core, span, label: clipped(&(self.evidence.history.result(operation) + &node)), class }
     }
 }
 
@@ -386,11 +364,8 @@ struct Lanes {
 impl Lanes {
     fn take(&mut self, from: f64, until: f64) -> usize {
         let lane = self.free.iter().position(|free| *free <= from).unwrap_or(self.free.len());
-        if lane == self.free.len() {
-            self.free.push(until);
-        } else {
-            self.free[lane] = until;
-        }
+        self.free.resize(self.free.len().max(lane + 1), until);
+        self.free[lane] = until;
         lane
     }
 
@@ -422,14 +397,6 @@ fn fitted(left: f64, right: f64, label: &str) -> String {
 
 fn never_returned(completion: Option<&Completion>) -> bool {
     matches!(completion, Some(Completion::Info { .. }) | None)
-}
-
-fn class_of(completion: Option<&Completion>) -> &'static str {
-    match completion {
-        Some(Completion::Ok(_)) => "ok",
-        Some(Completion::Fail { .. }) => "fail",
-        Some(Completion::Info { .. }) | None => "info",
-    }
 }
 
 fn clipped(text: &str) -> String {

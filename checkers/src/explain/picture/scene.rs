@@ -19,15 +19,11 @@ pub(super) fn concurrent<'a>(
     let operations = evidence.history.operations().iter();
     operations
         .filter(|operation| operation.op.key().is_some_and(|key| keys.contains(&key)))
-        .filter(|operation| operation.invoked_at <= until && ended(operation) >= from)
+        .filter(|operation| {
+            operation.invoked_at <= until && operation.completed_at.is_none_or(|at| at >= from)
+        })
         .filter(|operation| !in_core(operation))
         .collect()
-}
-
-/// Returns the time when the client received a reply or gave up. Returns [`Time::MAX`] if the operation was still open
-/// at the end of the run.
-fn ended(operation: &Operation) -> Time {
-    operation.completed_at.unwrap_or(Time::MAX)
 }
 
 /// An arrow from one operation of the counterexample to another.

@@ -43,7 +43,7 @@ const STRETCHES_MAX: usize = 200;
 
 /// Draws the groups below each other, each with its own time axis.
 pub fn strips(title: &str, groups: &[Group<'_>]) -> String {
-    let mut svg = Svg::new();
+    let mut svg = Svg::default();
     svg.text("title", (16.0, 30.0), "start", title);
     let mut y = 62.0;
     for group in groups {
@@ -136,9 +136,7 @@ fn legend(svg: &mut Svg, y: f64) {
         ("faint", "fault in force", 2.5),
     ];
     for (class, label, height) in classes {
-        svg.rect(class, (x, y + 2.0 - height), (18.0, height));
-        svg.text("faint", (x + 24.0, y), "start", label);
-        x += width_of(label) + 44.0;
+        x = svg.legend_box(class, (x, y), height, label);
     }
 }
 

@@ -1,8 +1,6 @@
 //! Writes the SVG shapes that the pictures need. CSS classes define the colors, so one style sheet supports light and
 //! dark pages. This module escapes all text that it writes.
 
-use std::fmt::Write;
-
 /// The width of a character in a monospace font of 12 px, in pixels, as rendered by browsers.
 const CHARACTER: f64 = 7.3;
 
@@ -32,6 +30,7 @@ paint-order:stroke;stroke:#fff;stroke:var(--page);stroke-width:2.5px;stroke-opac
 .why{fill:#8250df;fill:var(--arrow);font-size:11px}";
 
 /// A picture that is being drawn, in three layers: shading, shapes and text.
+#[derive(Default)]
 pub(super) struct Svg {
     back: String,
     body: String,
@@ -39,31 +38,24 @@ pub(super) struct Svg {
 }
 
 impl Svg {
-    pub(super) fn new() -> Self {
-        Svg { back: String::new(), body: String::new(), front: String::new() }
-    }
-
     pub(super) fn rect(&mut self, class: &str, at: (f64, f64), size: (f64, f64)) {
-        self.body.push_str(&rect(class, at, size));
+        self.body += &format!("{}/>\n", open_rect(class, at, size));
     }
 
     /// Draws a rectangle behind all other shapes.
     pub(super) fn shade(&mut self, class: &str, at: (f64, f64), size: (f64, f64)) {
-        self.back.push_str(&rect(class, at, size));
+        self.back += &format!("{}/>\n", open_rect(class, at, size));
     }
 
-    /// Draws a rectangle with a tooltip.
-    pub(super) fn rect_with_tooltip(
-        &mut self,
-        class: &str,
-        at: (f64, f64),
-        (width, height): (f64, f64),
-        tooltip: &str,
-    ) {
-        let ((x, y), tooltip) = (at, escape(tooltip));
-        self.shape(&format!(
-            r#"<rect class="{class}" x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" rx="3"><title>{tooltip}</title></rect>"#
-        ));
+    pub(super) fn rect_with_tooltip(&mut self, class: &str, at: (f64, f64), size: (f64, f64), tooltip: &str) {
+        self.shape(&format!("{}><title>{}</title></rect>", open_rect(class, at, size), escape(tooltip)));
+    }
+
+    /// Draws an entry of a legend: a box of the given height, and its label. Returns the position of the next entry.
+    pub(super) fn legend_box(&mut self, class: &str, (x, y): (f64, f64), height: f64, label: &str) -> f64 {
+        self.rect(class, (x, y + 2.0 - height), (18.0, height));
+        self.text("faint", (x + 24.0, y), "start", label);
+        x + width_of(label) + 44.0
     }
 
     pub(super) fn text(&mut self, class: &str, (x, y): (f64, f64), anchor: &str, text: &str) {
@@ -100,30 +92,20 @@ impl Svg {
     }
 
     pub(super) fn finish(self, width: f64, height: f64) -> String {
-        let mut text = String::new();
-        writeln!(
-            text,
-            r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width:.0}" height="{height:.0}" viewBox="0 0 {width:.0} {height:.0}" role="img">"#
+        let Self { back, body, front } = self;
+        format!(
+            r#"<svg xmlns="http://www.w3.org/2000/svg" width="{width:.0}" height="{height:.0}" viewBox="0 0 {width:.0} {height:.0}" role="img">
+<style>{STYLE}</style>
+<defs><marker id="head" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" orient="auto"><path class="mark" d="M0 0L8 4L0 8z"/></marker></defs>
+<rect class="page" width="100%" height="100%"/>
+{back}{body}{front}</svg>
+"#
         )
-        .expect("writing to a string cannot fail");
-        text.push_str(&format!("<style>{STYLE}</style>\n"));
-        text.push_str(
-            r#"<defs><marker id="head" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="7" markerHeight="7" orient="auto"><path class="mark" d="M0 0L8 4L0 8z"/></marker></defs>"#,
-        );
-        text.push_str("\n<rect class=\"page\" width=\"100%\" height=\"100%\"/>\n");
-        for layer in [&self.back, &self.body, &self.front] {
-            text.push_str(layer);
-        }
-        text.push_str("</svg>\n");
-        text
     }
 }
 
-fn rect(class: &str, (x, y): (f64, f64), (width, height): (f64, f64)) -> String {
-    format!(
-        r#"<rect class="{class}" x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" rx="3"/>
-"#
-    )
+fn open_rect(class: &str, (x, y): (f64, f64), (width, height): (f64, f64)) -> String {
+    format!(r#"<rect class="{class}" x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" rx="3""#)
 }
 
 /// Returns the approximate width of a text, in pixels.

@@ -8,7 +8,7 @@ use crate::finding::AnomalyKind;
 use crate::history::trace::TraceEvent;
 use crate::raft::Anomalies;
 
-pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
+pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
     for (counted, event) in evidence.events() {
         let TraceEvent::Matched { term, follower } = *event else { continue };
         let traces = evidence.traces.iter().filter(|trace| trace.node() == follower);
@@ -19,11 +19,10 @@ pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies) {
             .filter_map(|(place, event)| Some((place, event.entered_term()?)))
             .max_by_key(|(_, term)| *term);
         let Some((place, reached)) = highest.filter(|(_, reached)| *reached < term) else { continue };
-        anomalies.add_step(
-            evidence,
-            AnomalyKind::AcknowledgementOfAnEarlierTermCounted,
-            (counted, format!("counted an acknowledgement of {follower} in term {term}, but {follower} had not reached this term")),
-            [(place, format!("was in term {reached}"))],
+        let what = format!(
+            "counted an acknowledgement of {follower} in term {term}, but {follower} had not reached this term"
         );
+        let proof = [(place, format!("was in term {reached}"))];
+        anomalies.add(AnomalyKind::AcknowledgementOfAnEarlierTermCounted, counted, &what, &proof);
     }
 }

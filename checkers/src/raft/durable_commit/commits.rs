@@ -10,8 +10,8 @@ use crate::evidence::Evidence;
 use crate::finding::AnomalyKind;
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use crate::raft::Anomalies;
 use crate::raft::lineage::{EntryId, Lineage};
-use crate::raft::{Anomalies, when};
 
 /// A change of the commit index of a node.
 #[derive(Clone, Copy)]
@@ -91,24 +91,19 @@ impl<'a> Commits<'a> {
         earliest
     }
 
-    pub(super) fn judge_leaders(&self, evidence: &Evidence, anomalies: &mut Anomalies) {
+    pub(super) fn judge_leaders(&self, anomalies: &mut Anomalies<'_>) {
         for &Commit { entry: (index, entry_term), place, term, .. } in self.of_leaders.values().flatten() {
             if entry_term < term {
-                anomalies.add(AnomalyKind::LeaderCommittedAnEntryOfAnEarlierTerm, &[place], || {
-                    vec![
-                        format!(
-                            "{} advanced its commit index to entry {index} of term {entry_term} as leader of term {term}",
-                            when(evidence, place)
-                        ),
-                        "a later leader can overwrite such an entry even if a majority has it (Raft, Figure 8)".to_owned(),
-                    ]
-                });
+                let what = format!(
+                    "advanced its commit index to entry {index} of term {entry_term} as leader of term {term}"
+                );
+                anomalies.add(AnomalyKind::LeaderCommittedAnEntryOfAnEarlierTerm, place, &what, &[]);
             }
         }
     }
 
     /// Checks the commits of followers. All nodes must have left a trace.
-    pub(super) fn judge_followers(&self, evidence: &Evidence, anomalies: &mut Anomalies) {
+    pub(super) fn judge_followers(&self, evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
         let lineage = LazyCell::new(|| Lineage::of(evidence));
         for &Commit { entry: (index, entry_term), place, term, at_ns, .. } in &self.of_followers {
             let Some(of_leader) = self.of_leaders.get(&term) else { continue };
@@ -125,17 +120,18 @@ impl<'a> Commits<'a> {
                 continue;
             }
             let highest = by_then.max_by_key(|known| known.entry);
-            let places: Vec<_> = highest.map(|known| known.place).into_iter().chain([place]).collect();
-            anomalies.add(AnomalyKind::FollowerCommittedAnEntryThatNoLeaderHadCommitted, &places, || {
-                let headline = format!(
-                    "{} committed entry {index} of term {entry_term} as a follower in term {term}, but no leader had committed it",
-                    when(evidence, place)
-                );
-                let highest = highest.map(|&Commit { entry: (index, term), place, .. }| {
-                    format!("{} had committed its log up to entry {index} of term {term}", when(evidence, place))
-                });
-                [headline].into_iter().chain(highest).collect()
+            let proof = highest.map(|&Commit { entry: (index, term), place, .. }| {
+                (place, format!("had committed its log up to entry {index} of term {term}"))
             });
+            let what = format!(
+                "committed entry {index} of term {entry_term} as a follower in term {term}, but no leader had committed it"
+            );
+            anomalies.add(
+                AnomalyKind::FollowerCommittedAnEntryThatNoLeaderHadCommitted,
+                place,
+                &what,
+                proof.as_slice(),
+            );
         }
     }
 }

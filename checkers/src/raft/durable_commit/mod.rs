@@ -42,7 +42,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let disks: Vec<Disk<'_>> = evidence.traces.iter().map(Disk::of).collect();
+    let disks: Vec<StoredEntries<'_>> = evidence.traces.iter().map(StoredEntries::of).collect();
     if disks.iter().all(|disk| disk.durable_events == 0) {
         return Finding::unknown("not checked: no node recorded what it has on disk");
     }
@@ -53,8 +53,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let all_nodes = all_nodes(evidence);
     let all_silent = silent_nodes(evidence);
-    let mut anomalies = Anomalies::new();
-    all_commits.judge_leaders(evidence, &mut anomalies);
+    let mut anomalies = Anomalies::new(evidence);
+    all_commits.judge_leaders(&mut anomalies);
     acknowledgements::judge(evidence, &mut anomalies);
     if all_silent.is_empty() {
         all_commits.judge_followers(evidence, &mut anomalies);
@@ -63,27 +63,23 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
         let voters = voters.unwrap_or(&all_nodes);
         let (nodes, quorum) = (voters.len(), voters.len() / 2 + 1);
-        let silent =
-            voters.iter().filter(|voter| all_silent.iter().any(|name| name.parse() == Ok(**voter))).count();
+        let silent = voters.iter().filter(|voter| all_silent.contains(voter)).count();
         let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
         let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
         let in_time = stored.clone().filter(|stored| stored.at_ns() <= place.at_ns()).take(quorum).count();
         if in_time + silent >= quorum {
             continue;
         }
-        let places: Vec<Place<'_>> = [place].into_iter().chain(stored).collect();
-        anomalies.add_at(place.at_ns(), AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, &places, || {
-            let mut text = vec![format!(
-                "{} committed entry {index} of term {term} with {in_time} of {nodes} copies on disk; a majority is {quorum}",
-                when(evidence, place),
-            )];
-            text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
-            text
-        });
+        let copies = format!("{in_time} of {nodes} copies on disk; a majority is {quorum}");
+        let mut text =
+            vec![format!("{} committed entry {index} of term {term} with {copies}", when(evidence, place))];
+        text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
+        let (at, places) = (evidence.time(place), Vec::from_iter([place].into_iter().chain(stored)));
+        anomalies.add_text(AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
     }
     let valid =
         format!("{}, each reported durable by a majority before the commit", count(commits.len(), "commit"));
-    anomalies.finding(evidence, valid).with_checked("commits", commits.len())
+    anomalies.finding(valid).with_checked("commits", commits.len())
 }
 
 /// Returns all nodes of the run, for traces that do not contain the voters.
@@ -93,7 +89,7 @@ fn all_nodes(evidence: &Evidence) -> Vec<NodeId> {
 }
 
 /// The entries that reached the disk of one node, with the events that show this.
-struct Disk<'a> {
+struct StoredEntries<'a> {
     node: NodeId,
     /// The number of `durable` events in the trace of the node.
     durable_events: usize,
@@ -104,9 +100,9 @@ struct Disk<'a> {
     snapshots: Vec<(LogIndex, Place<'a>)>,
 }
 
-impl<'a> Disk<'a> {
+impl<'a> StoredEntries<'a> {
     fn of(trace: &'a Trace) -> Self {
-        let mut disk = Disk {
+        let mut disk = StoredEntries {
             node: trace.node(),
             durable_events: 0,
             entries: entry_map(),

@@ -14,7 +14,7 @@ use std::cell::OnceCell;
 
 use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
-use super::{Anomalies, entry_map, label, when};
+use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
@@ -40,10 +40,10 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut check = Check { evidence, entries: entry_map(), anomalies: Anomalies::new() };
+    let mut check = KnownEntries { entries: entry_map(), anomalies: Anomalies::new(evidence) };
     let lineage = OnceCell::new();
     for trace in &evidence.traces {
-        let mut removals = Removals::new(evidence, &lineage);
+        let mut removals = Removals::new(&lineage);
         let mut log = LogView::default();
         for (place, event) in trace.events() {
             check.event(&log, place, event);
@@ -57,16 +57,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown("not checked: no node recorded an entry");
     }
     let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
-    check.anomalies.finding(evidence, valid).with_checked("entries", entries)
+    check.anomalies.finding(valid).with_checked("entries", entries)
 }
 
-struct Check<'a> {
-    evidence: &'a Evidence,
+struct KnownEntries<'a> {
     entries: FxHashMap<(LogIndex, Term), Known<'a>>,
-    anomalies: Anomalies,
+    anomalies: Anomalies<'a>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> KnownEntries<'a> {
     fn event(&mut self, log: &LogView, place: Place<'a>, event: &TraceEvent) {
         match event {
             TraceEvent::Append { prev_term, first_index, entries, .. } => {
@@ -75,7 +74,10 @@ impl<'a> Check<'a> {
                 for (index, &(term, digest)) in (*first_index..).zip(entries) {
                     self.entry(place, index, term, digest, Some(previous));
                     if term < previous {
-                        self.decreased(place, index, term, previous);
+                        let what = format!(
+                            "appended entry {index} of term {term} after an entry of term {previous}"
+                        );
+                        self.anomalies.add(AnomalyKind::TermsDecreaseInALog, place, &what, &[]);
                     }
                     previous = term;
                 }
@@ -99,12 +101,12 @@ impl<'a> Check<'a> {
                 && snapshot_index < last_index
                 && last_term < term
             {
-                self.anomalies.add_step(
-                    self.evidence,
-                    AnomalyKind::ReplacedEntriesKeptAfterASnapshot,
-                    (place, format!("restarted with entry {last_index} of term {last_term} after a snapshot of a later term")),
-                    [(commit, format!("committed entry {index} of term {term}, which is in the snapshot"))],
+                let what = format!(
+                    "restarted with entry {last_index} of term {last_term} after a snapshot of a later term"
                 );
+                let proof =
+                    [(commit, format!("committed entry {index} of term {term}, which is in the snapshot"))];
+                self.anomalies.add(AnomalyKind::ReplacedEntriesKeptAfterASnapshot, place, &what, &proof);
             }
         }
     }
@@ -121,18 +123,8 @@ impl<'a> Check<'a> {
             Attachment::After(_) | Attachment::Unknown => return,
             Attachment::Apart { last } => format!("does not follow the last entry of its log, {last}"),
         };
-        self.anomalies.add(AnomalyKind::EntryAppendedAtTheWrongPlace, &[place], || {
-            vec![format!("{} appended entry {first_index}, which {problem}", when(self.evidence, place))]
-        });
-    }
-
-    fn decreased(&mut self, place: Place<'a>, index: LogIndex, term: Term, previous: Term) {
-        self.anomalies.add(AnomalyKind::TermsDecreaseInALog, &[place], || {
-            vec![format!(
-                "{} appended entry {index} of term {term} after an entry of term {previous}",
-                when(self.evidence, place)
-            )]
-        });
+        let what = format!("appended entry {first_index}, which {problem}");
+        self.anomalies.add(AnomalyKind::EntryAppendedAtTheWrongPlace, place, &what, &[]);
     }
 
     fn entry(
@@ -147,31 +139,20 @@ impl<'a> Check<'a> {
         let known = self.entries.entry((index, term)).or_insert(fresh);
         if known.digest != digest {
             let first = known.digest_place;
-            self.anomalies.add(AnomalyKind::DifferentEntriesWithTheSameIndexAndTerm, &[first, place], || {
-                vec![
-                    format!(
-                        "entry {index} of term {term} differs between {} and {}",
-                        first.node(),
-                        place.node()
-                    ),
-                    format!("{}: {}", label(self.evidence, first), known.digest),
-                    format!("{}: {digest}", label(self.evidence, place)),
-                ]
-            });
+            let (one, other) = (first.node(), place.node());
+            let text = format!("entry {index} of term {term} differs between {one} and {other}");
+            let sides = [(first, known.digest.to_string()), (place, digest.to_string())];
+            self.anomalies.add_difference(AnomalyKind::DifferentEntriesWithTheSameIndexAndTerm, text, sides);
         }
         match (known.predecessor, previous) {
             (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
-                self.anomalies.add(AnomalyKind::LogsDifferBeforeACommonEntry, &[first, place], || {
-                    vec![
-                        format!(
-                            "entry {index} of term {term} is in the logs of {} and {}, which differ in the entry before it",
-                            first.node(),
-                            place.node()
-                        ),
-                        format!("{}: follows an entry of term {first_term}", label(self.evidence, first)),
-                        format!("{}: follows an entry of term {term_here}", label(self.evidence, place)),
-                    ]
-                });
+                let (one, other) = (first.node(), place.node());
+                let text = format!(
+                    "entry {index} of term {term} is in the logs of {one} and {other}, which differ in the entry before it"
+                );
+                let side = |place, term| (place, format!("follows an entry of term {term}"));
+                let sides = [side(first, first_term), side(place, term_here)];
+                self.anomalies.add_difference(AnomalyKind::LogsDifferBeforeACommonEntry, text, sides);
             }
             (None, Some(term_here)) => known.predecessor = Some((term_here, place)),
             (Some(_), Some(_)) | (_, None) => {}

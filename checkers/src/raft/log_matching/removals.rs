@@ -5,16 +5,14 @@
 
 use std::cell::OnceCell;
 
-use crate::evidence::Evidence;
 use crate::finding::AnomalyKind;
 use crate::history::trace::{LogIndex, Place, Term, TraceEvent};
+use crate::raft::Anomalies;
 use crate::raft::lineage::Lineage;
 use crate::raft::log_view::LogView;
-use crate::raft::{Anomalies, when};
 
 /// The state of one node.
 pub(super) struct Removals<'a, 'l> {
-    evidence: &'a Evidence,
     /// Built at the first truncation, because many runs have none.
     lineage: &'l OnceCell<Lineage<'a>>,
     term: Term,
@@ -22,8 +20,8 @@ pub(super) struct Removals<'a, 'l> {
 }
 
 impl<'a, 'l> Removals<'a, 'l> {
-    pub(super) fn new(evidence: &'a Evidence, lineage: &'l OnceCell<Lineage<'a>>) -> Self {
-        Self { evidence, lineage, term: 0, commit: None }
+    pub(super) fn new(lineage: &'l OnceCell<Lineage<'a>>) -> Self {
+        Self { lineage, term: 0, commit: None }
     }
 
     /// Checks an event. `log` is the log before the event.
@@ -32,7 +30,7 @@ impl<'a, 'l> Removals<'a, 'l> {
         log: &LogView,
         place: Place<'a>,
         event: &TraceEvent,
-        anomalies: &mut Anomalies,
+        anomalies: &mut Anomalies<'a>,
     ) {
         match *event {
             TraceEvent::Boot { term, .. } => (self.term, self.commit) = (term, None),
@@ -43,32 +41,25 @@ impl<'a, 'l> Removals<'a, 'l> {
         }
     }
 
-    fn truncated(&self, log: &LogView, place: Place<'a>, from: LogIndex, anomalies: &mut Anomalies) {
-        let Self { evidence, term, .. } = *self;
+    fn truncated(&self, log: &LogView, place: Place<'a>, from: LogIndex, anomalies: &mut Anomalies<'a>) {
+        let term = self.term;
         let Some(index) = first_lost(place, from) else { return };
         if let Some((commit, shown)) = self.commit.filter(|(commit, _)| index <= *commit) {
-            anomalies.add(AnomalyKind::CommittedEntryRemoved, &[shown, place], || {
-                vec![
-                    format!("{} removed the committed entry {index} from its log", when(evidence, place)),
-                    format!("{} had set its commit index to {commit}", when(evidence, shown)),
-                ]
-            });
+            let what = format!("removed the committed entry {index} from its log");
+            let proof = [(shown, format!("had set its commit index to {commit}"))];
+            anomalies.add(AnomalyKind::CommittedEntryRemoved, place, &what, &proof);
             return;
         }
-        let lineage = self.lineage.get_or_init(|| Lineage::of(evidence));
+        let lineage = self.lineage.get_or_init(|| Lineage::of(anomalies.evidence));
         if let (Some(held), Some((elected, end))) = (log.term(index), lineage.leader(term))
             && lineage.term(end, index) == Some(held)
         {
-            anomalies.add_at(place.at_ns(), AnomalyKind::EntryRemovedWithoutAConflict, &[elected, place], || {
-                vec![
-                    format!(
-                        "{} removed entry {index} of term {held}, although its leader {} has the same entry",
-                        when(evidence, place),
-                        elected.node()
-                    ),
-                    format!("{} became leader of term {term}", when(evidence, elected)),
-                ]
-            });
+            let leader = elected.node();
+            let what = format!(
+                "removed entry {index} of term {held}, although its leader {leader} has the same entry"
+            );
+            let proof = [(elected, format!("became leader of term {term}"))];
+            anomalies.add(AnomalyKind::EntryRemovedWithoutAConflict, place, &what, &proof);
         }
     }
 }

@@ -8,12 +8,12 @@ use crate::history::trace::{LogIndex, Term};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Terms {
     /// Disjoint runs that are not empty, by increasing index.
-    runs: Vec<Run>,
+    runs: Vec<TermRun>,
 }
 
 /// The entries from `from` up to, but not including, `before`.
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct TermRun {
     from: LogIndex,
     before: LogIndex,
     term: Term,
@@ -34,7 +34,7 @@ impl Terms {
         let later = self.runs_from(index + 1).to_vec();
         self.cut(index);
         self.push(index, term);
-        self.runs.extend(later.into_iter().map(|run| Run { from: run.from.max(index + 1), ..run }));
+        self.runs.extend(later.into_iter().map(|run| TermRun { from: run.from.max(index + 1), ..run }));
     }
 
     /// Adds an entry after all other entries.
@@ -42,7 +42,7 @@ impl Terms {
         debug_assert!(self.runs_from(index).is_empty(), "entries are pushed in order");
         match self.runs.last_mut() {
             Some(run) if run.before == index && run.term == term => run.before += 1,
-            _ => self.runs.push(Run { from: index, before: index + 1, term }),
+            _ => self.runs.push(TermRun { from: index, before: index + 1, term }),
         }
     }
 
@@ -55,7 +55,7 @@ impl Terms {
     }
 
     /// Returns the runs that contain `index` or a later index.
-    fn runs_from(&self, index: LogIndex) -> &[Run] {
+    fn runs_from(&self, index: LogIndex) -> &[TermRun] {
         let first = match self.runs.last() {
             Some(last) if last.from <= index => self.runs.len() - usize::from(index < last.before),
             _ => self.runs.partition_point(|run| run.before <= index),

@@ -3,14 +3,13 @@
 //! A boot, an append, a truncation and the installation of a snapshot each consist of several events, between which the
 //! log and the configuration may disagree. So they are compared at the next event that begins another action.
 
-use crate::evidence::Evidence;
 use crate::finding::AnomalyKind;
 use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
-use crate::raft::lineage::{Configuration, EntryId, Lineage};
-use crate::raft::{Anomalies, when};
+use crate::raft::Anomalies;
+use crate::raft::lineage::{EntryId, KnownMembers, Lineage};
 
-pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomalies) {
-    let mut in_use: Option<Configuration<'_>> = None;
+pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomalies<'_>) {
+    let mut in_use: Option<KnownMembers<'_>> = None;
     // The last entry of the log or of the snapshot, if it is known.
     let mut end: Option<EntryId> = None;
     let mut committed = (0, 0);
@@ -21,18 +20,10 @@ pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, a
             && let (Some((did, changed)), Some(used), Some(end)) = (change.take(), in_use, end)
             && let Some(latest) = lineage.contradiction(end, &used)
         {
-            let places = [latest.place, used.place, changed];
-            anomalies.add_at(changed.at_ns(), AnomalyKind::LatestConfigurationNotInUse, &places, || {
-                vec![
-                    format!("{} {did} and then used {used} instead of {latest}", when(evidence, changed)),
-                    format!(
-                        "its log ended at entry {} of term {}, where {} applies",
-                        end.0,
-                        end.1,
-                        latest.source()
-                    ),
-                ]
-            });
+            let (what, source) = (format!("{did} and then used {used} instead of {latest}"), latest.source());
+            let right = format!("used {source}, which applies at the end of this log, {}@{}", end.0, end.1);
+            let proof = [(latest.place, right), (used.place, format!("began to use {used}"))];
+            anomalies.add(AnomalyKind::LatestConfigurationNotInUse, changed, &what, &proof);
             // Report each wrong configuration only once.
             in_use = None;
         }
@@ -59,7 +50,7 @@ pub(super) fn judge(evidence: &Evidence, lineage: &Lineage<'_>, trace: &Trace, a
                 change = Some(("installed a snapshot", place));
             }
             TraceEvent::Members { index, ref voters, ref learners } => {
-                in_use = Some(Configuration { index, voters, learners, place });
+                in_use = Some(KnownMembers { index, voters, learners, place });
             }
             _ => {}
         }

@@ -12,10 +12,8 @@
 
 mod latest;
 
-use std::collections::BTreeSet;
-
-use super::lineage::{Configuration, Lineage};
-use super::{Anomalies, when};
+use super::Anomalies;
+use super::lineage::{KnownMembers, Lineage};
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::NodeId;
@@ -31,26 +29,26 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new();
+    let mut anomalies = Anomalies::new(evidence);
     let mut changes = 0;
     for trace in &evidence.traces {
-        changes += Member::default().judge(evidence, trace, &mut anomalies);
+        changes += MemberView::default().judge(trace, &mut anomalies);
     }
     if changes > 0 {
         let lineage = Lineage::of(evidence);
         for trace in &evidence.traces {
-            latest::judge(evidence, &lineage, trace, &mut anomalies);
+            latest::judge(&lineage, trace, &mut anomalies);
         }
     }
     let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
-    let finding = anomalies.finding(evidence, valid).with_checked("changes", changes);
+    let finding = anomalies.finding(valid).with_checked("changes", changes);
     finding.skipped_if(changes == 0, "the membership did not change")
 }
 
 /// The membership state of one node.
 #[derive(Default)]
-struct Member<'a> {
-    in_force: Option<Configuration<'a>>,
+struct MemberView<'a> {
+    in_force: Option<KnownMembers<'a>>,
     /// The truncation that removed the entry of the current configuration.
     cut: Option<Place<'a>>,
     /// The term that the node leads, if it is leader.
@@ -60,20 +58,22 @@ struct Member<'a> {
     commit_term: Term,
 }
 
-impl<'a> Member<'a> {
+impl<'a> MemberView<'a> {
     /// Checks the trace of the node. Returns the number of membership changes that the node made as leader.
-    fn judge(mut self, evidence: &Evidence, trace: &'a Trace, anomalies: &mut Anomalies) -> usize {
+    fn judge(mut self, trace: &'a Trace, anomalies: &mut Anomalies<'_>) -> usize {
         let mut changes = 0;
         for (place, event) in trace.events() {
             if let (Some(cut), Some(kept)) = (self.cut.take(), self.in_force)
                 && !matches!(event, TraceEvent::Members { .. })
                 && !event.ends_process()
             {
-                kept_after_cut(evidence, anomalies, cut, kept);
+                let what = format!("truncated entry {}, but still uses the configuration in it", kept.index);
+                let proof = [(kept.place, format!("began to use the voters {}", names(kept.voters)))];
+                anomalies.add(AnomalyKind::RemovedConfigurationStillInUse, cut, &what, &proof);
             }
             match event {
                 TraceEvent::Boot { snapshot_index, .. } => {
-                    self = Member { commit_index: *snapshot_index, ..Member::default() };
+                    self = MemberView { commit_index: *snapshot_index, ..MemberView::default() };
                 }
                 TraceEvent::Role { role, term } => self.leads = (*role == Role::Leader).then_some(*term),
                 TraceEvent::Commit { index, entry_term, .. } => {
@@ -81,14 +81,14 @@ impl<'a> Member<'a> {
                 }
                 TraceEvent::Truncate { from_index } => {
                     let is_truncated =
-                        |in_force: Configuration<'_>| in_force.index > 0 && in_force.index >= *from_index;
+                        |in_force: KnownMembers<'_>| in_force.index > 0 && in_force.index >= *from_index;
                     self.cut = self.in_force.is_some_and(is_truncated).then_some(place);
                 }
                 TraceEvent::Members { index, voters, learners } => {
-                    let fresh = Configuration { index: *index, voters, learners, place };
+                    let fresh = KnownMembers { index: *index, voters, learners, place };
                     if let (Some(before), Some(term)) = (self.in_force, self.leads) {
                         changes += 1;
-                        self.change(evidence, anomalies, term, before, fresh);
+                        self.change(anomalies, term, before, fresh);
                     }
                     self.in_force = Some(fresh);
                 }
@@ -101,53 +101,30 @@ impl<'a> Member<'a> {
     /// Checks a membership change that a leader starts.
     fn change(
         &self,
-        evidence: &Evidence,
-        anomalies: &mut Anomalies,
+        anomalies: &mut Anomalies<'_>,
         term: Term,
-        before: Configuration<'_>,
-        fresh: Configuration<'_>,
+        before: KnownMembers<'_>,
+        fresh: KnownMembers<'_>,
     ) {
-        let places = [before.place, fresh.place];
-        let change =
-            || format!("{} changed the voters to {}", when(evidence, fresh.place), names(fresh.voters));
-        let set = |voters: &[NodeId]| voters.iter().copied().collect::<BTreeSet<_>>();
-        if set(before.voters).symmetric_difference(&set(fresh.voters)).count() > 1 {
-            anomalies.add(AnomalyKind::MoreThanOneVoterChangedAtOnce, &places, || {
-                vec![format!("{}; the previous voters were {}", change(), names(before.voters))]
-            });
+        let mut report = |kind, flaw: String| {
+            let what = format!("changed the voters to {}{flaw}", names(fresh.voters));
+            let proof = [(before.place, format!("began to use the voters {}", names(before.voters)))];
+            anomalies.add(kind, fresh.place, &what, &proof);
+        };
+        let only_in =
+            |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
+        if only_in(before.voters, fresh.voters) + only_in(fresh.voters, before.voters) > 1 {
+            let flaw = format!("; the previous voters were {}", names(before.voters));
+            report(AnomalyKind::MoreThanOneVoterChangedAtOnce, flaw);
         }
         if before.index > self.commit_index {
-            anomalies.add(AnomalyKind::MembershipChangedBeforeThePreviousChangeWasCommitted, &places, || {
-                vec![
-                    format!(
-                        "{}, although its previous change, entry {}, was not committed yet",
-                        change(),
-                        before.index
-                    ),
-                    format!("its commit index was {}", self.commit_index),
-                ]
-            });
+            let flaw =
+                format!(", although its previous change, entry {}, was not committed yet", before.index);
+            report(AnomalyKind::MembershipChangedBeforeThePreviousChangeWasCommitted, flaw);
         }
         if self.commit_term != term {
-            anomalies.add(AnomalyKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, &places, || {
-                vec![
-                    format!("{}, but had not committed an entry of its term {term} yet", change()),
-                    format!("the last entry that it had committed was of term {}", self.commit_term),
-                ]
-            });
+            let flaw = format!(", but had not committed an entry of its term {term} yet");
+            report(AnomalyKind::MembershipChangedBeforeAnEntryOfTheTermWasCommitted, flaw);
         }
     }
-}
-
-fn kept_after_cut(evidence: &Evidence, anomalies: &mut Anomalies, cut: Place<'_>, kept: Configuration<'_>) {
-    anomalies.add(AnomalyKind::RemovedConfigurationStillInUse, &[kept.place, cut], || {
-        vec![
-            format!(
-                "{} truncated entry {}, but still uses the configuration in it",
-                when(evidence, cut),
-                kept.index
-            ),
-            format!("the voters in this configuration are {}", names(kept.voters)),
-        ]
-    });
 }

@@ -178,7 +178,7 @@ impl<F: FnMut(usize, Event)> Run<F> {
     fn time_out(&mut self, client: usize, stamp: Time) {
         let Some(call) = self.clients[client].pending_call.take() else { return };
         let process = ProcessId(self.clients[client].process);
-        let completion = Completion::Info { reason: String::new() };
+        let completion = Completion::Info { reason: "".into() };
         (self.emit)(call, Event::Complete { time: stamp, process, completion });
         self.clients[client].process = self.processes;
         self.processes += 1;

@@ -135,7 +135,7 @@ pub(super) const BUGS: &[Bug] = &[
         name: "no-leader-stickiness",
         about: "a node considers vote requests although its leader is alive (Raft thesis §4.2.3)",
         source: "Raft thesis §4.2.3",
-        breaks: &["disturbance", "bounds"],
+        breaks: &["stable-leader", "bounds"],
         exposed_by: "--scenario removed-server-campaigns --pre-vote off",
         rules: Rules { sticks_to_leader: false, ..BASE },
     },

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply};
+use checkers::history::{Completion, FailureReason, Op, OpKind, Reply};
 use checkers::log_lines::is_error;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -176,9 +176,11 @@ impl HttpKvRequests {
             // Some servers report errors with the status 200.
             None if response.starts_with('2') && !is_error(response) && !self.refused.is_match(response) => {
                 let help = "matches none of the patterns `value`, `absent` and `refused`";
-                Completion::Fail { reason: format!("{INVALID_RESPONSE}: `{}` {help}", shortened(response)) }
+                Completion::Fail {
+                    reason: FailureReason::invalid_response(&format!("`{}` {help}", shortened(response))),
+                }
             }
-            None => Completion::Fail { reason: shortened(response) },
+            None => Completion::Fail { reason: shortened(response).into() },
         }
     }
 
@@ -186,9 +188,9 @@ impl HttpKvRequests {
         if self.written.is_match(response) {
             Completion::Ok(Reply::Write)
         } else if self.refused.is_match(response) {
-            Completion::Fail { reason: shortened(response) }
+            Completion::Fail { reason: shortened(response).into() }
         } else {
-            Completion::Info { reason: shortened(response) }
+            Completion::Info { reason: shortened(response).into() }
         }
     }
 }
@@ -218,14 +220,14 @@ impl HttpKv {
             Op::Write { key, value } => (key, Some(*value)),
             other => {
                 let reason = format!("[client.http-kv] has no request for the operation `{}`", other.kind());
-                return Completion::Fail { reason };
+                return Completion::Fail { reason: reason.into() };
             }
         };
         let requests = &self.requests;
         let line = if value.is_some() { &requests.write } else { &requests.read };
         let request = match requests.request(line, &self.connection.host(), key, value) {
             Ok(request) => request,
-            Err(error) => return Completion::Fail { reason: error.to_string() },
+            Err(error) => return Completion::Fail { reason: error.to_string().into() },
         };
         let deadline = Instant::now() + self.options.timeout;
         match self.connection.ask(request, deadline).await {
@@ -234,9 +236,9 @@ impl HttpKv {
                 if value.is_some() { self.requests.written(&response) } else { self.requests.read(&response) }
             }
             Err(error) if value.is_some() && error.may_have_effect => {
-                Completion::Info { reason: error.reason }
+                Completion::Info { reason: error.reason.into() }
             }
-            Err(error) => Completion::Fail { reason: error.reason },
+            Err(error) => Completion::Fail { reason: error.reason.into() },
         }
     }
 }
@@ -317,7 +319,7 @@ mod tests {
     #[test]
     fn a_successful_read_without_a_value_is_an_invalid_response() {
         let requests = options("port = 1\nrefused = 'busy'").compile().expect("the options are valid");
-        let is_invalid = |response| matches!(requests.read(response), Completion::Fail { reason } if reason.starts_with(INVALID_RESPONSE));
+        let is_invalid = |response| matches!(requests.read(response), Completion::Fail { reason } if reason.invalid_response);
         assert!(["200 ", "200 -17", "200 99999999999999999999999"].into_iter().all(is_invalid));
         assert!(!["200 Error: locked", "200 busy", "503 no leader"].into_iter().any(is_invalid));
     }

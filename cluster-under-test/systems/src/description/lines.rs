@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind};
+use checkers::history::{Completion, FailureReason, MicroOp, Op, OpKind};
 use checkers::model::Object;
 use checkers::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
@@ -155,14 +155,14 @@ impl LinesClient {
             Some(running) => running,
             None => match self.start_until_ready().await {
                 Ok(running) => running,
-                Err(reason) => return Completion::Fail { reason },
+                Err(reason) => return Completion::Fail { reason: reason.into() },
             },
         };
         let asked = running.ask(self.options.object, op, &mut self.second_responses);
         let completion = match timeout(self.options.timeout, asked).await {
             Ok(Ok(completion)) => completion,
             Ok(Err(reason)) => return uncertain(op, reason),
-            Err(_) => return uncertain(op, "timeout".to_owned()),
+            Err(_) => return uncertain(op, "timeout".into()),
         };
         if !matches!(completion, Completion::Info { .. }) {
             self.running = Some(running);
@@ -185,7 +185,7 @@ impl Running {
         object: Object,
         op: &Op,
         second_responses: &mut Vec<SecondResponse>,
-    ) -> Result<Completion, String> {
+    ) -> Result<Completion, FailureReason> {
         let request = RequestLine { object: object.name(), op };
         let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
         let failed = |error: io::Error| format!("cannot exchange data with the client program: {error}");
@@ -203,17 +203,17 @@ impl Running {
             }
         };
         let completion = serde_json::from_str::<Completion>(&response).map_err(|error| {
-            format!(
-                "{INVALID_RESPONSE}: cannot parse the response `{response}` of the client program: {error}"
-            )
+            FailureReason::invalid_response(&format!(
+                "cannot parse the response `{response}` of the client program: {error}"
+            ))
         })?;
         let reply = if let Completion::Ok(reply) = &completion { Some(reply) } else { None };
         if !op.can_end(&completion) || !object.supports(op, reply) {
-            return Err(format!(
-                "{INVALID_RESPONSE}: the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
+            return Err(FailureReason::invalid_response(&format!(
+                "the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
                 op.kind(),
                 object.name()
-            ));
+            )));
         }
         Ok(completion)
     }
@@ -221,7 +221,7 @@ impl Running {
 
 /// Returns the completion of an operation without a valid response. The completion is `fail` for a read, because a read
 /// never has an effect, and `info` for any other operation.
-fn uncertain(op: &Op, reason: String) -> Completion {
+fn uncertain(op: &Op, reason: FailureReason) -> Completion {
     let only_reads = match op {
         Op::Read { .. } | Op::Watch { .. } => true,
         Op::Txn { ops } => ops.iter().all(|op| matches!(op, MicroOp::Read { .. })),
@@ -330,9 +330,15 @@ mod tests {
         for (script, expected) in scripts {
             let mut client = client(&format!("echo '{READY}'; {script}"), MINUTE);
             let write = client.invoke(&write()).await;
-            assert!(matches!(&write, Completion::Info { reason } if reason.contains(expected)), "{write:?}");
+            assert!(
+                matches!(&write, Completion::Info { reason } if reason.text.contains(expected)),
+                "{write:?}"
+            );
             let read = client.invoke(&read()).await;
-            assert!(matches!(&read, Completion::Fail { reason } if reason.contains(expected)), "{read:?}");
+            assert!(
+                matches!(&read, Completion::Fail { reason } if reason.text.contains(expected)),
+                "{read:?}"
+            );
         }
     }
 
@@ -340,7 +346,10 @@ mod tests {
     async fn an_operation_fails_if_the_program_is_never_ready() {
         for (script, expected) in [("exit 1", "exited before it wrote"), ("echo hello", "wrote `hello`")] {
             let write = client(script, MINUTE).invoke(&write()).await;
-            assert!(matches!(&write, Completion::Fail { reason } if reason.contains(expected)), "{write:?}");
+            assert!(
+                matches!(&write, Completion::Fail { reason } if reason.text.contains(expected)),
+                "{write:?}"
+            );
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::time::Duration;
 
+use checkers::history::FailureReason;
 use checkers::history::{Completion, MicroOp, Op, Value};
 use checkers::model::Object;
 use checkers::trace::SecondResponse;
@@ -94,11 +95,11 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// The reply of a successful operation, or the completion of a failed operation.
 type OpResult<T> = Result<T, Completion>;
 
-fn fail<T>(reason: impl Into<String>) -> OpResult<T> {
+fn fail<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
     Err(Completion::Fail { reason: reason.into() })
 }
 
-fn info<T>(reason: impl Into<String>) -> OpResult<T> {
+fn info<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
     Err(Completion::Info { reason: reason.into() })
 }
 

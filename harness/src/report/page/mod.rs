@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use checkers::history::NodeId;
 use checkers::plain::{lines, one_line};
 use checkers::situations::Observed;
-use checkers::timeline::{Fault, ShownFinding, period};
+use checkers::timeline::{ShownFault, ShownFinding, period};
 use checkers::{Diagnosis, Evidence, Finding, Timeline, Verdict};
 use maud::{Markup, html};
 use nemesis::schedule::Step;
@@ -244,11 +244,11 @@ fn finding_row(number: usize, finding: &ShownFinding) -> Markup {
 
 /// Whether the table contains the fault. It omits faults without evidence, of which a long run has many. A violation ends
 /// the run, so an invalid run also omits the steps that never selected their nodes.
-fn is_listed(fault: &Fault, verdict: Verdict) -> bool {
+fn is_listed(fault: &ShownFault, verdict: Verdict) -> bool {
     !fault.text.is_empty() && (verdict != Verdict::Invalid || !fault.nodes.is_empty())
 }
 
-fn fault_row(number: usize, fault: &Fault) -> Markup {
+fn fault_row(number: usize, fault: &ShownFault) -> Markup {
     let evidence = lines(&fault.text);
     html! {
         tr {

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::{Backup, NodeId, Revision};
-use checkers::trace::{Configuration, Members, TraceEvent};
+use checkers::trace::{Members, ReportedSettings, TraceEvent};
 use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, Suffrage, VersionChange};
 use systems::program::Program;
 use systems::{Compaction, NodeSpec};
@@ -97,7 +97,7 @@ impl RunningCluster {
             let (voters, learners) = all.keys().partition(|node| all[*node] == Suffrage::Voter);
             let settings =
                 facts.reported_settings.map_or_else(|| Ok(BTreeMap::new()), |ask| ask(spec)).ok()?;
-            Some(Box::new(Configuration { members: Members { voters, learners }, settings }))
+            Some(Box::new(ReportedSettings { members: Members { voters, learners }, settings }))
         };
         let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {

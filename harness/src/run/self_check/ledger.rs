@@ -90,7 +90,7 @@ mod tests {
     fn compare(record: fn(u64, Completion) -> Option<(u64, Completion)>) -> Result<(), String> {
         let (ledger, process, node) = (Ledger::default(), ProcessId(0), NodeId(1));
         let op = Op::Write { key: "x".into(), value: 1 };
-        let timeout = Completion::Info { reason: "any \"text\"\n\u{1b}\0 → ".repeat(1000) };
+        let timeout = Completion::Info { reason: "any \"text\"\n\u{1b}\0 → ".repeat(1000).into() };
         let mut events = Vec::new();
         ledger.invoke(process, node, &op, || {
             events.push(Event::Invoke { time: monotonic_ns(), process, node: Some(node), op: op.clone() });

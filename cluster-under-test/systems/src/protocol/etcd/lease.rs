@@ -91,7 +91,7 @@ impl EtcdGateway {
         if Instant::now() < held_lock.assumed_expiry() {
             return Ok(Some(held_lock));
         }
-        Err(Completion::Info { reason: "the lease had almost expired when the lock was acquired".to_owned() })
+        Err(Completion::Info { reason: "the lease had almost expired when the lock was acquired".into() })
     }
 
     /// Releases the lock by revoking its lease. If the request fails, the lock is released when its lease expires.
@@ -100,7 +100,7 @@ impl EtcdGateway {
         // lease.
         match post(&mut self.connection, REVOKE, json!({ "ID": held_lock.lease }), self.deadline).await {
             Err(error) if !error.reason.contains("lease not found") => {
-                Err(Completion::Info { reason: error.reason })
+                Err(Completion::Info { reason: error.reason.into() })
             }
             Ok(_) | Err(_) => Ok(()),
         }

@@ -37,7 +37,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 
-use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, FailureReason, MicroOp, Op, OpKind, Reply, Value};
 use checkers::model::Object;
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
@@ -179,7 +179,7 @@ impl EtcdGateway {
             Ok(answer) => answer
                 .get("header")
                 .and_then(|_| read(&answer))
-                .map_or_else(|| info(format!("{INVALID_RESPONSE}: {answer}")), Ok),
+                .map_or_else(|| info(FailureReason::invalid_response(&answer.to_string())), Ok),
             Err(error) if error.may_have_effect => info(error.reason),
             Err(error) => fail(error.reason),
         }

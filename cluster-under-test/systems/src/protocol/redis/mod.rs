@@ -33,7 +33,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use checkers::history::{Completion, INVALID_RESPONSE, Op, OpKind, Reply, Value};
+use checkers::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
 use checkers::model::Object;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -196,7 +196,7 @@ impl RedisClient {
             }
             single => number(single).map(|value| Reply::Read { value }),
         };
-        reply.map_or_else(|| fail(format!("{INVALID_RESPONSE}: {answer:?}")), Ok)
+        reply.map_or_else(|| fail(FailureReason::invalid_response(&format!("{answer:?}"))), Ok)
     }
 
     /// Sends a command that does not change any key.
@@ -238,7 +238,7 @@ impl RedisClient {
             }
             Ok(answer) => match read(&answer) {
                 Some(reply) => reply,
-                None => return info(format!("{INVALID_RESPONSE}: {answer:?}")),
+                None => return info(FailureReason::invalid_response(&format!("{answer:?}"))),
             },
             Err(error) if error.may_have_effect => return info(error.reason),
             Err(error) => return fail(error.reason),

@@ -14,6 +14,7 @@
 //! elected client was the leader in ZooKeeper's state at some moment during its campaign. If a client loses the
 //! leadership later, it notices the loss when it resigns.
 
+use checkers::history::FailureReason;
 use checkers::history::{Completion, Reply, Value};
 
 use super::session::SessionError;
@@ -54,7 +55,7 @@ impl ZooKeeperClient {
             Some(&own_number) => own_number,
             None => self.create_candidate(key).await?,
         };
-        let unreadable = || SessionError::Lost("invalid response".to_owned());
+        let unreadable = || SessionError::Lost(FailureReason::invalid_response("the result is missing"));
         let names = self.ask(&ZkRequest::children(&path(key))).await?.names().ok_or_else(unreadable)?;
         let predecessor =
             names.iter().filter_map(|name| number(name)).filter(|&other| other < own_number).max();
@@ -81,7 +82,7 @@ impl ZooKeeperClient {
         }
         let made = made.and_then(|answer| {
             let number = answer.path().and_then(|path| number(&path));
-            number.ok_or_else(|| SessionError::Lost("invalid response".to_owned()))
+            number.ok_or_else(|| SessionError::Lost(FailureReason::invalid_response("the result is missing")))
         });
         match made {
             Ok(number) => drop(self.candidacies.insert(key.to_owned(), number)),

@@ -39,7 +39,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 
-use checkers::history::{Completion, INVALID_RESPONSE, MicroOp, Op, Reply, Value};
+use checkers::history::{Completion, FailureReason, MicroOp, Op, Reply, Value};
 use checkers::model::Object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -99,9 +99,10 @@ fn read_failure(error: SessionError) -> Completion {
     let reason = match error {
         SessionError::Rejected(rejection) => format!("the server rejected the request: {rejection:?}"),
         SessionError::Expired => "the session has expired".to_owned(),
-        SessionError::Unsent(reason) | SessionError::Lost(reason) => reason,
+        SessionError::Unsent(reason) => reason,
+        SessionError::Lost(reason) => return Completion::Fail { reason },
     };
-    Completion::Fail { reason }
+    Completion::Fail { reason: reason.into() }
 }
 
 /// Returns the completion for a failed write: `info` if the write may have taken effect, otherwise `fail`.
@@ -179,7 +180,7 @@ impl ZooKeeperClient {
         match self.ask(&ZkRequest::get(&path(key))).await {
             Ok(answer) => match answer.node() {
                 Some(node) => held(key, Some(node)),
-                None => fail(INVALID_RESPONSE),
+                None => fail(FailureReason::invalid_response("the result is missing")),
             },
             Err(SessionError::Rejected(Rejection::NoNode)) => held(key, None),
             Err(error) => Err(read_failure(error)),
@@ -207,7 +208,10 @@ impl ZooKeeperClient {
                     Err(error) => return Err(read_failure(error)),
                 };
                 let elements = names.and_then(|names| names.iter().map(|name| name.parse().ok()).collect());
-                elements.map_or_else(|| fail(INVALID_RESPONSE), |values| Ok(Reply::ReadList { values }))
+                elements.map_or_else(
+                    || fail(FailureReason::invalid_response("the result is missing")),
+                    |values| Ok(Reply::ReadList { values }),
+                )
             }
         }
     }
@@ -279,7 +283,7 @@ impl ZooKeeperClient {
         let gets = keys.iter().map(|key| ZkRequest::get(&path(key))).collect::<Vec<_>>();
         let nodes = self.ask(&ZkRequest::get_all(&gets)).await.map_err(read_failure)?.nodes();
         let Some(nodes) = nodes.filter(|nodes| nodes.len() == keys.len()) else {
-            return fail(INVALID_RESPONSE);
+            return fail(FailureReason::invalid_response("the result is missing"));
         };
         let (mut versions, mut lists) = (Vec::new(), HashMap::new());
         for (&key, node) in keys.iter().zip(nodes) {
@@ -307,7 +311,7 @@ fn held<T: DeserializeOwned>(key: &str, node: Option<Znode>) -> OpResult<NodeVal
     let Some(Znode { data, version }) = node else { return Ok(NodeValue { version: None, value: None }) };
     match serde_json::from_slice(&data) {
         Ok(value) => Ok(NodeValue { version: Some(version), value }),
-        Err(error) => fail(format!("{INVALID_RESPONSE}: the value of {key}: {error}")),
+        Err(error) => fail(FailureReason::invalid_response(&format!("the value of {key}: {error}"))),
     }
 }
 

@@ -11,6 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use checkers::history::FailureReason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
@@ -49,7 +50,7 @@ pub(super) enum SessionError {
     /// The server has rejected the request without executing it.
     Rejected(Rejection),
     /// The request may have taken effect, or may still take effect.
-    Lost(String),
+    Lost(FailureReason),
     /// The session has expired, so the request has no effect. The next request opens a new session.
     Expired,
 }
@@ -60,7 +61,7 @@ fn request_error(error: i32) -> SessionError {
         return SessionError::Expired;
     }
     wire::rejection(error)
-        .map_or_else(|| SessionError::Lost(format!("error {error}")), SessionError::Rejected)
+        .map_or_else(|| SessionError::Lost(format!("error {error}").into()), SessionError::Rejected)
 }
 
 impl Session {
@@ -117,7 +118,7 @@ impl Session {
         let mut connection = self.connection(deadline).await?;
         self.number = self.number.wrapping_add(1).max(1);
         let number = self.number;
-        let lost = |error: io::Error| SessionError::Lost(error.to_string());
+        let lost = |error: io::Error| SessionError::Lost(error.to_string().into());
         let sent = timeout_at(deadline, connection.send(&request.numbered(number))).await;
         sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(lost)?;
         match timeout_at(deadline, connection.response_to(number)).await {
@@ -133,7 +134,7 @@ impl Session {
             Ok(Err(error)) => Err(lost(error)),
             Err(_) => {
                 self.open = Some(connection);
-                Err(SessionError::Lost("timeout".to_owned()))
+                Err(SessionError::Lost("timeout".into()))
             }
         }
     }
@@ -145,12 +146,12 @@ impl Session {
         };
         let notification = timeout_at(deadline, connection.response_to(wire::NOTIFICATION)).await;
         if let Ok(Err(error)) = notification {
-            return Err(SessionError::Lost(error.to_string()));
+            return Err(SessionError::Lost(error.to_string().into()));
         }
         self.open = Some(connection);
         notification
             .map(drop)
-            .map_err(|_| SessionError::Lost("timeout: another candidate has a lower number".to_owned()))
+            .map_err(|_| SessionError::Lost("timeout: another candidate has a lower number".into()))
     }
 
     /// Sends several writes as one atomic transaction.
@@ -167,7 +168,7 @@ impl Session {
                 }
                 request_error
             }),
-            None => Err(SessionError::Lost("invalid response".to_owned())),
+            None => Err(SessionError::Lost(FailureReason::invalid_response("the result is missing"))),
         }
     }
 }
