@@ -222,12 +222,7 @@ fn help(error: &NodeError) -> (&'static str, u8) {
             of_io(source)
         }
         // The messages of these errors already contain a solution.
-        NodeError::Storage(
-            StorageError::Locked { .. }
-            | StorageError::Damaged { .. }
-            | StorageError::Missing { .. }
-            | StorageError::Version { .. },
-        ) => ("", 1),
+        NodeError::Storage(_) => ("", 1),
         NodeError::Restore { .. } => ("start the version of raft-kv that wrote it", 1),
         NodeError::Runtime { .. } => ("raise the limits of this process (ulimit -a)", 1),
     }

@@ -93,11 +93,9 @@ pub fn main() -> ExitCode {
     match args.peek().and_then(|first| first.to_str()) {
         Some("raft-kv") => return raft_kv::cli::main_from(args),
         Some("bully") => return raft_kv::bully::cli::main_from(args),
+        // The probe that reads the clocks of a node is also in this executable.
+        Some(nemesis::clock::probe::ARGUMENT) => return nemesis::clock::probe::main(),
         Some(_) | None => (),
-    }
-    // The probe that reads the clocks of a node is also in this executable.
-    if std::env::args_os().nth(1).is_some_and(|first| first == nemesis::clock::probe::ARGUMENT) {
-        return nemesis::clock::probe::main();
     }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,

@@ -49,10 +49,8 @@ pub(super) struct TestArgs {
 
 impl TestArgs {
     pub(super) fn suite(&self) -> Suite {
-        Suite::single(
-            "test",
-            SuiteEntry { run: self.spec.clone(), search: self.search, ..SuiteEntry::default() },
-        )
+        let entry = SuiteEntry { run: self.spec.clone(), search: self.search, ..SuiteEntry::default() };
+        Suite::single("test", entry)
     }
 
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
@@ -160,10 +158,8 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
         progress.warn(warning);
     }
     let runtime = crate::os::runtime()?;
-    let (stop, options) = (
-        StopRequest::on_signals(&runtime)?,
-        RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going },
-    );
+    let stop = StopRequest::on_signals(&runtime)?;
+    let options = RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     args.conclude(&judgement?, &directory, &plan)

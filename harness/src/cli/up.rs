@@ -85,11 +85,8 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
             let listener = listener.map_err(|error| {
                 Error::harness(format!("failed to listen on {address} for {node}: {error}"))
             })?;
-            tokio::spawn(forward(
-                listener,
-                (cluster.spec(node).address, client_endpoint.port()).into(),
-                limits,
-            ));
+            let inside = (cluster.spec(node).address, client_endpoint.port()).into();
+            tokio::spawn(forward(listener, inside, limits));
             super::print(&format!("  {node}       {}\n", client_endpoint.written(address)))?;
         }
         for (number, command) in system.examples(args.listen, plan.program.as_ref()).iter().enumerate() {

@@ -91,14 +91,10 @@ fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
             "inject the two faults in separate runs",
         );
     }
-    let has_owners =
-        matches!(crate::workload::find(&config.workload)?.object, Object::Lock | Object::Election);
-    if has_owners || workload::find(&config.workload)?.lease.is_some() {
+    let workload::Workload { name, object, lease, .. } = workload::find(&config.workload)?;
+    if matches!(object, Object::Lock | Object::Election) || lease.is_some() {
         return refuse(
-            format!(
-                "a backup of the workload {} contains locks that no client would release",
-                config.workload
-            ),
+            format!("a backup of the workload {name} contains locks that no client would release"),
             "choose another workload, such as --workload set",
         );
     }

@@ -120,17 +120,13 @@ impl Plan {
                 "--tcp-congestion must be the name of an algorithm, such as cubic or reno",
             ));
         }
-        time_within("--time-limit", self.time_limit_ms, PHASE_MAX_S * 1000)?;
-        time_within(
-            "--recovery-limit",
-            self.recovery_limit_ms.max(self.expectations.recovery_limit_ms),
-            PHASE_MAX_S * 1000,
-        )?;
-        time_within(
-            "--unavailable-max",
-            self.expectations.unavailable_max_ms.unwrap_or(1),
-            PHASE_MAX_S * 1000,
-        )?;
+        for (option, ms) in [
+            ("--time-limit", self.time_limit_ms),
+            ("--recovery-limit", self.recovery_limit_ms.max(self.expectations.recovery_limit_ms)),
+            ("--unavailable-max", self.expectations.unavailable_max_ms.unwrap_or(1)),
+        ] {
+            time_within(option, ms, PHASE_MAX_S * 1000)?;
+        }
         if let Consistency::StaleWithinMs(bound_ms) = self.expectations.consistency
             && bound_ms > PHASE_MAX_S * 1000
         {
@@ -172,38 +168,29 @@ impl Plan {
 
     /// Refuses a consistency level that no checker supports for the workload, because every verdict would be unknown.
     pub(super) fn check_consistency(&self) -> Result<()> {
-        let object = workload::find(&self.workload)?.object;
-        if self.expectations.consistency == Consistency::Exclusive && object != Object::Election {
-            let message = format!("--consistency exclusive: the workload {} has no elections", self.workload);
-            return Err(Error::usage(message).help("choose --workload election"));
+        let &Workload { name, object, consistency: usual, .. } = workload::find(&self.workload)?;
+        let refuse = |message: String, help: &str| Err(Error::usage(message).help(help));
+        match self.expectations.consistency {
+            Consistency::Exclusive if object != Object::Election => refuse(
+                format!("--consistency exclusive: the workload {name} has no elections"),
+                "choose --workload election",
+            ),
+            Consistency::AtLeastOnce if usual != Consistency::AtLeastOnce => refuse(
+                format!("--consistency at-least-once: the workload {name} does not wait for redeliveries"),
+                "choose --workload work-queue",
+            ),
+            Consistency::Isolation(level) if !matches!(object, Object::Register | Object::List) => refuse(
+                format!("--consistency {level}: the workload {name} has neither registers nor lists"),
+                "choose --workload txn, append or register",
+            ),
+            Consistency::StaleWithinMs(_) if object != Object::Register => refuse(
+                format!(
+                    "--consistency stale-ms: the age of a read can be checked only for registers, not for {name}"
+                ),
+                "choose --workload register, or --consistency sequential",
+            ),
+            _ => Ok(()),
         }
-        if self.expectations.consistency == Consistency::AtLeastOnce
-            && workload::find(&self.workload)?.consistency != self.expectations.consistency
-        {
-            let message = format!(
-                "--consistency at-least-once: the workload {} does not wait for redeliveries",
-                self.workload
-            );
-            return Err(Error::usage(message).help("choose --workload work-queue"));
-        }
-        if let Consistency::Isolation(level) = self.expectations.consistency
-            && !matches!(object, Object::Register | Object::List)
-        {
-            let message = format!(
-                "--consistency {level}: the workload {} has neither registers nor lists",
-                self.workload
-            );
-            return Err(Error::usage(message).help("choose --workload txn, append or register"));
-        }
-        let has_age_limit = matches!(self.expectations.consistency, Consistency::StaleWithinMs(_));
-        if has_age_limit && object != Object::Register {
-            return Err(Error::usage(format!(
-                "--consistency stale-ms: the age of a read can be checked only for registers, not for {}",
-                self.workload
-            ))
-            .help("choose --workload register, or --consistency sequential"));
-        }
-        Ok(())
     }
 }
 

@@ -117,10 +117,8 @@ impl RunDir {
 
     /// Saves the number of packets that the nodes sent to each other.
     pub(crate) fn write_traffic(&self, packets: u64) -> Result<()> {
-        crate::os::write(
-            &self.path.join("traffic.json"),
-            &format!("{}\n", json!({ "format": 1, "packets": packets })),
-        )
+        let traffic = json!({ "format": 1, "packets": packets });
+        crate::os::write(&self.path.join("traffic.json"), &format!("{traffic}\n"))
     }
 
     /// The number of packets that the nodes sent to each other. `None` if the run ended before it could count them.

@@ -125,14 +125,8 @@ impl Driver {
             let schedule =
                 if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
             let mut record = |record: actor::FaultRecord| recorder.fault(&record);
-            actor::run(
-                &actor::RealTime::new(&ended),
-                schedule,
-                limit,
-                &mut cluster.clone(),
-                plan.streams.targets,
-                &mut record,
-            )
+            let pace = actor::RealTime::new(&ended);
+            actor::run(&pace, schedule, limit, &mut cluster.clone(), plan.streams.targets, &mut record)
         });
         let joined = tokio::select! {
             joined = &mut thread => {

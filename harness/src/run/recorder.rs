@@ -127,12 +127,9 @@ impl Recorder {
 
     /// Records that the machine was overloaded during the `period` that ends now.
     pub(crate) fn overload(&self, period: Duration, slowdown: u32) {
-        self.overloaded.fetch_add(period.as_nanos() as Time, Ordering::Relaxed);
-        self.record(|time| Event::Overload {
-            time,
-            began: time.saturating_sub(period.as_nanos() as Time),
-            slowdown,
-        });
+        let period = period.as_nanos() as Time;
+        self.overloaded.fetch_add(period, Ordering::Relaxed);
+        self.record(|time| Event::Overload { time, began: time.saturating_sub(period), slowdown });
     }
 
     /// Records the start of a phase.

@@ -146,15 +146,8 @@ impl Draft<'_> {
         rng: &mut Pcg64Mcg,
     ) -> &mut Step {
         let params = params(fault, self.plan.settings.reads == Reads::Lease && !self.skewed_clocks, rng);
-        self.steps.push_mut(Step {
-            at_ms,
-            duration_ms,
-            fault: fault.name.to_owned(),
-            target,
-            params,
-            trigger: None,
-            until: None,
-        })
+        let fault = fault.name.to_owned();
+        self.steps.push_mut(Step { at_ms, duration_ms, fault, target, params, trigger: None, until: None })
     }
 
     pub(super) fn tolerates(&self, fault: &Fault) -> bool {

@@ -72,16 +72,9 @@ impl World {
     /// Begins an injection, and returns its index in [`World::faults`].
     pub(super) fn inject(&mut self, model: FaultModel, targets: &[NodeId]) -> usize {
         let (effect, rules, flips, removed) = Default::default();
-        let mut active = Active {
-            model,
-            targets: targets.to_vec(),
-            began: self.shared.agenda.now,
-            waited: Duration::ZERO,
-            effect,
-            rules,
-            flips,
-            removed,
-        };
+        let (began, waited) = (self.shared.agenda.now, Duration::ZERO);
+        let mut active =
+            Active { model, targets: targets.to_vec(), began, waited, effect, rules, flips, removed };
         targets.iter().for_each(|&node| self.affect(node, &mut active));
         self.faults.push(Some(active));
         self.update();
@@ -215,11 +208,8 @@ impl World {
                     if !active.removed.contains(&node)
                         || (matches!(active.model, FaultModel::Demote) && !self.make_learner(node))
                     {
-                        return wait(
-                            Time::MAX,
-                            Outcome::Indeterminate,
-                            "the cluster has not applied the change",
-                        );
+                        let seen = "the cluster has not applied the change";
+                        return wait(Time::MAX, Outcome::Indeterminate, seen);
                     }
                 }
                 for &node in targets.iter().filter(|_| matches!(active.model, FaultModel::Wipe)) {

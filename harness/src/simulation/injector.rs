@@ -111,11 +111,8 @@ impl Injector for Simulated<'_> {
         mut rng: Rng,
     ) -> TaskState<Self> {
         let Some(model) = fault.model(&self.nodes(), &injection, &mut rng) else {
-            return ended(
-                Outcome::Skipped,
-                "the simulation does not support this fault",
-                Injected::default(),
-            );
+            let seen = "the simulation does not support this fault";
+            return ended(Outcome::Skipped, seen, Injected::default());
         };
         let fault = self.0.borrow_mut().inject(model, injection.targets);
         self.resume(WaitingWork::Inject(fault), true)
@@ -151,11 +148,8 @@ impl Injector for Simulated<'_> {
                     return ended(Outcome::Skipped, seen, Injected::default());
                 }
                 InjectionState::Ended(outcome, seen) => {
-                    return ended(
-                        outcome,
-                        seen,
-                        Injected { fault: Some(fault), effect: world.effect(fault) },
-                    );
+                    let injected = Injected { fault: Some(fault), effect: world.effect(fault) };
+                    return ended(outcome, seen, injected);
                 }
             },
             WaitingWork::Restore { nodes, deadline, is_final } => {
@@ -173,10 +167,8 @@ impl Injector for Simulated<'_> {
                 }
             }
         }
-        TaskState::Waiting(
-            Task { wakes_at: Duration::from_nanos(now + POLL), suspended: work },
-            Box::default(),
-        )
+        let wakes_at = Duration::from_nanos(now + POLL);
+        TaskState::Waiting(Task { wakes_at, suspended: work }, Box::default())
     }
 }
 

@@ -123,13 +123,8 @@ impl SimMachine {
             let files = Files::new(Arc::new(disk.clone()), settings.rules());
             let Opened { storage, recovered, torn_bytes } = Storage::open(files, settings.segment_bytes())?;
             let now = shared.agenda.stamp();
-            let node = Node::start(
-                settings,
-                (recovered, torn_bytes),
-                now,
-                failpoints.clone(),
-                &mut StepHost { devices, shared },
-            )?;
+            let host = &mut StepHost { devices, shared };
+            let node = Node::start(settings, (recovered, torn_bytes), now, failpoints.clone(), host)?;
             machine.process = Some(Box::new(SimProcess {
                 idle_ticks: node.raft().idle_ticks(),
                 node,
@@ -189,11 +184,8 @@ impl SimMachine {
                     return self.end(Some(point.name), shared);
                 }
                 let message = payload.downcast_ref::<String>().map(String::as_str);
-                (
-                    "a panic",
-                    true,
-                    message.or_else(|| payload.downcast_ref().copied()).unwrap_or("no message").to_owned(),
-                )
+                let message = message.or_else(|| payload.downcast_ref().copied());
+                ("a panic", true, message.unwrap_or("no message").to_owned())
             }
         };
         self.end(None, shared);

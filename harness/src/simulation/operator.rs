@@ -23,11 +23,8 @@ impl World {
         let is_done = self.has_suffrage(node, Some(Suffrage::Learner));
         if !is_done {
             let url = format!("http://{}", self.machines[0].gateway.addresses[&node.0.into()]);
-            self.ask(
-                self.leader(),
-                "/v3/cluster/member/add",
-                json!({ "peerURLs": [url], "isLearner": true }),
-            );
+            let body = json!({ "peerURLs": [url], "isLearner": true });
+            self.ask(self.leader(), "/v3/cluster/member/add", body);
         }
         is_done
     }

@@ -37,11 +37,8 @@ pub(super) const ELECTION: Workload = Workload {
     // Most clients wait in the queue of an election most of the time, so the default rate of operations is low.
     load: Some(Load { concurrency: 12, rate: 60, time_limit_s: 30 }),
     generator: || {
-        Box::new(Candidates {
-            keys: Keys::new("e", KEYS_IN_USE, OPERATIONS_PER_KEY),
-            slots: HashMap::new(),
-            leaders: 0,
-        })
+        let keys = Keys::new("e", KEYS_IN_USE, OPERATIONS_PER_KEY);
+        Box::new(Candidates { keys, slots: HashMap::new(), leaders: 0 })
     },
     ..DEFAULTS
 };

@@ -8,7 +8,6 @@ use super::injector::{Ended, Injector, TaskState};
 use super::record::{FaultRecord, waited_for};
 use super::{Heal, Injection, Nemesis, NemesisError, RunningTask, TRIGGER_POLL};
 use crate::faults::{FaultError, heal};
-use crate::schedule::trigger::ConditionInput;
 use crate::target::StepProgress;
 
 impl<'e, I: Injector> Nemesis<'_, 'e, I> {
@@ -29,15 +28,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
                 continue;
             };
             let signals = self.injector.signals();
-            let began = &self.injections[at].began;
-            let view = ConditionInput {
-                now: &signals,
-                start: &self.start,
-                step: began,
-                steps: &self.progress,
-                roles: &self.assigned,
-            };
-            let holds = until.when.holds(&view);
+            let holds = self.holds(&until.when, &signals, &self.injections[at].began);
             if holds || now >= due + Duration::from_millis(until.within_ms) {
                 let waited = waited_for(&until.when, holds, now.saturating_sub(due), until.within_ms);
                 self.shift_later_steps(step.end_ms());

@@ -25,7 +25,7 @@ use checkers::history::{FaultPhase, NodeId, Receipt};
 
 use crate::cluster::{Cluster, Signals};
 use crate::faults::{Fault, FaultError, Params};
-use crate::schedule::trigger::{ConditionInput, Otherwise};
+use crate::schedule::trigger::{Condition, ConditionInput, Otherwise};
 use crate::schedule::{Schedule, ScheduleError, Step};
 use crate::target::roles::Assigned;
 use crate::target::{Roles, StepProgress};
@@ -290,6 +290,12 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         Some(self.recheck_at.unwrap_or(self.planned(step.at_ms)))
     }
 
+    /// Whether a condition holds `now`, for a step that began with the signals `step`.
+    fn holds(&self, condition: &Condition, now: &Signals, step: &Signals) -> bool {
+        let (start, steps, roles) = (&self.start, &self.progress, &self.assigned);
+        condition.holds(&ConditionInput { now, start, step, steps, roles })
+    }
+
     fn planned(&self, at_ms: u64) -> Duration {
         self.origin + Duration::from_millis(at_ms) + self.delay
     }
@@ -316,14 +322,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let mut skips =
             (now > self.ends_by(step)).then(|| "too little time was left before the time limit".to_owned());
         if let Some(trigger) = step.trigger.as_ref().filter(|_| skips.is_none()) {
-            let view = ConditionInput {
-                now: &signals,
-                start: &self.start,
-                step: &self.before,
-                steps: &self.progress,
-                roles: &self.assigned,
-            };
-            let holds = trigger.when.holds(&view);
+            let holds = self.holds(&trigger.when, &signals, &self.before);
             if !holds && now < planned + Duration::from_millis(trigger.within_ms) {
                 self.recheck_at = Some(now + TRIGGER_POLL);
                 return Ok(());
@@ -398,11 +397,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             // The period is counted from the end of the previous action. So even on a slow machine, there is a pause
             // between two actions.
             pulse.next = self.pace.now() + pulse.period;
-            match acted {
-                Err(source) if source.is_fatal() => {
-                    return Err(NemesisError::Fault("inject", injection.fault.name, source));
-                }
-                Ok(()) | Err(_) => (),
+            if let Some(source) = acted.err().filter(FaultError::is_fatal) {
+                return Err(NemesisError::Fault("inject", injection.fault.name, source));
             }
         }
         Ok(())

@@ -1,8 +1,9 @@
 //! The time source of the nemesis, and the request that stops the nemesis.
 
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
 
 /// The time source of the nemesis. Tests and the simulation use virtual time instead of real time.
 pub trait TimeSource {
@@ -33,7 +34,7 @@ pub struct Stop {
 impl Stop {
     /// Stops the nemesis. The nemesis ends its current wait, heals all faults and returns.
     pub fn request(&self) {
-        *self.requested.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.requested.lock() = true;
         self.changed.notify_all();
     }
 }
@@ -57,18 +58,9 @@ impl TimeSource for RealTime<'_> {
     }
 
     fn wait_until(&self, due: Duration) -> WaitEnd {
-        let mut requested = self.stop.requested.lock().unwrap_or_else(PoisonError::into_inner);
-        loop {
-            if *requested {
-                return WaitEnd::Stopped;
-            }
-            let left = due.saturating_sub(self.now());
-            if left.is_zero() {
-                return WaitEnd::Due;
-            }
-            let waited = self.stop.changed.wait_timeout(requested, left);
-            requested = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let (mut requested, left) = (self.stop.requested.lock(), due.saturating_sub(self.now()));
+        self.stop.changed.wait_while_for(&mut requested, |requested| !*requested, left);
+        if *requested { WaitEnd::Stopped } else { WaitEnd::Due }
     }
 
     fn sleep_until(&self, due: Duration) {

@@ -118,10 +118,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         let (targets, params) = (injection.targets.to_vec(), injection.params.clone());
         let links = injection.links.cloned();
         self.start(move |cluster| {
-            let (injection, mut active) = (
-                InjectionParams { targets: &targets, links: links.as_ref(), params: &params },
-                ActiveFault::default(),
-            );
+            let injection = InjectionParams { targets: &targets, links: links.as_ref(), params: &params };
+            let mut active = ActiveFault::default();
             (fault.inject(cluster, &injection, &mut rng, &mut active), active)
         })
     }

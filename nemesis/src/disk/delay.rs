@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// Why a delay ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +47,7 @@ impl Delays {
 
     /// Runs a task at the time `due`.
     pub(super) fn run_at(&self, due: Instant, task: impl FnOnce(DelayEnd) + Send + 'static) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let number = queue.next;
         queue.next += 1;
         queue.tasks.insert((due, number), Box::new(task));
@@ -55,43 +57,31 @@ impl Delays {
 
     /// Runs all delayed tasks now. Each task receives `end`, the reason why its delay has ended.
     pub(super) fn run_all(&self, end: DelayEnd) {
-        let tasks = std::mem::take(&mut self.queue().tasks);
+        let tasks = std::mem::take(&mut self.queue.lock().tasks);
         tasks.into_values().for_each(|task| task(end));
     }
 
     /// Aborts all delays and stops the thread.
     pub(super) fn close(&self) {
-        self.queue().closed = true;
+        self.queue.lock().closed = true;
         self.changed.notify_one();
         self.run_all(DelayEnd::Abandoned);
     }
 
     fn work(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         while !queue.closed {
-            let now = Instant::now();
-            let next = queue.tasks.first_key_value().map(|(&(due, _), _)| due);
-            match next {
-                None => queue = self.changed.wait(queue).expect(UNPOISONED),
-                Some(due) if due > now => {
-                    queue = self.changed.wait_timeout(queue, due - now).expect(UNPOISONED).0;
-                }
+            match queue.tasks.first_key_value().map(|(&(due, _), _)| due) {
+                None => self.changed.wait(&mut queue),
+                Some(due) if due > Instant::now() => _ = self.changed.wait_until(&mut queue, due),
                 Some(_) => {
                     let (_, task) = queue.tasks.pop_first().expect("it was just seen");
-                    drop(queue);
-                    task(DelayEnd::Due);
-                    queue = self.queue();
+                    MutexGuard::unlocked(&mut queue, || task(DelayEnd::Due));
                 }
             }
         }
     }
-
-    fn queue(&self) -> MutexGuard<'_, DelayQueue> {
-        self.queue.lock().expect(UNPOISONED)
-    }
 }
-
-const UNPOISONED: &str = "no thread panics while it holds the queue";
 
 #[cfg(test)]
 mod tests {

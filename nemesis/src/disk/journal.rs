@@ -1,7 +1,6 @@
 //! Records the operations on a disk and their results: counts for each file, and details of the latest operations.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -70,13 +69,8 @@ pub(super) struct Journal {
 
 impl Journal {
     pub(super) fn new() -> Self {
-        Self {
-            began: Instant::now(),
-            files: BTreeMap::new(),
-            others: Counts::default(),
-            total: Counts::default(),
-            recent: VecDeque::new(),
-        }
+        let (files, others, total, recent) = Default::default();
+        Self { began: Instant::now(), files, others, total, recent }
     }
 
     pub(super) fn record(
@@ -109,17 +103,14 @@ impl Journal {
         let others = (self.others != Counts::default()).then_some(("all other files", &self.others));
         for (path, counts) in self.files.iter().map(|(path, counts)| (&**path, counts)).chain(others) {
             let Counts { writes, written_bytes, syncs, failed, dropped_pages, delayed } = counts;
-            writeln!(
-                text,
-                "{path}: writes {writes}, written bytes {written_bytes}, syncs {syncs}, failed {failed}, dropped pages {dropped_pages}, delayed {delayed}"
-            )
-            .expect("writing to a string cannot fail");
+            text += &format!(
+                "{path}: writes {writes}, written bytes {written_bytes}, syncs {syncs}, failed {failed}, dropped pages {dropped_pages}, delayed {delayed}\n"
+            );
         }
         text.push_str("\n# latest operations: ms since the mount, operation, file, offset, bytes, result\n");
         for JournalEntry { at, operation, path, offset, bytes, result } in &self.recent {
             let ms = at.as_secs_f64() * 1e3;
-            writeln!(text, "{ms:.3} {operation} {path} {offset} {bytes} {result:?}")
-                .expect("writing to a string cannot fail");
+            text += &format!("{ms:.3} {operation} {path} {offset} {bytes} {result:?}\n");
         }
         text
     }
@@ -134,11 +125,7 @@ impl Counts {
                     self.written_bytes += bytes;
                 }
                 DiskOperation::Fsync | DiskOperation::FsyncDirectory => self.syncs += 1,
-                DiskOperation::Read
-                | DiskOperation::Truncate
-                | DiskOperation::Create
-                | DiskOperation::Rename
-                | DiskOperation::Unlink => (),
+                _ => (),
             },
             OperationResult::Failed => self.failed += 1,
             OperationResult::Lied(pages) => self.dropped_pages += pages as u64,

@@ -29,7 +29,7 @@ use super::power::{Losses, Mode, Unsynced};
 use super::probe::{self, FileState, ProbeResults};
 use super::rules::{DiskOperation, DiskRule, Pattern, RuleId};
 use super::serve::FuseServer;
-use super::state::{DATA, PROBES, SharedDisk, UNPOISONED};
+use super::state::{DATA, PROBES, SharedDisk};
 use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
 use crate::Rng;
 
@@ -268,11 +268,9 @@ impl FaultyDisk for Disk {
     }
 
     fn wait_until_frozen(&self, limit: Duration) -> Option<(DiskOperation, String)> {
-        let waited = self
-            .shared
-            .frozen
-            .wait_timeout_while(self.shared.lock(), limit, |state| state.frozen_at.is_none());
-        waited.expect(UNPOISONED).0.frozen_at.clone()
+        let mut state = self.shared.lock();
+        self.shared.frozen.wait_while_for(&mut state, |state| state.frozen_at.is_none(), limit);
+        state.frozen_at.clone()
     }
 
     fn thaw(&self) {

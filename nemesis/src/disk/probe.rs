@@ -98,13 +98,8 @@ pub(super) fn probe(root: &Path, path: &str, delay: Duration) -> io::Result<Prob
         let _ = unlink(name.as_c_str());
     })?;
     let [create, write, sync, read] = [0, 1, 2, 3].map(|step| results[step].map(drop));
-    Ok(ProbeResults {
-        create,
-        write,
-        sync,
-        read,
-        sync_time: Duration::from_nanos(results[2].map_or(0, |[ns, _]| ns)),
-    })
+    let sync_time = Duration::from_nanos(results[2].map_or(0, |[ns, _]| ns));
+    Ok(ProbeResults { create, write, sync, read, sync_time })
 }
 
 /// Writes `bytes` to the start of a file, and creates the file if necessary.

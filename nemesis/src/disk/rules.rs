@@ -193,10 +193,7 @@ impl ArmedRules {
 
     /// Disarms a rule. Returns the number of operations that the rule has affected, or 0 if the rule was not armed.
     pub fn disarm(&mut self, id: RuleId) -> u64 {
-        match self.armed.iter().position(|armed| armed.id == id) {
-            Some(at) => self.armed.remove(at).affected,
-            None => 0,
-        }
+        self.armed.extract_if(.., |armed| armed.id == id).map(|armed| armed.affected).sum()
     }
 
     pub(super) fn any_delays(&self) -> bool {

@@ -421,18 +421,9 @@ impl Filesystem for FuseServer {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let state = self.shared.lock();
         let page = PAGE_BYTES as u64;
-        let total = state.tree.capacity_bytes() / page;
+        let total = state.tree.capacity_bytes / page;
         let free = total.saturating_sub(state.tree.account.used_bytes() / page);
         let files = state.tree.inodes.len() as u64;
-        reply.statfs(
-            total,
-            free,
-            free,
-            files + free,
-            free,
-            PAGE_BYTES as u32,
-            NAME_BYTES_MAX,
-            PAGE_BYTES as u32,
-        );
+        reply.statfs(total, free, free, files + free, free, page as u32, NAME_BYTES_MAX, page as u32);
     }
 }

@@ -1,9 +1,10 @@
 //! The state that the FUSE server shares with the disk faults: the files, the rules, the journal, and the waiting
 //! operations.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use nix::errno::Errno;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::delay::{DelayEnd, Delays};
 use super::journal::{Journal, OperationResult};
@@ -59,7 +60,7 @@ impl SharedDisk {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, DiskState> {
-        self.state.lock().expect(UNPOISONED)
+        self.state.lock()
     }
 
     /// Makes all operations that wait because of a freeze fail with EIO.
@@ -138,5 +139,3 @@ impl DiskState {
         }
     }
 }
-
-pub(super) const UNPOISONED: &str = "no thread panics while it holds the disk's lock";

@@ -41,7 +41,7 @@ pub(super) struct Tree {
     pub(super) inodes: HashMap<u64, Inode>,
     next: u64,
     pub(super) account: Account,
-    capacity_bytes: u64,
+    pub(super) capacity_bytes: u64,
     /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
     pub(super) refused_by_capacity: u64,
     /// Whether any name has changed since the last sync. If a name has changed, the next sync makes all names durable
@@ -88,10 +88,6 @@ impl Tree {
 
     pub(super) fn get(&self, number: u64) -> Result<&Inode, Errno> {
         self.inodes.get(&number).ok_or(Errno::ENOENT)
-    }
-
-    pub(super) fn capacity_bytes(&self) -> u64 {
-        self.capacity_bytes
     }
 
     pub(super) fn lookup(&self, parent: u64, name: &OsStr) -> Result<u64, Errno> {
@@ -348,11 +344,10 @@ impl Tree {
 impl Inode {
     fn new(new: InodeType, path: Arc<str>, mode: u16) -> Self {
         let kind = match new {
-            InodeType::File => InodeContent::File {
-                volatile: Content::default(),
-                durable: Content::default(),
-                dirty: BTreeSet::new(),
-            },
+            InodeType::File => {
+                let (volatile, durable, dirty) = Default::default();
+                InodeContent::File { volatile, durable, dirty }
+            }
             InodeType::Directory => {
                 InodeContent::Directory { volatile: Names::new(), strict: Names::new(), ext4: Names::new() }
             }

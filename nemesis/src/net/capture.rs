@@ -8,8 +8,9 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
 
 /// The maximum number of captured bytes per packet. 512 bytes suffice for all headers and the beginning of the payload.
 const SNAP_BYTES: usize = 512;
@@ -72,14 +73,14 @@ impl<W: Write> Capture<W> {
             );
         }
         if !self.open {
-            lock(state).left_out += 1;
+            state.lock().left_out += 1;
             return;
         }
         let written = self.write_record(packet.len(), kept);
         self.bytes += record_bytes;
         self.pending = true;
         match written {
-            Ok(()) => lock(state).packets += 1,
+            Ok(()) => state.lock().packets += 1,
             Err(error) => self.fail(&error, state),
         }
     }
@@ -109,15 +110,11 @@ impl<W: Write> Capture<W> {
     fn fail(&mut self, error: &io::Error, state: &Mutex<CaptureState>) {
         if self.open {
             tracing::warn!(%error, "failed to write the packet capture; it is incomplete");
-            lock(state).error = Some(error.to_string());
+            state.lock().error = Some(error.to_string());
         }
         self.open = false;
         self.pending = false;
     }
-}
-
-fn lock(state: &Mutex<CaptureState>) -> std::sync::MutexGuard<'_, CaptureState> {
-    state.lock().expect("no thread panics while it holds this lock")
 }
 
 #[cfg(test)]
@@ -157,7 +154,7 @@ mod tests {
         let second = 24 + 16 + 512;
         assert_eq!((word(bytes, second + 8), word(bytes, second + 12)), (40, 40));
         assert_eq!(bytes.len(), second + 16 + 40);
-        assert_eq!(*lock(&state), CaptureState { packets: 2, left_out: 0, error: None });
+        assert_eq!(*state.lock(), CaptureState { packets: 2, left_out: 0, error: None });
     }
 
     #[test]
@@ -169,7 +166,7 @@ mod tests {
             capture.record(&[1; SNAP_BYTES], &state);
         }
         capture.flush(&state);
-        assert_eq!(*lock(&state), CaptureState { packets: fits, left_out: 10, error: None });
+        assert_eq!(*state.lock(), CaptureState { packets: fits, left_out: 10, error: None });
         assert!(capture.out.get_ref().1 <= FILE_BYTES_MAX);
     }
 }

@@ -97,8 +97,19 @@ pub fn probe(tun: &Path) -> Report {
     checks.push(sandbox_check("sandbox as a user", &as_user));
     // Report the following checks only for the sandbox that runs use.
     if let Some(Ok(found)) = as_root.iter().chain([&as_user]).find(|outcome| outcome.is_ok()) {
-        checks.push(proc_check(found));
-        checks.push(capture_check(found));
+        checks.push(match &found.warnings[..] {
+            [] => DoctorLine::good("/proc", "the sandbox has its own /proc"),
+            // The `/proc` outside the sandbox is sufficient, because the harness translates the pids.
+            warnings => DoctorLine::good("/proc", warnings.join("; ")),
+        });
+        let help = "runs work, but write no packet capture; check that the disk has free space";
+        checks.push(match &found.no_capture {
+            None => DoctorLine::good(
+                "pcap",
+                "the switch writes a packet capture, which Wireshark and tcpdump can read",
+            ),
+            Some(reason) => DoctorLine::bad("pcap", reason, help),
+        });
     }
     Report { privileges, checks }
 }
@@ -199,30 +210,6 @@ fn sandbox_check(name: &'static str, outcome: &Outcome) -> DoctorLine {
         Ok(_) => DoctorLine::good(name, "works: the switch delivered a packet, and a rule blocked another"),
         Err(missing) => DoctorLine::bad(name, &missing.reason, &missing.help),
     }
-}
-
-fn proc_check(found: &CheckResult) -> DoctorLine {
-    const NAME: &str = "/proc";
-    if found.warnings.is_empty() {
-        return DoctorLine::good(NAME, "the sandbox has its own /proc");
-    }
-    // The `/proc` outside the sandbox is sufficient, because the harness translates the pids.
-    DoctorLine::good(NAME, found.warnings.join("; "))
-}
-
-fn capture_check(found: &CheckResult) -> DoctorLine {
-    const NAME: &str = "pcap";
-    let Some(reason) = &found.no_capture else {
-        return DoctorLine::good(
-            NAME,
-            "the switch writes a packet capture, which Wireshark and tcpdump can read",
-        );
-    };
-    DoctorLine::bad(
-        NAME,
-        reason,
-        "runs work, but write no packet capture; check that the disk has free space",
-    )
 }
 
 #[cfg(test)]

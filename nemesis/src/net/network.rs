@@ -10,13 +10,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use parking_lot::Mutex;
 
 use super::burst::{self, Burst, BurstResult};
 use super::capture::{Capture, CaptureState};
@@ -143,13 +144,9 @@ impl Network {
         }
 
         let captured = Arc::new(Mutex::new(CaptureState::default()));
-        let capture = match pcap {
-            Some(path) => match Capture::create(&path) {
-                Ok(capture) => Some(capture),
-                Err(source) => return Err(NetworkError::Capture { path, source }),
-            },
-            None => None,
-        };
+        let create =
+            |path: PathBuf| Capture::create(&path).map_err(|source| NetworkError::Capture { path, source });
+        let capture = pcap.map(create).transpose()?;
         let has_capture = capture.is_some();
         let not_started = |source| NetworkError::Step { endpoint: Endpoint::Harness, source };
         let table = Arc::new(Table::new(ports.len()).step(SetupStep::StartSwitch).map_err(not_started)?);
@@ -164,17 +161,8 @@ impl Network {
         let thread = thread.step(SetupStep::StartSwitch).map_err(not_started)?;
         let captured = has_capture.then_some(captured);
         let switch = Mutex::new(Some(thread));
-        Ok(Self {
-            inner: Arc::new(Inner {
-                tcp,
-                networks,
-                table,
-                captured,
-                stop,
-                switch,
-                probes: AtomicU64::new(0),
-            }),
-        })
+        let inner = Inner { tcp, networks, table, captured, stop, switch, probes: AtomicU64::new(0) };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// The address of a node: 10.77.0.i for the node with number i.
@@ -286,15 +274,13 @@ impl Network {
 
     /// The state of the packet capture; `None` if packets are not captured.
     pub fn capture(&self) -> Option<CaptureState> {
-        let state = self.inner.captured.as_ref()?;
-        Some(state.lock().expect("no thread panics while it holds this lock").clone())
+        Some(self.inner.captured.as_ref()?.lock().clone())
     }
 
     /// Whether the switch is running. If the switch has stopped because of an error, all links are down and the run is
     /// useless.
     pub fn is_running(&self) -> bool {
-        let switch = self.inner.switch.lock().expect("no thread panics while it holds this lock");
-        switch.as_ref().is_some_and(|thread| !thread.is_finished())
+        self.inner.switch.lock().as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
     fn open_udp(&self, endpoint: Endpoint) -> io::Result<UdpSocket> {
@@ -343,8 +329,7 @@ impl Drop for Inner {
             tracing::error!(%error, "failed to stop the switch");
             return;
         }
-        let switch = self.switch.get_mut().expect("no thread panics while it holds this lock");
-        match switch.take().map(JoinHandle::join) {
+        match self.switch.get_mut().take().map(JoinHandle::join) {
             Some(Ok(Err(error))) => {
                 tracing::error!(%error, "the switch had already stopped because of an error");
             }

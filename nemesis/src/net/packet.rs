@@ -13,9 +13,7 @@ pub(super) fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
     if packet.len() < HEADER_BYTES_MIN || packet[0] >> 4 != 4 {
         return None;
     }
-    let at = |offset: usize| {
-        Ipv4Addr::new(packet[offset], packet[offset + 1], packet[offset + 2], packet[offset + 3])
-    };
+    let at = |offset: usize| Ipv4Addr::from([0, 1, 2, 3].map(|byte| packet[offset + byte]));
     Some((at(12), at(16)))
 }
 

@@ -5,10 +5,10 @@
 //! [`Table::set`] returns, and the counters include every packet that has arrived.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use checkers::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::rule::Rule;
 
@@ -147,7 +147,7 @@ impl Table {
     }
 
     pub(super) fn set(&self, link: usize, rule: Rule) {
-        let before = std::mem::replace(&mut self.write()[link], rule);
+        let before = std::mem::replace(&mut self.rules.write()[link], rule);
         if rule.eases(&before) {
             self.ease([link]);
         }
@@ -158,7 +158,7 @@ impl Table {
     }
 
     pub(super) fn clear(&self) {
-        let mut rules = self.write();
+        let mut rules = self.rules.write();
         let eased = (0..rules.len()).filter(|&link| Rule::OPEN.eases(&rules[link])).collect::<Vec<_>>();
         rules.fill(Rule::OPEN);
         drop(rules);
@@ -166,11 +166,11 @@ impl Table {
     }
 
     pub(super) fn take_eased(&self) -> Vec<usize> {
-        std::mem::take(&mut *self.eased.lock().expect(UNPOISONED))
+        std::mem::take(&mut *self.eased.lock())
     }
 
     fn ease(&self, links: impl IntoIterator<Item = usize>) {
-        self.eased.lock().expect(UNPOISONED).extend(links);
+        self.eased.lock().extend(links);
         if let Err(errno) = self.wake.write(1) {
             tracing::warn!(%errno, "failed to wake the switch; connections recover only with the next TCP retransmission");
         }
@@ -178,21 +178,15 @@ impl Table {
 
     /// Locks the rules for reading. The switch holds this lock while it handles a packet.
     pub(super) fn rules(&self) -> RwLockReadGuard<'_, Vec<Rule>> {
-        self.rules.read().expect(UNPOISONED)
+        self.rules.read()
     }
 
     /// Locks the counters of a link. The switch holds this lock while it handles a packet of the link.
     pub(super) fn counted(&self, link: usize) -> MutexGuard<'_, LinkCounters> {
-        self.counted[link].lock().expect(UNPOISONED)
+        self.counted[link].lock()
     }
 
     pub(super) fn unrouted(&self) -> MutexGuard<'_, UnroutedPackets> {
-        self.unrouted.lock().expect(UNPOISONED)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Vec<Rule>> {
-        self.rules.write().expect(UNPOISONED)
+        self.unrouted.lock()
     }
 }
-
-const UNPOISONED: &str = "no thread panics while it holds this lock";

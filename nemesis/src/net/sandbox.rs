@@ -14,7 +14,7 @@
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use checkers::history::NodeId;
 use nix::fcntl::OFlag;
@@ -147,8 +147,9 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
         .map_err(|source| SandboxError::Tun { path: request.tun.clone(), source })?;
     // The listeners must be opened before `unshare`, because a socket belongs to the network namespace in which it was
     // created.
-    let host_listeners =
-        request.host_listeners.iter().map(|&address| listen(address)).collect::<Result<_, _>>()?;
+    let listen =
+        |&address| TcpListener::bind(address).map_err(|source| SandboxError::Listen { address, source });
+    let host_listeners = request.host_listeners.iter().map(listen).collect::<Result<_, _>>()?;
     // Flush the output before the fork. Otherwise each forked process would write its own copy of the buffered output.
     let _ = io::stdout().flush();
     let privileges = unshare(ways)?;
@@ -166,7 +167,8 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
         ForkResult::Child => {
             drop(held_open);
             let warnings = become_init(&alive, &mask)?;
-            Ok(Sandbox { host_listeners, warnings, tun: absolute(&request.tun), privileges })
+            let tun = std::path::absolute(&request.tun).unwrap_or_else(|_| request.tun.clone());
+            Ok(Sandbox { host_listeners, warnings, tun, privileges })
         }
     }
 }
@@ -182,7 +184,9 @@ fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, Ste
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     mount(None::<&str>, "/", None::<&str>, private, None::<&str>).step(SetupStep::MountPrivate)?;
     let mut warnings = Vec::new();
-    if let Err(errno) = mount_proc() {
+    // The kernel refuses a new `/proc` if parts of the existing one are hidden, as in many containers.
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    if let Err(errno) = mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>) {
         warnings.push(format!(
             "failed to mount /proc in the sandbox: {errno}; using the outer /proc, which has different pids"
         ));
@@ -191,17 +195,10 @@ fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, Ste
     match unsafe { fork() }.step(SetupStep::Fork)? {
         ForkResult::Parent { child } => supervise::leave_with(child),
         ForkResult::Child => {
-            supervise::unblock_signals(mask).step(SetupStep::Fork)?;
+            mask.thread_set_mask().step(SetupStep::Fork)?;
             Ok(warnings)
         }
     }
-}
-
-/// Mounts a new `/proc`. The kernel refuses the mount if parts of the existing `/proc` are hidden, as in many
-/// containers.
-fn mount_proc() -> nix::Result<()> {
-    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>)
 }
 
 fn unshare(ways: &[Privileges]) -> Result<Privileges, StepError> {
@@ -225,12 +222,4 @@ pub(super) fn single_threaded() -> Result<(), SandboxError> {
         1 => Ok(()),
         threads => Err(SandboxError::Threads(threads)),
     }
-}
-
-fn listen(address: SocketAddr) -> Result<TcpListener, SandboxError> {
-    TcpListener::bind(address).map_err(|source| SandboxError::Listen { address, source })
-}
-
-fn absolute(path: &Path) -> PathBuf {
-    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -10,9 +10,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{
-    SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, kill, sigaction, sigprocmask,
-};
+use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, SigmaskHow, Signal, kill, sigaction};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
@@ -29,14 +27,7 @@ pub(super) fn block_signals() -> nix::Result<SigSet> {
     let default = SigAction::new(SigHandler::SigDfl, SaFlags::empty(), SigSet::empty());
     // SAFETY: the default action runs no code of this program.
     unsafe { sigaction(Signal::SIGCHLD, &default) }?;
-    let mut before = SigSet::empty();
-    sigprocmask(SigmaskHow::SIG_BLOCK, Some(&blocked()), Some(&mut before))?;
-    Ok(before)
-}
-
-/// Restores the signal mask in a process of the sandbox.
-pub(super) fn unblock_signals(before: &SigSet) -> nix::Result<()> {
-    sigprocmask(SigmaskHow::SIG_SETMASK, Some(before), None)
+    blocked().thread_swap_mask(SigmaskHow::SIG_BLOCK)
 }
 
 /// Waits until `child` has ended, and then exits with the same status. If signal n ended the child, the status is 128 +
@@ -94,10 +85,5 @@ fn reap(child: Pid) -> nix::Result<Option<i32>> {
 }
 
 fn blocked() -> SigSet {
-    let mut set = SigSet::empty();
-    set.add(Signal::SIGCHLD);
-    for signal in FORWARDED {
-        set.add(signal);
-    }
-    set
+    FORWARDED.into_iter().chain([Signal::SIGCHLD]).collect()
 }

@@ -9,13 +9,14 @@ use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::eventfd::EventFd;
 use nix::unistd::{read, write};
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
@@ -78,16 +79,8 @@ impl Switch {
                 LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() }
             })
             .collect();
-        Self {
-            ports,
-            links,
-            table,
-            waiting: BTreeMap::new(),
-            sequence: 0,
-            started: Instant::now(),
-            capture,
-            captured,
-        }
+        let (waiting, started) = (BTreeMap::new(), Instant::now());
+        Self { ports, links, table, waiting, sequence: 0, started, capture, captured }
     }
 
     /// Forwards packets until another thread writes to `stop`.

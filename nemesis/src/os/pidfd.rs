@@ -21,10 +21,7 @@ impl Pidfd {
     pub(crate) fn open(pid: Pid) -> io::Result<Self> {
         // SAFETY: the call takes two integers and accesses no memory of this process.
         let opened = unsafe { libc::syscall(libc::SYS_pidfd_open, pid.as_raw(), 0) };
-        if opened < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        let number = i32::try_from(opened).expect("descriptors fit an i32");
+        let number = i32::try_from(nix::errno::Errno::result(opened)?).expect("descriptors fit an i32");
         // SAFETY: the kernel has just returned this descriptor, and no other code owns it.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(number) }))
     }

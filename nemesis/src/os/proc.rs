@@ -65,10 +65,7 @@ pub(crate) fn stat_path(pid: Pid) -> PathBuf {
 ///
 /// `/proc` cannot be read, or the file `stat` does not have the documented format.
 pub fn stat(pid: Pid) -> io::Result<Option<Stat>> {
-    match in_proc(pid)? {
-        Some(number) => read(&stat_path(number)),
-        None => Ok(None),
-    }
+    in_proc(pid)?.map_or(Ok(None), |number| read(&stat_path(number)))
 }
 
 /// The state of every thread of the process; empty if there is no such process.

@@ -58,11 +58,13 @@ impl Throttle {
                     let Ok(pids) = list() else { return };
                     // Processes that have ended in the meantime are ignored.
                     let processes = pids.into_iter().flat_map(Pidfd::open).collect::<Vec<_>>();
-                    signal_all(&processes, Signal::SIGSTOP);
+                    // Sending fails only if the process has ended.
+                    let signal_all = |signal| processes.iter().for_each(|one| drop(one.signal(signal)));
+                    signal_all(Signal::SIGSTOP);
                     // On a busy machine, the processes may run for longer than planned. So the duration of each stop is
                     // proportional to the measured time for which the processes ran before the stop.
                     thread::sleep((ran * (100 - percent) / percent).min(STOP_MAX));
-                    signal_all(&processes, Signal::SIGCONT);
+                    signal_all(Signal::SIGCONT);
                     let since = Instant::now();
                     thread::sleep(runs);
                     ran = since.elapsed();
@@ -85,12 +87,5 @@ impl Throttle {
 impl Drop for Throttle {
     fn drop(&mut self) {
         self.end();
-    }
-}
-
-fn signal_all(processes: &[Pidfd], signal: Signal) {
-    for process in processes {
-        // Sending fails only if the process has ended.
-        let _ = process.signal(signal);
     }
 }

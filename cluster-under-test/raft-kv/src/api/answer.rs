@@ -166,12 +166,6 @@ pub(super) enum ApiFailure {
     WrongMethod,
 }
 
-impl From<Invalid> for ApiFailure {
-    fn from(invalid: Invalid) -> Self {
-        Self::Invalid(invalid)
-    }
-}
-
 impl From<ApiFailure> for Response {
     fn from(failure: ApiFailure) -> Self {
         // The numbers are gRPC status codes: 3 invalid argument, 5 not found, 9 failed precondition, 12 unimplemented, 14 unavailable.

@@ -72,24 +72,25 @@ pub(super) const ENDPOINTS: &[(&str, Endpoint)] = &[
     }),
     ("/v3/maintenance/transfer-leadership", |gateway, fields| {
         let (reply, call) = gateway.call(true, |identity, outcome| match outcome {
-            Ok(cluster) => ok(members::transferred(identity, &cluster)),
+            Ok(KnownMembers { revision, term, .. }) => ok(answer::header(identity, revision, term).0.into()),
             // A follower forwards writes to its leader, but not requests for a leadership transfer.
             Err(RejectReason::NotLeader) => ApiFailure::NotLeader.into(),
             Err(reason) => ApiFailure::Rejected(reason).into(),
         });
-        Ok((ApiRequest::Transfer { to: members::target(fields)?, reply }, call))
+        Ok((ApiRequest::Transfer { to: members::id(fields, "targetID")?, reply }, call))
     }),
     ("/v3/cluster/member/add", |gateway, fields| {
         Ok(gateway.change(members::add(fields, &gateway.addresses)?))
     }),
     ("/v3/cluster/member/promote", |gateway, fields| {
-        Ok(gateway.change(MemberChange::Promote { node: members::id(fields)? }))
+        Ok(gateway.change(MemberChange::Promote { node: members::id(fields, "ID")? }))
     }),
     ("/v3/cluster/member/remove", |gateway, fields| {
-        Ok(gateway.change(MemberChange::Remove { node: members::id(fields)? }))
+        Ok(gateway.change(MemberChange::Remove { node: members::id(fields, "ID")? }))
     }),
-    ("/v3/cluster/member/list", |gateway, fields| {
-        members::listing(fields)?;
+    ("/v3/cluster/member/list", |gateway, mut fields| {
+        fields.unsupported(&["linearizable"])?;
+        fields.finish()?;
         let (reply, call) = gateway.call(false, |identity, cluster| ok(members::list(identity, &cluster)));
         Ok((ApiRequest::Members { reply }, call))
     }),
@@ -114,7 +115,7 @@ impl Gateway {
             ENDPOINTS.iter().find(|(known, _)| *known == path).ok_or(ApiFailure::UnknownPath)?;
         Fields::of(body)
             .and_then(|fields| endpoint(self, fields))
-            .map_err(|invalid| ApiFailure::from(invalid).into())
+            .map_err(|invalid| ApiFailure::Invalid(invalid).into())
     }
 
     fn submit(&self, txn: Txn, body: fn(HeaderIds, &TxnOutcome, Term) -> Value) -> Begun {

@@ -56,7 +56,7 @@ async fn respond(server: &HttpServer, request: Request<Incoming>) -> Result<Resp
     if request.method() != if *path == HEALTH { Method::GET } else { Method::POST } {
         return Err(ApiFailure::WrongMethod.into());
     }
-    let body = body(request.into_body()).await.map_err(ApiFailure::from)?;
+    let body = body(request.into_body()).await.map_err(ApiFailure::Invalid)?;
     let (request, mut call) = server.gateway.begin(path, body)?;
     server.requests.try_send(request).map_err(|error| match error {
         TrySendError::Full(_) => ApiFailure::Rejected(RejectReason::Busy),

@@ -44,25 +44,11 @@ pub(super) fn add(
     Ok(MemberChange::Add { node, member: Member { suffrage, address: address.to_string() } })
 }
 
-/// Parses the `ID` of a request to promote or remove a member.
-pub(super) fn id(mut fields: Fields) -> Result<NodeId, Invalid> {
-    let id = fields.number("ID")?;
+/// Reads a request whose only field is the id of a node.
+pub(super) fn id(mut fields: Fields, name: &str) -> Result<NodeId, Invalid> {
+    let id = fields.number(name)?;
     fields.finish()?;
-    node_id("ID", id)
-}
-
-/// Parses the `targetID` of a request to transfer leadership.
-pub(super) fn target(mut fields: Fields) -> Result<NodeId, Invalid> {
-    let id = fields.number("targetID")?;
-    fields.finish()?;
-    node_id("targetID", id)
-}
-
-/// Parses a request to `/v3/cluster/member/list`. Rejects a request for a linearizable list, which raft-kv does not
-/// support.
-pub(super) fn listing(mut fields: Fields) -> Result<(), Invalid> {
-    fields.unsupported(&["linearizable"])?;
-    fields.finish()
+    node_id(name, id)
 }
 
 fn node_id(name: &str, id: i64) -> Result<NodeId, Invalid> {
@@ -94,9 +80,4 @@ pub(super) fn list(identity: HeaderIds, cluster: &KnownMembers) -> Value {
 /// Returns the reply to `/v3/cluster/member/add`, which contains the new member and all members.
 pub(super) fn added(identity: HeaderIds, cluster: &KnownMembers, node: NodeId, new: &Member) -> Value {
     members(header(identity, cluster.revision, cluster.term).value("member", member(node, new)), cluster)
-}
-
-/// Returns the reply to a leadership transfer, which contains only the header.
-pub(super) fn transferred(identity: HeaderIds, cluster: &KnownMembers) -> Value {
-    header(identity, cluster.revision, cluster.term).0.into()
 }

@@ -46,7 +46,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::api::{self, API_REQUESTS_MAX, ApiRequest, Done, HeaderIds, KnownMembers, Status};
-use crate::kv::Txn;
 use crate::raft::rules::PAPER;
 use crate::raft::{Member, Members, NodeId, RejectReason, Role, Suffrage};
 use crate::trace::TraceWriter;
@@ -107,18 +106,16 @@ async fn answer(node: Arc<BullyNode>, request: ApiRequest) {
             RequestResult::Refused => drop(reply.send(Err(RejectReason::NoLeader))),
             RequestResult::Unknown => drop(reply),
         },
-        ApiRequest::Local { txn, reply } => drop(reply.send(Ok(local(&node, &txn)))),
+        ApiRequest::Local { txn, reply } => {
+            let state = node.lock();
+            drop(reply.send(Ok(Done { outcome: state.kv.read(&txn), term: state.group })));
+        }
         ApiRequest::Change { reply, .. } | ApiRequest::Transfer { reply, .. } => {
             drop(reply.send(Err(RejectReason::BadTransferee)));
         }
         ApiRequest::Members { reply } => drop(reply.send(members(&node))),
         ApiRequest::Status { reply } => drop(reply.send(status(&node))),
     }
-}
-
-fn local(node: &BullyNode, txn: &Txn) -> Done {
-    let state = node.lock();
-    Done { outcome: state.kv.read(txn), term: state.group }
 }
 
 fn members(node: &BullyNode) -> KnownMembers {
@@ -135,15 +132,6 @@ fn status(node: &BullyNode) -> Status {
     let role = if leader == Some(node.settings.id) { Role::Leader } else { Role::Follower };
     // A Bully node has no log, so its status reports the revision of the store instead of log indexes.
     let applied = revision.cast_unsigned();
-    let (commit_index, applied_index) = (applied, applied);
-    Status {
-        role,
-        term,
-        leader,
-        members,
-        commit_index,
-        applied_index,
-        revision,
-        size_bytes: state.kv.size_bytes(),
-    }
+    let (commit_index, applied_index, size_bytes) = (applied, applied, state.kv.size_bytes());
+    Status { role, term, leader, members, commit_index, applied_index, revision, size_bytes }
 }

@@ -62,13 +62,8 @@ pub struct Kv {
 
 impl Default for Kv {
     fn default() -> Self {
-        Self {
-            revision: 1,
-            keys: SharedPieces::default(),
-            size_bytes: 0,
-            sum: 0,
-            sessions: Sessions::default(),
-        }
+        let (keys, sessions) = Default::default();
+        Self { revision: 1, keys, size_bytes: 0, sum: 0, sessions }
     }
 }
 

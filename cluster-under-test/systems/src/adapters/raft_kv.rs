@@ -51,14 +51,6 @@ pub fn rules(bug: Option<&str>) -> Result<&'static Rules> {
     }
 }
 
-fn reads(reads: Reads) -> &'static str {
-    match reads {
-        // Clients request serializable reads themselves, so the nodes keep their default setting for reads.
-        Reads::ReadIndex | Reads::Serializable => "read-index",
-        Reads::Lease => "lease",
-    }
-}
-
 static ALL_POINTS: LazyLock<Vec<&str>> =
     LazyLock::new(|| FAILPOINTS.iter().map(|point| point.name).collect());
 static USUAL_POINTS: LazyLock<Vec<&str>> = LazyLock::new(|| USUAL.iter().map(|point| point.name).collect());
@@ -134,7 +126,8 @@ impl System for RaftKv {
             .args(["--heartbeat-ms", &settings.heartbeat_ms.to_string()])
             .args(["--election-ms", &settings.election_ms.to_string()])
             .args(["--snapshot-entries", &settings.snapshot_entries.to_string()])
-            .args(["--reads", reads(settings.reads)])
+            // Clients request serializable reads themselves, so the nodes keep their default setting for reads.
+            .args(["--reads", if settings.reads == Reads::Lease { "lease" } else { "read-index" }])
             .args(["--lease-margin", &format!("{:.2}", Self::lease_margin(settings))])
             .args(["--seed", &node.seed.to_string()]);
         // The parameters that contain sizes and times are options of the node.

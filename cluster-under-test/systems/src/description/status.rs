@@ -9,8 +9,7 @@ use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender, TryRecvError};
 use std::thread;
 use std::time::Duration;
 
@@ -35,16 +34,16 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A thread that polls a node until this value is dropped.
 pub(crate) struct StatusPoller {
-    stop: Arc<AtomicBool>,
+    /// The thread ends when this sender is dropped.
+    _stop: Sender<()>,
 }
 
 impl StatusPoller {
     /// Starts a thread that polls the node and appends each response to the log.
     pub(crate) fn start(address: SocketAddr, path: String, log: PathBuf) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
+        let (stop, stopped) = mpsc::channel();
         thread::spawn(move || {
-            while !stopped.load(Ordering::Relaxed) {
+            while stopped.try_recv() != Err(TryRecvError::Disconnected) {
                 // Ignore a failed request, because the node may be down. The thread sends the next request after
                 // `PERIOD`.
                 if let Ok((_, response)) = ask_blocking(address, &format!("GET {path}"), "", TIMEOUT) {
@@ -59,13 +58,7 @@ impl StatusPoller {
                 thread::sleep(PERIOD);
             }
         });
-        Self { stop }
-    }
-}
-
-impl Drop for StatusPoller {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        Self { _stop: stop }
     }
 }
 

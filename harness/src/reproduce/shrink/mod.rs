@@ -287,15 +287,10 @@ impl ShrinkState {
             }
             let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
             let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
-            let outcome = context.repeat(&edit.plan, &self.checkers, tries, &is_undecided)?;
-            let is_accepted = outcome.hits >= needed;
-            let candidate = TriedEdit {
-                about: edit.about.clone(),
-                after: self.accepted().count(),
-                hits: outcome.hits,
-                tries: outcome.tries,
-                taken: is_accepted,
-            };
+            let Repeated { hits, tries, .. } =
+                context.repeat(&edit.plan, &self.checkers, tries, &is_undecided)?;
+            let (after, is_accepted) = (self.accepted().count(), hits >= needed);
+            let candidate = TriedEdit { about: edit.about.clone(), after, hits, tries, taken: is_accepted };
             context.progress.line(&format!("  {}", candidate.summary()));
             self.log.push(candidate);
             self.candidates += 1;

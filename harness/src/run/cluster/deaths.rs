@@ -114,13 +114,9 @@ impl RunningCluster {
                     describe_status(status)
                 ),
             };
-            let death = Death {
-                node,
-                status: status_seen,
-                crash: is_crash(status, self.shared.system.facts().panic_status, may_abort),
-                after_disk_error: may_abort,
-                log: Vec::new(),
-            };
+            let crash = is_crash(status, self.shared.system.facts().panic_status, may_abort);
+            let death =
+                Death { node, status: status_seen, crash, after_disk_error: may_abort, log: Vec::new() };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
             let log_bytes = std::fs::metadata(self.log_path(node)).map_or(0, |log| log.len());
             self.states().unreported.push((death, log_bytes));

@@ -30,11 +30,8 @@ impl Maintenance for RunningCluster {
     }
 
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
-        let refused = |reason: &str| ClusterError::Refused {
-            action: "change the version of",
-            node,
-            reason: reason.to_owned(),
-        };
+        let action = "change the version of";
+        let refused = |reason: &str| ClusterError::Refused { action, node, reason: reason.to_owned() };
         let [Some(from), Some(to)] = self.programs(node) else {
             return Err(refused("the plan has only one version"));
         };
@@ -137,11 +134,8 @@ impl RunningCluster {
         let spec = self.spec(node).clone();
         Answer::of(move || {
             let api = api.ok_or_else(|| "the system has no such procedure".to_owned());
-            api.and_then(|api| procedure(api, &spec)).map_err(|reason| ClusterError::Refused {
-                action,
-                node,
-                reason,
-            })
+            let refused = |reason| ClusterError::Refused { action, node, reason };
+            api.and_then(|api| procedure(api, &spec)).map_err(refused)
         })
     }
 }

@@ -130,7 +130,7 @@ impl RunningCluster {
             node: spec.id,
             observe: system.observe(spec),
             trace: spec.trace.clone(),
-            logs: vec![spec.stdout(), spec.stderr(), spec.client_log()],
+            logs: run.logs(spec.id).into(),
         };
         let observer = Observer::start(specs.values().map(observed).collect())?;
         let clocks = environment::clocks(plan, &nodes)?;
@@ -218,14 +218,9 @@ impl RunningCluster {
         let Some(read_states) = self.shared.system.facts().states.filter(|_| specs.len() > 1) else {
             return Ok(());
         };
-        let states = match read_states(&specs) {
-            Ok(states) => states,
-            Err(reason) => {
-                tracing::warn!(reason, "failed to read the states of the nodes");
-                return Ok(());
-            }
-        };
-        for StateDigest { node, index, digest } in states {
+        let states = read_states(&specs)
+            .inspect_err(|reason| tracing::warn!(reason, "failed to read the states of the nodes"));
+        for StateDigest { node, index, digest } in states.unwrap_or_default() {
             self.append_to_trace(node, [TraceEvent::State { index, state: digest }])?;
         }
         Ok(())

@@ -148,14 +148,9 @@ impl RunningCluster {
                 Some(clock) => clock.spawn_with_same_clocks(command),
                 None => Child::plain(&mut command),
             });
-            match process {
-                Ok(process) => machine.auxiliary.push(process),
-                Err(error) => {
-                    // Kill the processes of the node that have already been started.
-                    let _ = machine.end();
-                    return Err(error);
-                }
-            }
+            // After an error, kill the processes of the node that have already been started.
+            let process = process.inspect_err(|_| drop(machine.end()))?;
+            machine.auxiliary.push(process);
         }
         Ok((machine, pid))
     }

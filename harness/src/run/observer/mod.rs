@@ -224,9 +224,7 @@ impl ObservedCluster {
         seen.leads = leads.then_some(line.term);
         let newer = self.newest.is_none_or(|(term, _)| line.term > term);
         if leads && newer {
-            if self.newest.is_some() {
-                self.changes += 1;
-            }
+            self.changes += u64::from(self.newest.is_some());
             self.newest = Some((line.term, node));
         }
     }

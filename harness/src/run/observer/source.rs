@@ -62,10 +62,7 @@ impl TraceSource {
     /// the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
         let mut lines = self.read()?;
-        let exit = |at_ns| {
-            let event = TraceEvent::Exit;
-            TraceLine { at_ns, event }.to_json(self.node).into_bytes()
-        };
+        let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
             None => self.tail.append_line(&exit(monotonic_ns()))?,
             Some(translation) if translation.trace.metadata()?.len() > 0 => {

@@ -64,14 +64,7 @@ fn on_leader(fault: &str, earlier: &[Step], duration_ms: u64, election_ms: u64) 
 }
 
 fn step(fault: &str, target: Target, at_ms: u64, duration_ms: u64) -> Step {
-    let choice = selection::parse(fault).expect("this file names only valid faults").remove(0);
-    Step {
-        at_ms,
-        duration_ms,
-        fault: choice.fault,
-        target,
-        params: choice.params,
-        trigger: None,
-        until: None,
-    }
+    let selection::Choice { fault, params, .. } =
+        selection::parse(fault).expect("this file names only valid faults").remove(0);
+    Step { at_ms, duration_ms, fault, target, params, trigger: None, until: None }
 }

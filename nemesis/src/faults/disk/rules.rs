@@ -142,10 +142,7 @@ fn outcome(operation: DiskOperation, probe: &ProbeResults) -> Result<(), Errno> 
         DiskOperation::Write => probe.write,
         DiskOperation::Fsync => probe.sync,
         DiskOperation::Create => probe.create,
-        DiskOperation::Truncate
-        | DiskOperation::FsyncDirectory
-        | DiskOperation::Rename
-        | DiskOperation::Unlink => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -1,8 +1,6 @@
 //! The initial configuration files of a Redis node. While the node runs, Redis saves the current master and the votes
 //! of the sentinel in these files, so that a restart does not lose them.
 
-use std::fmt::Write;
-
 use checkers::history::NodeId;
 
 use super::PARAMETERS;
@@ -47,14 +45,14 @@ pub(super) fn server(node: &NodeSpec, settings: &Settings) -> String {
         if settings.unsafe_no_fsync { "no" } else { "always" },
     );
     let is_logged = settings.parameters.resolve(&PARAMETERS, "appendonly", node.members.len());
-    line(&mut text, &format!("appendonly {}", is_logged.expect("the plan was checked")));
+    text += &format!("appendonly {}\n", is_logged.expect("the plan was checked"));
     if settings.has_check_quorum() && majority > 1 {
         let lag_s = settings.election_ms.div_ceil(1000);
-        line(&mut text, &format!("min-replicas-to-write {}", majority - 1));
-        line(&mut text, &format!("min-replicas-max-lag {lag_s}"));
+        text += &format!("min-replicas-to-write {}\n", majority - 1);
+        text += &format!("min-replicas-max-lag {lag_s}\n");
     }
     if node.address != master {
-        line(&mut text, &format!("replicaof {master} {SERVER_PORT}"));
+        text += &format!("replicaof {master} {SERVER_PORT}\n");
     }
     text
 }
@@ -83,16 +81,12 @@ pub(super) fn sentinel(node: &NodeSpec, settings: &Settings) -> String {
     );
     for &(other, address) in &node.members {
         if address != master {
-            line(&mut text, &format!("sentinel known-replica {MASTER_NAME} {address} {SERVER_PORT}"));
+            text += &format!("sentinel known-replica {MASTER_NAME} {address} {SERVER_PORT}\n");
         }
         if other != node.id {
             let id = sentinel_id(other);
-            line(&mut text, &format!("sentinel known-sentinel {MASTER_NAME} {address} {SENTINEL_PORT} {id}"));
+            text += &format!("sentinel known-sentinel {MASTER_NAME} {address} {SENTINEL_PORT} {id}\n");
         }
     }
     text
-}
-
-fn line(text: &mut String, line: &str) {
-    writeln!(text, "{line}").expect("writing to a string cannot fail");
 }

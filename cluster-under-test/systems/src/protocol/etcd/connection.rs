@@ -59,7 +59,12 @@ pub(super) async fn post(
     deadline: Instant,
 ) -> Result<Json, RequestError> {
     let (status, body) = match connection {
-        GatewayConnection::Http(connection) => post_http(connection, path, &body, deadline).await?,
+        GatewayConnection::Http(connection) => {
+            let request = request(connection, path, &body);
+            let (status, bytes) = connection.ask(request, deadline).await?;
+            let as_message = |_| json!({ "message": String::from_utf8_lossy(&bytes).trim() });
+            (status, serde_json::from_slice(&bytes).unwrap_or_else(as_message))
+        }
         GatewayConnection::Simulated { requests, .. } => {
             let (respond, response) = oneshot::channel();
             requests.send(Posted { path, body, respond }).expect("the simulation outlives its clients");
@@ -72,19 +77,6 @@ pub(super) async fn post(
     let message = body["message"].as_str().or_else(|| body["error"].as_str()).unwrap_or("no message");
     let is_refused = REFUSED.contains(&status) || body["effect"] == "none" || message.contains(NOT_TRIED);
     Err(RequestError { may_have_effect: !is_refused, reason: format!("{status} {message}") })
-}
-
-async fn post_http(
-    connection: &mut http::Connection,
-    path: &str,
-    body: &Json,
-    deadline: Instant,
-) -> Result<(u16, Json), RequestError> {
-    let request = request(connection, path, body);
-    let (status, bytes) = connection.ask(request, deadline).await?;
-    let body = serde_json::from_slice(&bytes)
-        .unwrap_or_else(|_| json!({ "message": String::from_utf8_lossy(&bytes).trim() }));
-    Ok((status, body))
 }
 
 pub(super) fn request(connection: &http::Connection, path: &str, body: &Json) -> Request<Full<Bytes>> {

@@ -109,14 +109,8 @@ impl EtcdGateway {
     }
 
     fn over(connection: GatewayConnection, options: ClientOptions) -> Self {
-        Self {
-            connection,
-            options,
-            deadline: Instant::now(),
-            tokens: HashMap::new(),
-            held_lock: None,
-            stream: None,
-        }
+        let deadline = Instant::now();
+        Self { connection, options, deadline, tokens: HashMap::new(), held_lock: None, stream: None }
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {

@@ -170,24 +170,8 @@ impl Translator for EtcdLog {
 
 /// Converts a timestamp such as `2026-11-24T18:43:27.899Z` to nanoseconds since 1970.
 pub(crate) fn stamp_ns(text: &str) -> Option<u64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let number = |text: &str| text.parse::<u64>().ok();
-    let mut date = date.split('-').map(number);
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
-    let (time, fraction) = time.split_once('.')?;
-    let mut time = time.split(':').map(number);
-    let (hour, minute, second) = (time.next()??, time.next()??, time.next()??);
-    if year < 1970 || !(1..=12).contains(&month) {
-        return None;
-    }
-    // Count the months from March, so that the leap day is the last day of a year.
-    let (years, months) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leap_days = years / 4 - years / 100 + years / 400;
-    const DAYS_TO_1970: u64 = 719_468;
-    let days = years * 365 + leap_days + (153 * months + 2) / 5 + day - 1 - DAYS_TO_1970;
-    let seconds = ((days * 24 + hour) * 60 + minute) * 60 + second;
-    // Older versions of etcd log milliseconds, and newer versions log microseconds.
-    Some(seconds * 1_000_000_000 + number(&format!("{fraction:0<9.9}"))?)
+    let since_1970 = humantime::parse_rfc3339(text).ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+    since_1970.as_nanos().try_into().ok()
 }
 
 #[cfg(test)]

@@ -130,7 +130,7 @@ fn read(log: &mut RedisLog, line: &str) -> Option<LogLine> {
     let (time, _level, message) = (words.next()?, words.next()?, words.next()?);
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let month = MONTHS.find(month)? / 3 + 1;
-    let stamp_ns = stamp_ns(&format!("{year}-{month}-{day}T{time}Z"));
+    let stamp_ns = stamp_ns(&format!("{year}-{month:02}-{day:0>2}T{time}Z"));
     let events = match writer {
         "M" | "S" => log.server(writer == "M", message),
         "X" => log.sentinel(message),
