@@ -171,19 +171,21 @@ mod tests {
             effect: Box::default(),
         };
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
-        let mut findings =
-            ["recovery", "linearizable"].map(|name| Finding::named(name, Verdict::Invalid, ""));
+        let mut findings = [&liveness::recovery::CHECKER, &linearizable::CHECKER].map(|checker| Finding {
+            symptom: checker.symptom,
+            ..Finding::named(checker.name, Verdict::Invalid, "")
+        });
         discount_outages(&History::new(header, vec![heal]).expect("well-formed"), &mut findings);
         findings.map(|finding| finding.verdict)
     }
 
     #[test]
-    fn a_link_that_stays_cut_excuses_only_outages() {
+    fn a_link_that_stays_cut_explains_only_outages() {
         assert_eq!(verdicts_after_an_unproven_heal(Source::LinkProbe), [Verdict::Unknown, Verdict::Invalid]);
     }
 
     #[test]
-    fn a_node_that_does_not_start_excuses_nothing() {
+    fn a_node_that_does_not_start_explains_nothing() {
         assert_eq!(verdicts_after_an_unproven_heal(Source::Processes), [Verdict::Invalid; 2]);
     }
 }
