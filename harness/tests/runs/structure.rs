@@ -86,6 +86,9 @@ fn no_code_reads_a_message() {
         assert!(reads.is_match(mistake), "{mistake}");
     }
     let files = CRATES.into_iter().flat_map(|member| code(&source(member)));
+    // Adapters and clients read the messages of other programs.
+    let is_foreign = |path: &Path| path.iter().any(|part| part == "adapters" || part == "protocol");
+    let files = files.filter(|(path, _)| !is_foreign(path));
     let in_file = |(path, code): (PathBuf, String)| {
         reads
             .find_iter(&code)
