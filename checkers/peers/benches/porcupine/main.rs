@@ -20,7 +20,7 @@ use std::{env, fs};
 use history_checker::history::{Op, Operation, Reply};
 use history_checker::linearizable::{Call, has_order};
 use history_checker::model::{List, Model, Object, Register};
-use history_checker::{Budget, Checker, Evidence, Expectations, History, LINEARIZABLE, Verdict};
+use history_checker::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use nix::time::{ClockId, clock_gettime};
 
 /// The result of one checker for one history.
@@ -155,7 +155,7 @@ fn is_linearizable(history: &History) -> bool {
             has_order(&M::default(), &calls, Budget::default()).expect("the budget is sufficient")
         })
     }
-    match Object::of_workload(&history.header().workload) {
+    match history.object() {
         Object::List => all::<List>(history),
         _ => all::<Register>(history),
     }

@@ -44,7 +44,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns whether `porcupine-rs` finds the history linearizable; `None` if it has no verdict after [`LIMIT`].
 pub(crate) fn is_linearizable(history: &History) -> Option<bool> {
-    let is_list = Object::of_workload(&history.header().workload) == Object::List;
+    let is_list = history.object() == Object::List;
     for operations in by_key(history).values() {
         let verdict = if is_list {
             porcupine_rs::check_operations_timeout(&list_operations(operations), LIMIT)
