@@ -63,14 +63,14 @@ pub(crate) fn convert(
     let (mut misfit, mut has_versions) = (recording.contradiction.clone(), false);
     // The completions of the open operations by time, with their lines.
     let mut open = BTreeMap::new();
-    for operation in recording.operations() {
-        let RecordedOperation { invoked, completed, function, is_final, .. } = operation;
+    recording.for_each_operation(&mut |operation| {
+        let &RecordedOperation { invoked, completed, function, is_final, .. } = operation;
         let key = operation.key.as_ref().map_or_else(|| ONLY_KEY.to_owned(), |key| converter.key(key));
         let known = match model.object() {
-            Some(_) if as_transactions => converter.transaction(&operation, &key),
-            object => object.and_then(|object| converter.known(object, &operation, &key)),
+            Some(_) if as_transactions => converter.transaction(operation, &key),
+            object => object.and_then(|object| converter.known(object, operation, &key)),
         };
-        misfit = misfit.or_else(|| fit::misfit(model, &operation)).or_else(|| {
+        misfit = misfit.take().or_else(|| fit::misfit(model, operation)).or_else(|| {
             let shown = || operation.reply().unwrap_or(&operation.request).shown();
             let is_unknown = known.is_none() && model.object().is_some() && !operation.failed();
             let general = is_unknown
@@ -89,7 +89,7 @@ pub(crate) fn convert(
         open.extend(
             completed.map(|at| (at.time, (Event::Complete { time: at.time, process, completion }, at.line))),
         );
-    }
+    });
     open.into_values().for_each(|(event, line)| add(event, line, false));
     let workload = model.object().map_or(model.name(), Object::name).to_owned();
     let mut history = builder
@@ -100,13 +100,16 @@ pub(crate) fn convert(
 }
 
 /// Converts an operation without interpreting its values.
-fn other(operation: RecordedOperation<'_>, key: String) -> (Op, Completion) {
-    let RecordedOperation { function, request: value, outcome, partial, .. } = operation;
-    let completion = match outcome {
-        RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value) }),
-        outcome => without_reply(&outcome),
+fn other(operation: &RecordedOperation<'_>, key: String) -> (Op, Completion) {
+    let completion = match &operation.outcome {
+        RecordedOutcome::Ok(value) => Completion::Ok(Reply::Other { value: Box::new(value.clone()) }),
+        outcome => without_reply(outcome),
     };
-    (Op::Other(Box::new(OtherOp { function: function.to_owned(), key, value, partial })), completion)
+    let (value, partial) = (operation.request.clone(), operation.partial.clone());
+    (
+        Op::Other(Box::new(OtherOp { function: operation.function.to_owned(), key, value, partial })),
+        completion,
+    )
 }
 
 fn without_reply(outcome: &RecordedOutcome) -> Completion {

@@ -45,7 +45,7 @@ pub(crate) enum Shape {
 impl<'a> Survey<'a> {
     pub(crate) fn of(recording: &'a Recording) -> Survey<'a> {
         let mut survey = Survey::default();
-        recording.operations().for_each(|operation| survey.add(&operation));
+        recording.for_each_operation(&mut |operation| survey.add(operation));
         survey
     }
 

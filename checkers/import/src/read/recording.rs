@@ -3,6 +3,9 @@
 //! Which model fits is known only at the end of the file. A tree of values for each event would need ten times the memory
 //! of the file, so a recording keeps the texts of the values, and parses one operation at a time.
 
+use std::sync::mpsc;
+use std::thread;
+
 use checkers::Warning;
 use checkers::history::{Edn, Time};
 use rustc_hash::FxHashMap;
@@ -140,9 +143,23 @@ impl Recording {
         self.pairs.len()
     }
 
-    /// Parses the operations one after the other, in the order of their invocations.
-    pub(crate) fn operations(&self) -> impl Iterator<Item = RecordedOperation<'_>> {
-        self.pairs.iter().map(|pair| self.operation(pair))
+    /// Passes the operations to `visit`, in the order of their invocations. Another thread parses them a little ahead.
+    pub(crate) fn for_each_operation<'a>(&'a self, visit: &mut dyn FnMut(&RecordedOperation<'a>)) {
+        let (sender, batches) = mpsc::sync_channel::<Vec<_>>(4);
+        let (returned, used) = mpsc::channel();
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                self.pairs.chunks(256).try_for_each(|pairs| {
+                    // Memory is freed fastest by the thread that has allocated it.
+                    used.try_iter().for_each(drop);
+                    sender.send(pairs.iter().map(|pair| self.operation(pair)).collect()).ok()
+                })
+            });
+            for batch in batches {
+                batch.iter().for_each(&mut *visit);
+                returned.send(batch).ok();
+            }
+        });
     }
 
     fn operation(
@@ -185,15 +202,17 @@ impl Recording {
     /// `[key value]`. Without keys, the value of a read is nil, and only a compare-and-set and a transaction with two steps
     /// are pairs. Tests of stores with versions record each value as `[version value]`, and the version of a request is nil.
     pub(super) fn count_wrappers(&mut self) {
-        fn key<'a>(operation: &'a RecordedOperation<'_>) -> Option<&'a Edn> {
-            let (key, value) = operation.request.pair()?;
-            let is_swap = matches!(operation.function, "cas" | "compare-and-set");
-            (steps(&operation.request).is_none() && (!is_swap || value.pair().is_some())).then_some(key)
-        }
-        if self.operations().all(|operation| operation.key.is_none() && key(&operation).is_some()) {
-            self.wrappers = 1;
-            let has_versions = self.operations().all(|operation| key(&operation) == Some(&Edn::Nil));
-            self.wrappers += usize::from(has_versions);
+        let key = |pair: &Pair, is_inner: bool| {
+            let (mut request, _, None) = self.store.get(pair.request) else { return None };
+            if is_inner {
+                unwrap(&mut request);
+            }
+            let is_swap = matches!(&*self.store.functions[pair.function as usize], "cas" | "compare-and-set");
+            let key = steps(&request).is_none().then(|| unwrap(&mut request))??;
+            (!is_swap || request.pair().is_some()).then_some(key)
+        };
+        if self.pairs.iter().all(|pair| key(pair, false).is_some()) {
+            self.wrappers = 1 + usize::from(self.pairs.iter().all(|pair| key(pair, true) == Some(Edn::Nil)));
         }
     }
 }
