@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 
 use crate::read::{RecordedOperation, RecordedOutcome, Recording};
 use model::ModelName;
-use survey::{RecordedAction, Survey, accesses};
+use survey::{RecordedAction, Shape, Survey, accesses};
 
 /// The error in exported histories that marks a compare-and-set that did not find the expected value.
 pub(crate) const NOT_SWAPPED: &str = "not-swapped";
@@ -184,7 +184,12 @@ impl Converter<'_> {
             (Object::Election, "resign") => Op::Resign { key },
             _ => return None,
         };
-        let has_results = self.survey.has_read_results || !matches!(object, Object::Set | Object::Counter);
+        // A tool that records no results writes nil for every reply. Otherwise, nil is a counter that does not exist yet.
+        let has_results = match object {
+            Object::Set => self.survey.has_read_results,
+            Object::Counter => self.survey.replies.iter().any(|shape| *shape != Shape::Nil),
+            _ => true,
+        };
         let reply = match (&op, &operation.outcome) {
             (Op::Read { .. }, _) if !has_results => None,
             (_, RecordedOutcome::Ok(reply)) => Some(self.reply(object, &op, operation, reply)?),

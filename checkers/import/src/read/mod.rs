@@ -111,6 +111,10 @@ impl Recording {
                     "the file is empty; expected events such as {:process 0, :type :invoke, …}",
                 ));
             }
+            // The first event of a log can come after a long setup.
+            if begun.is_none() && !is_last && Format::of(text) == Format::Edn && !begins_with_map(text) {
+                continue;
+            }
             let (format, mut rows) = begun.take().unwrap_or_else(|| {
                 workload =
                     text.strip_prefix(WORKLOAD).and_then(|rest| rest.lines().next()).map(str::to_owned);

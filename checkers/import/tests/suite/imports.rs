@@ -328,3 +328,20 @@ fn a_long_file_is_read_in_parts() {
     }
     assert!(error(&(events + "{:type :maybe}")).starts_with("history line 73, field `:type`"));
 }
+
+#[test]
+fn a_counter_that_is_nil_after_additions_has_lost_them() {
+    let text = "{:type :invoke, :process 0, :f :add, :value 3} {:type :ok, :process 0, :f :add, :value 3}
+        {:type :invoke, :process 0, :f :add, :value 2} {:type :ok, :process 0, :f :add, :value 5}
+        {:type :invoke, :process 0, :f :read} {:type :ok, :process 0, :f :read, :value nil}";
+    let recording = history_import::Recording::parse(text, "counter.edn").expect("well-formed");
+    let assessment = history_import::judge(recording, &Default::default()).expect("a counter");
+    assert_eq!(assessment.verdict(), checkers::Verdict::Invalid);
+}
+
+#[test]
+fn the_first_event_of_a_log_may_follow_megabytes_of_other_lines() {
+    let setup = format!("INFO {}\n", "setup ".repeat(200)).repeat(4_000);
+    let log = setup + "INFO  jepsen.util - 0\t:invoke\t:read\tnil\n";
+    assert_eq!(history_import::Recording::parse(&log, "jepsen.log").expect("a log").operation_count(), 1);
+}
