@@ -11,7 +11,7 @@ pub struct Graph<E> {
 
 /// One edge of a path or cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step<E> {
+pub struct CycleStep<E> {
     /// The node that must come first.
     pub from: usize,
     /// The node that must come later.
@@ -117,8 +117,8 @@ impl<E: Copy + PartialEq> Graph<E> {
         to: usize,
         allowed: impl Fn(usize, E) -> bool,
         work: &mut u64,
-    ) -> Option<Vec<Step<E>>> {
-        let mut reached: HashMap<usize, Step<E>> = HashMap::new();
+    ) -> Option<Vec<CycleStep<E>>> {
+        let mut reached: HashMap<usize, CycleStep<E>> = HashMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(node) = queue.pop_front() {
             for &(next, reason) in &self.edges[node] {
@@ -126,7 +126,7 @@ impl<E: Copy + PartialEq> Graph<E> {
                 if !allowed(next, reason) || reached.contains_key(&next) {
                     continue;
                 }
-                reached.insert(next, Step { from: node, to: next, reason });
+                reached.insert(next, CycleStep { from: node, to: next, reason });
                 if next == to {
                     let mut path = Vec::new();
                     let mut end = to;
@@ -151,9 +151,9 @@ impl<E: Copy + PartialEq> Graph<E> {
         component: &[usize],
         allowed: impl Fn(E) -> bool,
         work: &mut u64,
-    ) -> Option<Vec<Step<E>>> {
+    ) -> Option<Vec<CycleStep<E>>> {
         let inside = |node: usize, reason| allowed(reason) && component.binary_search(&node).is_ok();
-        let mut best: Option<Vec<Step<E>>> = None;
+        let mut best: Option<Vec<CycleStep<E>>> = None;
         for &start in component.iter().take(STARTS_MAX) {
             if let Some(cycle) = self.path(start, start, inside, work)
                 && best.as_ref().is_none_or(|best| cycle.len() < best.len())

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restoration_does_not_excuse_a_stale_read_of_the_old_cluster() {
+    fn a_restoration_does_not_explain_a_stale_read_of_the_old_cluster() {
         assert_eq!(verdict("2", "2"), Verdict::Invalid);
     }
 }

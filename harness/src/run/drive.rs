@@ -116,7 +116,7 @@ impl Driver {
 
     /// Runs the nemesis in its own thread until the time limit or a request to stop. The nemesis then heals all faults.
     async fn nemesis(self: &Arc<Self>, progress: &ProgressView) -> Result<()> {
-        let end = Arc::new(actor::Stop::default());
+        let end = Arc::new(actor::NemesisStop::default());
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
         let limit = self.plan.nemesis_limit();
         let (driver, ended) = (Arc::clone(self), Arc::clone(&end));

@@ -34,7 +34,7 @@ use record::{Records, skipped, waited_for};
 use task::TaskRunner;
 
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
-pub use pace::{RealTime, Stop, TimeSource, WaitEnd};
+pub use pace::{NemesisStop, RealTime, TimeSource, WaitEnd};
 pub use record::FaultRecord;
 
 mod heals;

@@ -26,12 +26,12 @@ pub enum WaitEnd {
 
 /// A request to stop the nemesis.
 #[derive(Debug, Default)]
-pub struct Stop {
+pub struct NemesisStop {
     requested: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Stop {
+impl NemesisStop {
     /// Stops the nemesis. The nemesis ends its current wait, heals all faults and returns.
     pub fn request(&self) {
         *self.requested.lock() = true;
@@ -39,15 +39,15 @@ impl Stop {
     }
 }
 
-/// The time source for real runs. A [`Stop`] request ends [`wait_until`](TimeSource::wait_until).
+/// The time source for real runs. A [`NemesisStop`] request ends [`wait_until`](TimeSource::wait_until).
 pub struct RealTime<'a> {
     began: Instant,
-    stop: &'a Stop,
+    stop: &'a NemesisStop,
 }
 
 impl<'a> RealTime<'a> {
     /// Returns a time source whose current time is zero.
-    pub fn new(stop: &'a Stop) -> Self {
+    pub fn new(stop: &'a NemesisStop) -> Self {
         Self { began: Instant::now(), stop }
     }
 }

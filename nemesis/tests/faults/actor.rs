@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use checkers::history::{FaultPhase, NodeId, Outcome};
-use nemesis::actor::{self, FaultRecord, NemesisError, Stop, TimeSource, WaitEnd};
+use nemesis::actor::{self, FaultRecord, NemesisError, NemesisStop, TimeSource, WaitEnd};
 use nemesis::faults::Params;
 use nemesis::schedule::trigger::Trigger;
 use nemesis::schedule::{Schedule, Step};
@@ -370,7 +370,7 @@ fn the_same_seed_targets_the_same_nodes_if_other_steps_are_omitted() {
 
 #[test]
 fn a_stop_request_ends_a_long_wait_at_once() {
-    let stop = Arc::new(Stop::default());
+    let stop = Arc::new(NemesisStop::default());
     let nemesis = thread::spawn({
         let stop = Arc::clone(&stop);
         move || {

@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::super::graph::{Graph, Step};
+use super::super::graph::{CycleStep, Graph};
 use crate::finding::AnomalyKind;
 use crate::history::{Operation, ProcessId, Values};
 use crate::model::{Held, Model, Register, RegisterView};
@@ -28,13 +28,13 @@ pub(super) enum Blocks {
     /// The operations have this valid order, given as positions in the list of operations.
     Ordered(Vec<usize>),
     /// No valid order exists.
-    Impossible(Argument),
+    Impossible(BlockReason),
     /// Not decided, because a value was written more than once or an operation does not belong to any block.
     NotUnique,
 }
 
 /// The reason why no valid order exists. Operations are given as positions in the list of operations.
-pub(super) enum Argument {
+pub(super) enum BlockReason {
     /// An operation read or expected a value that no operation wrote.
     FromNowhere { reader: usize, value: u64 },
     /// Two compare-and-sets both replaced the same value.
@@ -43,12 +43,12 @@ pub(super) enum Argument {
     BackInBlock { earlier: usize, later: usize, earlier_value: Held, later_value: Held },
     /// A cycle of blocks: each block must come before the next block, and the last block before the first. `values`
     /// contains the first value of each block of the register.
-    Cycle { steps: Vec<Step<Order>>, values: Vec<Held> },
+    Cycle { steps: Vec<CycleStep<BlockOrder>>, values: Vec<Held> },
 }
 
 /// The reason why one block must come before another block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum BlockOrder {
     /// A process invoked `earlier`, an operation of the first block, before `later`, an operation of the second block.
     Process { earlier: usize, later: usize },
     /// The first block contains the initial value and therefore comes before all other blocks.
@@ -102,7 +102,7 @@ impl Stages {
         Some(Stages { views, writers })
     }
 
-    fn order(&self, operations: &[&Operation]) -> Result<Vec<usize>, Argument> {
+    fn order(&self, operations: &[&Operation]) -> Result<Vec<usize>, BlockReason> {
         let (positions, values) = self.positions()?;
         let mut graph = Graph::new(values.len());
         let mut last: HashMap<ProcessId, (usize, Position)> = HashMap::new();
@@ -110,10 +110,10 @@ impl Stages {
             let Some(position) = *position else { continue };
             if let Some((earlier, before)) = last.insert(operations[later].process, (later, position)) {
                 if before.0 != position.0 {
-                    graph.add(before.0, position.0, Order::Process { earlier, later });
+                    graph.add(before.0, position.0, BlockOrder::Process { earlier, later });
                 } else if before > position {
                     let value = |id: usize| self.views[id].and_then(value_of).flatten();
-                    return Err(Argument::BackInBlock {
+                    return Err(BlockReason::BackInBlock {
                         earlier,
                         later,
                         earlier_value: value(earlier),
@@ -122,7 +122,7 @@ impl Stages {
                 }
             }
         }
-        (1..values.len()).for_each(|block| graph.add(0, block, Order::Initial));
+        (1..values.len()).for_each(|block| graph.add(0, block, BlockOrder::Initial));
         let Some(order) = graph.order() else {
             let component = &graph.components(|_| true)[0];
             let mut work = 4_000_000;
@@ -131,7 +131,7 @@ impl Stages {
                 graph.path(component[0], component[0], inside, &mut { u64::MAX })
             });
             let steps = steps.expect("every node of a component lies on a cycle");
-            return Err(Argument::Cycle { steps, values });
+            return Err(BlockReason::Cycle { steps, values });
         };
         let mut rank = vec![0; order.len()];
         order.iter().enumerate().for_each(|(position, &block)| rank[block] = position);
@@ -148,13 +148,13 @@ impl Stages {
 
     /// Returns the position of each operation, and the first value of each block. Block 0 is the block of the initial
     /// value.
-    fn positions(&self) -> Result<(Vec<Option<Position>>, Vec<Held>), Argument> {
+    fn positions(&self) -> Result<(Vec<Option<Position>>, Vec<Held>), BlockReason> {
         let mut successors: BTreeMap<u64, (u64, usize)> = BTreeMap::new();
         for (id, view) in self.views.iter().enumerate() {
             if let Some(RegisterView::Swap { from, to }) = *view
                 && let Some((_, first)) = successors.insert(from, (to, id))
             {
-                return Err(Argument::TwoSuccessors { first, second: id, value: from });
+                return Err(BlockReason::TwoSuccessors { first, second: id, value: from });
             }
         }
         let mut stages: BTreeMap<Held, (usize, usize)> = BTreeMap::from([(None, (0, 0))]);
@@ -174,18 +174,19 @@ impl Stages {
                 stages.insert(Some(value), (block, stage));
             }
         }
-        let position_of = |(id, view): (usize, &Option<RegisterView>)| -> Result<Option<Position>, Argument> {
-            let Some(view) = *view else { return Ok(None) };
-            let Some(held) = value_of(view) else { return Ok(None) };
-            match stages.get(&held) {
-                Some(&(block, stage)) => Ok(Some((block, stage, matches!(view, RegisterView::Read(_))))),
-                // No operation wrote the value, or its chain of compare-and-sets does not start at a plain write.
-                None => {
-                    let value = view.needs().flatten().or(held).unwrap_or_default();
-                    Err(Argument::FromNowhere { reader: id, value })
+        let position_of =
+            |(id, view): (usize, &Option<RegisterView>)| -> Result<Option<Position>, BlockReason> {
+                let Some(view) = *view else { return Ok(None) };
+                let Some(held) = value_of(view) else { return Ok(None) };
+                match stages.get(&held) {
+                    Some(&(block, stage)) => Ok(Some((block, stage, matches!(view, RegisterView::Read(_))))),
+                    // No operation wrote the value, or its chain of compare-and-sets does not start at a plain write.
+                    None => {
+                        let value = view.needs().flatten().or(held).unwrap_or_default();
+                        Err(BlockReason::FromNowhere { reader: id, value })
+                    }
                 }
-            }
-        };
+            };
         let positions = self.views.iter().enumerate().map(position_of).collect::<Result<_, _>>()?;
         Ok((positions, values))
     }
@@ -228,31 +229,31 @@ fn value_of(view: RegisterView) -> Option<Held> {
     }
 }
 
-impl Argument {
+impl BlockReason {
     pub(super) fn kind(&self) -> AnomalyKind {
         match self {
-            Argument::FromNowhere { .. } => AnomalyKind::ValueFromNowhere,
-            Argument::TwoSuccessors { .. } => AnomalyKind::LostUpdate,
-            Argument::BackInBlock { .. } | Argument::Cycle { .. } => AnomalyKind::NotSequential,
+            BlockReason::FromNowhere { .. } => AnomalyKind::ValueFromNowhere,
+            BlockReason::TwoSuccessors { .. } => AnomalyKind::LostUpdate,
+            BlockReason::BackInBlock { .. } | BlockReason::Cycle { .. } => AnomalyKind::NotSequential,
         }
     }
 
     pub(super) fn headline(&self, phrase: impl Fn(usize) -> String) -> String {
         match self {
-            Argument::FromNowhere { reader, value } => {
+            BlockReason::FromNowhere { reader, value } => {
                 format!("{} needs {value}, which no operation wrote,", phrase(*reader))
             }
-            Argument::TwoSuccessors { first, second, value } => {
+            BlockReason::TwoSuccessors { first, second, value } => {
                 format!(
                     "{} and {} both replaced {value}, which was written once,",
                     phrase(*first),
                     phrase(*second)
                 )
             }
-            Argument::BackInBlock { earlier, later, .. } => {
+            BlockReason::BackInBlock { earlier, later, .. } => {
                 format!("{} came before {} in one process", phrase(*earlier), phrase(*later))
             }
-            Argument::Cycle { steps, values } => {
+            BlockReason::Cycle { steps, values } => {
                 let names: Vec<String> =
                     steps.iter().take(6).map(|step| Values::default().show(values[step.from])).collect();
                 format!("the values {} must each come before the next, in a cycle,", names.join(", "))
@@ -262,14 +263,14 @@ impl Argument {
 
     pub(super) fn operations(&self) -> Vec<usize> {
         match self {
-            Argument::FromNowhere { reader, .. } => vec![*reader],
-            Argument::TwoSuccessors { first, second, .. } => vec![*first, *second],
-            Argument::BackInBlock { earlier, later, .. } => vec![*earlier, *later],
-            Argument::Cycle { steps, .. } => steps
+            BlockReason::FromNowhere { reader, .. } => vec![*reader],
+            BlockReason::TwoSuccessors { first, second, .. } => vec![*first, *second],
+            BlockReason::BackInBlock { earlier, later, .. } => vec![*earlier, *later],
+            BlockReason::Cycle { steps, .. } => steps
                 .iter()
                 .flat_map(|step| match step.reason {
-                    Order::Process { earlier, later } => vec![earlier, later],
-                    Order::Initial => Vec::new(),
+                    BlockOrder::Process { earlier, later } => vec![earlier, later],
+                    BlockOrder::Initial => Vec::new(),
                 })
                 .collect(),
         }
@@ -277,34 +278,34 @@ impl Argument {
 
     pub(super) fn reasons(&self, phrase: impl Fn(usize) -> String) -> Vec<String> {
         match self {
-            Argument::FromNowhere { .. } => Vec::new(),
-            Argument::TwoSuccessors { value, .. } => {
+            BlockReason::FromNowhere { .. } => Vec::new(),
+            BlockReason::TwoSuccessors { value, .. } => {
                 vec![format!(
                     "after the first of them the value was no longer {value}, and no operation wrote {value} again"
                 )]
             }
-            Argument::BackInBlock { earlier_value, later_value, .. } if earlier_value == later_value => {
+            BlockReason::BackInBlock { earlier_value, later_value, .. } if earlier_value == later_value => {
                 vec![format!(
                     "but {} must be written before it is read",
                     Values::default().show(*later_value)
                 )]
             }
-            Argument::BackInBlock { earlier_value, later_value, .. } => {
+            BlockReason::BackInBlock { earlier_value, later_value, .. } => {
                 let (earlier, later) =
                     (Values::default().show(*earlier_value), Values::default().show(*later_value));
                 vec![format!(
                     "but {earlier} replaced {later} by compare-and-set, and no operation wrote {later} again"
                 )]
             }
-            Argument::Cycle { steps, values } => {
-                let reason = |step: &Step<Order>| {
+            BlockReason::Cycle { steps, values } => {
+                let reason = |step: &CycleStep<BlockOrder>| {
                     let (from, to) =
                         (Values::default().show(values[step.from]), Values::default().show(values[step.to]));
                     match step.reason {
-                        Order::Process { earlier, later } => {
+                        BlockOrder::Process { earlier, later } => {
                             format!("{from} before {to}: {} came before {}", phrase(earlier), phrase(later))
                         }
-                        Order::Initial => format!("{from} before {to}: the register starts as nil"),
+                        BlockOrder::Initial => format!("{from} before {to}: the register starts as nil"),
                     }
                 };
                 steps.iter().map(reason).collect()

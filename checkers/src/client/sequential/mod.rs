@@ -164,7 +164,7 @@ fn no_order(history: &History, core: &[&Operation]) -> Anomaly {
     Anomaly::new(AnomalyKind::NotSequential, text, events)
 }
 
-impl blocks::Argument {
+impl blocks::BlockReason {
     fn to_anomaly(&self, history: &History, key: &str, operations: &[&Operation]) -> Anomaly {
         let mut text = vec![format!("{} on {key}", self.headline(|id| history.phrase(operations[id])))];
         let mut shown = self.operations();

@@ -124,12 +124,12 @@ struct Search<'a, M: Model> {
     /// key has operations with an unknown effect.
     pending_reads: Vec<Option<HashMap<Held, (u32, u32)>>>,
     memo: HashSet<Box<[u32]>>,
-    stack: Vec<Step>,
+    stack: Vec<SequentialStep>,
     /// The number of operations that returned and are not in the order yet.
     left: usize,
 }
 
-struct Step {
+struct SequentialStep {
     process: usize,
     state_before: u32,
     /// The index of the process among the processes that could come next; `None` if the search does not try
@@ -305,13 +305,13 @@ impl<'a, M: ObjectModel> Search<'a, M> {
             item.writes.iter().for_each(|held| pending_reads.entry(*held).or_default().1 -= 1);
         }
         self.position[process] += 1;
-        self.stack.push(Step { process, state_before, rank });
+        self.stack.push(SequentialStep { process, state_before, rank });
     }
 
     /// Undoes the last choice of the search: removes the chosen step and all steps after it from the order. Returns the
     /// `rank` of the chosen step; `None` if the search has no choice left to undo.
     fn backtrack(&mut self) -> Option<usize> {
-        while let Some(Step { process, state_before, rank }) = self.stack.pop() {
+        while let Some(SequentialStep { process, state_before, rank }) = self.stack.pop() {
             self.position[process] -= 1;
             let item = &self.processes[process][self.position[process]];
             self.state[item.key] = state_before;

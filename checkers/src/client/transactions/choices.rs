@@ -10,7 +10,7 @@ use super::dependencies::Dependency;
 use super::observed::{Observations, ReadId, VersionId};
 use super::solver::{Literal, Solver, Variable};
 use super::transaction::{Transaction, Transactions};
-use crate::client::graph::Step;
+use crate::client::graph::CycleStep;
 use crate::history::Time;
 
 pub(super) struct Choices<'a> {
@@ -102,7 +102,7 @@ impl<'a> Choices<'a> {
         self.clause_of(candidate, &cycle.steps)
     }
 
-    fn clause_of(&mut self, candidate: &Candidate, steps: &[Step<Dependency>]) -> Vec<Literal> {
+    fn clause_of(&mut self, candidate: &Candidate, steps: &[CycleStep<Dependency>]) -> Vec<Literal> {
         let mut clause = Vec::new();
         for step in steps {
             if let Some(read) = candidate.seen_by[step.from] {

@@ -9,12 +9,12 @@ use super::hidden;
 use super::observed::Observations;
 use super::rules::{LevelRules, Sees};
 use super::transaction::{TransactionId, Transactions};
-use crate::client::graph::Step;
+use crate::client::graph::CycleStep;
 
 /// A cycle of transactions: each transaction must come before the next, and the last before the first.
 #[derive(Clone, Debug)]
 pub(super) struct Cycle {
-    pub(super) steps: Vec<Step<Dependency>>,
+    pub(super) steps: Vec<CycleStep<Dependency>>,
     /// The transactions that lie on cycles together with this one, in ascending order.
     pub(super) component: Rc<[TransactionId]>,
 }
@@ -52,7 +52,7 @@ pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle
         let component: Rc<[TransactionId]> = component.into();
         let mut limit = COMPONENT_WORK;
         let inside = |node: usize, _: Edge| nodes.binary_search(&node).is_ok();
-        let mut cycles: Vec<Vec<Step<Dependency>>> = Vec::new();
+        let mut cycles: Vec<Vec<CycleStep<Dependency>>> = Vec::new();
         for &start in nodes.iter().filter(|node| dependencies.owners[**node].is_some()) {
             if limit == 0 && !cycles.is_empty() {
                 break;
@@ -77,12 +77,12 @@ pub(super) fn in_graph(dependencies: &Dependencies, work: &mut u64) -> Vec<Cycle
 
 /// Joins consecutive dependencies that concern versions of the same key. For example, if T1 missed a version of T2, and T3
 /// wrote a later version, T1 also missed the version of T3. `one_point` has the meaning of [`LevelRules::one_point`].
-pub(super) fn shortened(steps: &[Step<Dependency>], one_point: bool) -> Vec<Step<Dependency>> {
+pub(super) fn shortened(steps: &[CycleStep<Dependency>], one_point: bool) -> Vec<CycleStep<Dependency>> {
     let mut steps = steps.to_vec();
     let mut position = 0;
     while position < steps.len() && steps.len() > 2 {
         let next = (position + 1) % steps.len();
-        let is_anti = |step: &Step<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
+        let is_anti = |step: &CycleStep<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
         let after_next = is_anti(&steps[(position + 2) % steps.len()]);
         let joined = match (steps[position].reason, steps[next].reason) {
             (
@@ -100,7 +100,7 @@ pub(super) fn shortened(steps: &[Step<Dependency>], one_point: bool) -> Vec<Step
         let (from, to) = (steps[position].from, steps[next].to);
         match joined {
             Some(reason) if from != to => {
-                steps[position] = Step { from, to, reason };
+                steps[position] = CycleStep { from, to, reason };
                 steps.remove(next);
                 position = position.min(steps.len() - 1);
             }
@@ -110,14 +110,14 @@ pub(super) fn shortened(steps: &[Step<Dependency>], one_point: bool) -> Vec<Step
     steps
 }
 
-fn is_rotation(a: &[Step<Dependency>], b: &[Step<Dependency>]) -> bool {
+fn is_rotation(a: &[CycleStep<Dependency>], b: &[CycleStep<Dependency>]) -> bool {
     a.len() == b.len() && a.contains(&b[0]) && b.iter().all(|step| a.contains(step))
 }
 
 /// A search for shortest paths, which reuses its memory.
 pub(super) struct PathSearch {
     /// For each node, the number of the search that reached it last, and the edge through which it was reached.
-    reached: Vec<(u32, Option<Step<Edge>>)>,
+    reached: Vec<(u32, Option<CycleStep<Edge>>)>,
     settled: Vec<u32>,
     search: u32,
 }
@@ -136,7 +136,7 @@ impl PathSearch {
         to: usize,
         allowed: impl Fn(usize, Edge) -> bool,
         work: &mut u64,
-    ) -> Option<Vec<Step<Edge>>> {
+    ) -> Option<Vec<CycleStep<Edge>>> {
         self.search += 1;
         // Edges that continue a dependency have length 0, so they are examined before all others.
         let mut queue = VecDeque::from([from]);
@@ -161,7 +161,7 @@ impl PathSearch {
                 if self.reached[next].0 == self.search && has_length {
                     continue;
                 }
-                self.reached[next] = (self.search, Some(Step { from: node, to: next, reason: edge }));
+                self.reached[next] = (self.search, Some(CycleStep { from: node, to: next, reason: edge }));
                 if has_length {
                     queue.push_back(next);
                 } else {
@@ -172,7 +172,7 @@ impl PathSearch {
         None
     }
 
-    fn path(&self, from: usize, to: usize) -> Vec<Step<Edge>> {
+    fn path(&self, from: usize, to: usize) -> Vec<CycleStep<Edge>> {
         let mut path = Vec::new();
         let mut end = to;
         while path.is_empty() || end != from {

@@ -9,7 +9,7 @@ use super::candidate::{Candidate, Sequence};
 use super::observed::{Observations, ReadId, VersionId};
 use super::rules::{LevelRules, RealTimeRule, Sees};
 use super::transaction::{Key, TransactionId, Transactions};
-use crate::client::graph::{Graph, Step};
+use crate::client::graph::{CycleStep, Graph};
 
 /// The reason why one transaction must come before another transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl Dependencies {
     }
 
     /// Converts a path between nodes to dependencies between transactions.
-    pub(super) fn steps(&self, path: &[Step<Edge>]) -> Vec<Step<Dependency>> {
+    pub(super) fn steps(&self, path: &[CycleStep<Edge>]) -> Vec<CycleStep<Dependency>> {
         let mut steps = Vec::new();
         let mut open: Option<(TransactionId, Dependency)> = None;
         for step in path {
@@ -117,7 +117,7 @@ impl Dependencies {
             if let Some(to) = self.owners[step.to]
                 && let Some((from, reason)) = open.take()
             {
-                steps.push(Step { from, to, reason });
+                steps.push(CycleStep { from, to, reason });
             }
         }
         steps

@@ -6,7 +6,7 @@ use super::names;
 use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, ReadId, ReadValue, Version, VersionId};
 use super::search::CycleCase;
 use super::transaction::{NIL, TransactionId, Transactions, TxnStep as Access, Value};
-use crate::client::graph::Step;
+use crate::client::graph::CycleStep;
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::{EventRef, History, Op, Operation, Reply, Time};
 use crate::text::{count, seconds};
@@ -102,7 +102,7 @@ impl Explainer<'_> {
     }
 
     /// Explains a cycle that every candidate contains.
-    pub(super) fn cycle(&self, steps: &[Step<Dependency>]) -> Anomaly {
+    pub(super) fn cycle(&self, steps: &[CycleStep<Dependency>]) -> Anomaly {
         let steps = ending_with_the_most_surprising(steps);
         let last = steps.len() - 1;
         let shown: Vec<usize> = (0..steps.len())
@@ -165,7 +165,7 @@ impl Explainer<'_> {
             |transaction| transactions.iter().position(|&other| other == transaction).unwrap_or_default();
         for (position, case) in shown.iter().enumerate() {
             let steps = ending_with_the_most_surprising(&case.cycle.steps);
-            let reason = |step: &Step<Dependency>| {
+            let reason = |step: &CycleStep<Dependency>| {
                 let (from, to) = (number(step.from) + 1, number(step.to) + 1);
                 format!("T{from} < T{to}, because {}", self.reason(step, &number))
             };
@@ -189,7 +189,7 @@ impl Explainer<'_> {
         names::of_cycle(self.observed, &mildest.cycle.steps, text, self.events(&transactions))
     }
 
-    fn reason(&self, step: &Step<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
+    fn reason(&self, step: &CycleStep<Dependency>, number: &dyn Fn(TransactionId) -> usize) -> String {
         let (this, next) = (number(step.from) + 1, number(step.to) + 1);
         let key = |version: VersionId| &self.transactions.keys[self.observed.versions[version].key];
         let value = |version: VersionId| self.value(self.observed.versions[version].value);
@@ -246,7 +246,7 @@ impl Explainer<'_> {
     }
 
     /// Returns the assumption about the order of two writes that a dependency needs.
-    fn assumption(&self, step: &Step<Dependency>) -> Option<String> {
+    fn assumption(&self, step: &CycleStep<Dependency>) -> Option<String> {
         let (earlier, later) = match step.reason {
             Dependency::WriteWrite { earlier, later } => {
                 (self.value(self.observed.versions[earlier].value), later)
@@ -326,7 +326,7 @@ impl Explainer<'_> {
 }
 
 /// Rotates a cycle so that the step with the most surprising reason comes last.
-fn ending_with_the_most_surprising(steps: &[Step<Dependency>]) -> Vec<Step<Dependency>> {
+fn ending_with_the_most_surprising(steps: &[CycleStep<Dependency>]) -> Vec<CycleStep<Dependency>> {
     let surprise = |reason: Dependency| match reason {
         Dependency::ReadWrite { .. } => 4,
         Dependency::RealTime => 3,

@@ -12,7 +12,7 @@ use super::dependencies::{Dependencies, Dependency, Edge};
 use super::observed::{Observations, ReadId, VersionId};
 use super::rules::{LevelRules, Sees, SessionRule};
 use super::transaction::{Key, TransactionId, Transactions};
-use crate::client::graph::Step;
+use crate::client::graph::CycleStep;
 
 /// The maximum number of cycles that one search returns.
 const CYCLES_MAX: usize = 500;
@@ -108,7 +108,7 @@ pub(super) fn find(
         let Some(path) = paths.shortest(dependencies, start, end, visible, limit) else { break };
         let mut steps = dependencies.steps(&path);
         let reason = Dependency::ReadWrite { read, missed: version };
-        steps.push(Step { from: reader, to: writer, reason });
+        steps.push(CycleStep { from: reader, to: writer, reason });
         let component = component_of[reader].expect("only reads in components are examined");
         cycles.push(Cycle { steps, component: components[component].clone() });
     }

@@ -13,14 +13,14 @@
 
 use super::dependencies::Dependency;
 use super::observed::{Observations, VersionId};
-use crate::client::graph::Step;
+use crate::client::graph::CycleStep;
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::history::EventRef;
 
 /// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
 pub(super) fn of_cycle(
     observed: &Observations,
-    steps: &[Step<Dependency>],
+    steps: &[CycleStep<Dependency>],
     text: Vec<String>,
     events: Vec<EventRef>,
 ) -> Anomaly {
@@ -39,8 +39,8 @@ pub(super) fn of_cycle(
 }
 
 /// Returns the position in the table above. The first anomaly is the most severe one.
-pub(super) fn severity(steps: &[Step<Dependency>]) -> usize {
-    let is_anti = |step: &&Step<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
+pub(super) fn severity(steps: &[CycleStep<Dependency>]) -> usize {
+    let is_anti = |step: &&CycleStep<Dependency>| matches!(step.reason, Dependency::ReadWrite { .. });
     let next = steps.iter().cycle().skip(1);
     match steps.iter().filter(is_anti).count() {
         0 if steps.iter().all(|step| !matches!(step.reason, Dependency::WriteRead { .. })) => 0,
@@ -52,21 +52,24 @@ pub(super) fn severity(steps: &[Step<Dependency>]) -> usize {
 }
 
 /// Returns the name of a well-known pattern that the cycle has.
-fn pattern(observed: &Observations, steps: &[Step<Dependency>]) -> Option<&'static str> {
+fn pattern(observed: &Observations, steps: &[CycleStep<Dependency>]) -> Option<&'static str> {
     use Dependency::{ReadWrite, WriteRead, WriteWrite};
     let key = |version: VersionId| observed.versions[version].key;
     let read_key = |read: usize| observed.reads[read].key;
     match steps {
         // One transaction read a version, another one overwrote it, and the first one overwrote that.
-        [Step { reason: ReadWrite { missed, .. }, .. }, Step { reason: WriteWrite { earlier, .. }, .. }]
-        | [Step { reason: WriteWrite { earlier, .. }, .. }, Step { reason: ReadWrite { missed, .. }, .. }]
-            if key(*missed) == key(*earlier) =>
-        {
-            Some("lost update")
-        }
-        [Step { reason: ReadWrite { read: a, .. }, .. }, Step { reason: ReadWrite { read: b, .. }, .. }] => {
-            Some(if read_key(*a) == read_key(*b) { "lost update" } else { "write skew" })
-        }
+        [
+            CycleStep { reason: ReadWrite { missed, .. }, .. },
+            CycleStep { reason: WriteWrite { earlier, .. }, .. },
+        ]
+        | [
+            CycleStep { reason: WriteWrite { earlier, .. }, .. },
+            CycleStep { reason: ReadWrite { missed, .. }, .. },
+        ] if key(*missed) == key(*earlier) => Some("lost update"),
+        [
+            CycleStep { reason: ReadWrite { read: a, .. }, .. },
+            CycleStep { reason: ReadWrite { read: b, .. }, .. },
+        ] => Some(if read_key(*a) == read_key(*b) { "lost update" } else { "write skew" }),
         [a, b, c, d] => {
             let kinds = [a, b, c, d].map(|step| match step.reason {
                 WriteRead { .. } => 'w',

@@ -41,7 +41,7 @@ pub(super) struct Solver {
     clauses: Vec<Vec<Literal>>,
     /// For each literal, the clauses that watch it.
     watches: Vec<Vec<usize>>,
-    variables: Vec<State>,
+    variables: Vec<SolverState>,
     /// The assigned literals, in the order of their assignment.
     trail: Vec<Literal>,
     /// The length of the trail before each decision.
@@ -56,7 +56,7 @@ pub(super) struct Solver {
 }
 
 #[derive(Clone, Debug)]
-struct State {
+struct SolverState {
     value: Option<bool>,
     /// The value that the solver tries first.
     preferred: bool,
@@ -74,7 +74,7 @@ struct State {
 impl Solver {
     pub(super) fn add_variable(&mut self, preferred: bool, is_likely: bool) -> Variable {
         let variable = self.variables.len();
-        self.variables.push(State {
+        self.variables.push(SolverState {
             value: None,
             preferred,
             level: 0,

@@ -14,7 +14,7 @@ use crate::history::{NodeId, OpKind, Operation, Phase, Time};
 use crate::text::joined;
 
 use super::svg::{Svg, width_of};
-use super::time_axis::{Span, TimeAxis};
+use super::time_axis::{AxisSpan, TimeAxis};
 use super::{BAR, LEFT, RIGHT, ROW, WIDTH, clipped};
 
 /// A run to draw.
@@ -50,17 +50,17 @@ pub fn leadership(title: &str, panels: &[Panel<'_>]) -> String {
 }
 
 /// Returns the period that a panel shows: from the start of the clients until the final reads.
-fn drawn_span(evidence: &Evidence) -> Span {
+fn drawn_span(evidence: &Evidence) -> AxisSpan {
     let history = &evidence.history;
     let from = history.phase_start(Phase::Drive).unwrap_or(0);
     let until = history.phase_start(Phase::FinalReads).unwrap_or_else(|| history.last_time());
-    Span { from, until: until.max(from) }
+    AxisSpan { from, until: until.max(from) }
 }
 
 /// A panel that is being drawn.
 struct PanelRows<'a> {
     svg: &'a mut Svg,
-    span: Span,
+    span: AxisSpan,
     axis: TimeAxis,
     evidence: &'a Evidence,
 }
@@ -134,11 +134,11 @@ impl PanelRows<'_> {
     /// Draws the row of the writes. The row is filled where acknowledged writes are at most [`GAP_NS`] apart.
     fn writes(&mut self, y: f64) {
         self.svg.text("faint", (LEFT - 12.0, y + 13.5), "end", "writes");
-        let mut stretches: Vec<Span> = Vec::new();
+        let mut stretches: Vec<AxisSpan> = Vec::new();
         for at in self.acknowledged() {
             match stretches.last_mut() {
                 Some(stretch) if at - stretch.until <= GAP_NS => stretch.until = at,
-                _ => stretches.push(Span { from: at, until: at }),
+                _ => stretches.push(AxisSpan { from: at, until: at }),
             }
         }
         for stretch in stretches {

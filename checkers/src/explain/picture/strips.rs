@@ -8,7 +8,7 @@ use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::history::{NodeId, Phase, Time};
 
 use super::svg::{Svg, width_of};
-use super::time_axis::{SECOND_NS, Span, TimeAxis};
+use super::time_axis::{AxisSpan, SECOND_NS, TimeAxis};
 use super::{BAR, ROW, WIDTH, clipped};
 
 /// Runs with the same faults.
@@ -63,13 +63,13 @@ pub fn strips(title: &str, groups: &[Group<'_>]) -> String {
 }
 
 /// Returns the period that a strip shows: from shortly before the first fault until the start of the recovery phase.
-fn drawn_span(evidence: &Evidence) -> Span {
+fn drawn_span(evidence: &Evidence) -> AxisSpan {
     let history = &evidence.history;
     let first = disturbances(evidence).iter().map(|fault| fault.began).min();
     let from = first
         .map_or_else(|| history.phase_start(Phase::Drive).unwrap_or(0), |at| at.saturating_sub(BEFORE_NS));
     let until = history.phase_start(Phase::Recovery).unwrap_or_else(|| history.last_time());
-    Span { from, until: until.max(from) }
+    AxisSpan { from, until: until.max(from) }
 }
 
 fn draw(svg: &mut Svg, strip: &Strip<'_>, axis: TimeAxis, y: f64) {
@@ -106,7 +106,7 @@ struct Stretch {
 
 /// Returns the periods within `span` that have at least one leader, in order. If the same leader is elected again
 /// without a gap, its period continues.
-fn stretches(intervals: &[LeadershipInterval], span: Span) -> Vec<Stretch> {
+fn stretches(intervals: &[LeadershipInterval], span: AxisSpan) -> Vec<Stretch> {
     let ends = intervals.iter().flat_map(|interval| [interval.from, interval.until]);
     let mut moments = ends.map(|at| at.clamp(span.from, span.until)).collect::<Vec<_>>();
     moments.sort_unstable();
@@ -158,7 +158,7 @@ mod tests {
             Stretch { leaders, from, until }
         };
         assert_eq!(
-            stretches(&intervals, Span { from: 10, until: 100 }),
+            stretches(&intervals, AxisSpan { from: 10, until: 100 }),
             [stretch(&[1], 10, 50), stretch(&[2], 60, 80), stretch(&[2, 3], 80, 90), stretch(&[3], 90, 100)]
         );
     }

@@ -8,7 +8,7 @@ pub(super) const SECOND_NS: Time = 1_000_000_000;
 
 /// The part of a run that is drawn.
 #[derive(Clone, Copy)]
-pub(super) struct Span {
+pub(super) struct AxisSpan {
     pub(super) from: Time,
     pub(super) until: Time,
 }
@@ -23,13 +23,13 @@ pub(super) struct TimeAxis {
 
 impl TimeAxis {
     /// Creates an axis that is long enough for each of the spans. All spans start at the left edge of the axis.
-    pub(super) fn new((left, right): (f64, f64), spans: impl Iterator<Item = Span>) -> Self {
+    pub(super) fn new((left, right): (f64, f64), spans: impl Iterator<Item = AxisSpan>) -> Self {
         let longest = spans.map(|span| span.until - span.from).max().unwrap_or(0).max(1);
         Self { left, right, longest }
     }
 
     /// Returns the position of a time. A time outside the span is placed at the edge of the span.
-    pub(super) fn place(self, span: Span, time: Time) -> f64 {
+    pub(super) fn place(self, span: AxisSpan, time: Time) -> f64 {
         self.x(time.clamp(span.from, span.until) - span.from)
     }
 

@@ -15,13 +15,13 @@ use crate::raft::{NodeId, RequestId};
 /// The window of each session, by node and incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sessions {
-    windows: BTreeMap<(NodeId, u64), Window>,
+    windows: BTreeMap<(NodeId, u64), SessionWindow>,
     /// The wrapping sum of the hashes of all executed requests.
     sum: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Window {
+struct SessionWindow {
     /// The highest executed sequence number.
     highest: u64,
     /// Bit `n` is set if the request `highest - n` was executed.
