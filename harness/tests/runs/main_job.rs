@@ -8,11 +8,12 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
-use checkers::history::{Completion, Event, FaultPhase, NodeId, OpKind, Outcome, Time};
+use checkers::history::{Event, FaultPhase, NodeId, Outcome, Time};
 use checkers::trace::{Role, Term, TraceEvent};
 use checkers::{Evidence, Verdict};
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
+use harness::workload::has_written;
 use serde_json::{Value as Json, json};
 
 use crate::common::{Scratch, harness, object, shown};
@@ -83,12 +84,11 @@ impl Record {
         terms.collect()
     }
 
-    /// The nodes that acknowledged a write which began and ended in a period.
-    fn writers(&self, period: &Range<Time>) -> Vec<NodeId> {
+    /// The nodes that acknowledged a write in a period.
+    fn writers(&self, period: &Range<Time>, invoked_from: Time) -> Vec<NodeId> {
         let writes = self.0.history.operations().iter().filter(|operation| {
-            operation.op.kind() == OpKind::Write
-                && matches!(operation.completion, Some(Completion::Ok(_)))
-                && period.contains(&operation.invoked_at)
+            operation.completion.as_ref().is_some_and(|ended| has_written(&operation.op, ended))
+                && operation.invoked_at >= invoked_from
                 && operation.completed_at.is_some_and(|time| period.contains(&time))
         });
         writes.filter_map(|operation| operation.node).collect()
@@ -214,18 +214,16 @@ fn old_leader_returns(scenario: &str, fault: &str) -> Record {
     let &(successor, term) =
         record.leaders(injections[0].began..period.end).first().expect("a successor was elected");
     assert!(successor != old && term > old_term, "{successor} in term {term} after {old} in term {old_term}");
-    let writers = record.writers(period);
-    assert!(
-        !writers.is_empty() && !writers.contains(&old),
-        "only the others acknowledged writes: {writers:?}"
-    );
+    // A node may keep a write until there is a new leader, so the only write in the period can be an old request.
+    assert!(record.writers(period, 0).iter().any(|node| *node != old), "the others acknowledged a write");
+    assert!(!record.writers(period, period.start).contains(&old), "{old} acknowledged no new write");
 
     let returned = period.end..Time::MAX;
     assert!(
         record.terms(old, returned.clone()).iter().any(|entered| *entered >= term),
         "{old} learned the new term"
     );
-    assert!(record.writers(&returned).contains(&old), "{old} served again");
+    assert!(record.writers(&returned, 0).contains(&old), "{old} served again");
     record
 }
 
