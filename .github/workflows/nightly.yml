@@ -39,6 +39,7 @@ jobs:
         with:
           name: harness
           path: target/release
+      - run: bash .ci/build-examples
       - uses: ./
         with:
           binary: target/release/harness

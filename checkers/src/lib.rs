@@ -42,8 +42,8 @@ pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
 pub use evidence::summary::Summary;
 pub use evidence::{
-    Bound, Consistency, Evidence, Expectations, ExpectedFault, KnownLimit, MajorityService, RaftSettings,
-    ServiceTimes, TraceCoverage, overload,
+    Bound, Consistency, Evidence, Expectations, ExpectedFault, KnownLimit, MajorityService, Observable,
+    RaftSettings, ServiceTimes, TraceCoverage, overload,
 };
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::Diagnosis;

@@ -1,26 +1,42 @@
-//! Embeds the text files of `examples/` and of its subdirectories, which the bundled descriptions need.
+//! Embeds the bundled descriptions of `examples/`, and the text files in their directories.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 const EXAMPLES: &str = "../../examples";
+/// The name of each file is the name of its system. The order is that of `harness list`.
+const BUNDLED: &[&str] = &[
+    "etcd/etcd.toml",
+    "redis/redis.toml",
+    "redis/valkey.toml",
+    "zookeeper/zookeeper.toml",
+    "nats/nats.toml",
+    "ovsdb/ovsdb.toml",
+    "pysyncobj/pysyncobj.toml",
+    "dqlite/dqlite.toml",
+    "rabbitmq/rabbitmq.toml",
+    "replication/mariadb.toml",
+    "replication/galera.toml",
+    "replication/quorum.toml",
+    "replication/isr.toml",
+];
 
 fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed={EXAMPLES}");
     let mut files = Vec::new();
-    for entry in entries(Path::new(EXAMPLES))? {
-        for path in if entry.is_dir() { entries(&entry)? } else { vec![entry] } {
+    for directory in BUNDLED.iter().filter_map(|path| Path::new(path).parent()).collect::<BTreeSet<_>>() {
+        let path = Path::new(EXAMPLES).join(directory);
+        println!("cargo::rerun-if-changed={}", path.display());
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
             // Deeper directories and binary files, such as Python's byte code, are not part of an example.
-            if let (Ok(name), Ok(text)) = (path.strip_prefix(EXAMPLES), fs::read_to_string(&path)) {
-                files.push((name.to_owned(), text));
-            }
+            files.extend(
+                fs::read_to_string(entry.path()).map(|text| (directory.join(entry.file_name()), text)),
+            );
         }
     }
     files.sort();
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
-    fs::write(out.join("examples.rs"), format!("&{files:?}"))
-}
-
-fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+    let code = format!("const BUNDLED: &[&str] = &{BUNDLED:?};\nconst FILES: &[(&str, &str)] = &{files:?};");
+    fs::write(out.join("examples.rs"), code)
 }

@@ -112,7 +112,6 @@ fn first_write(node: &NodeSpec, began: Instant) -> Result<Duration, Failure> {
         object: Object::Register,
         guard: systems::Guard::Revision,
         lease: None,
-        wait_replicas: 0,
     };
     let mut client = systems::find("raft-kv")?.client(node, options);
     let write = Op::Write { key: "first".to_owned(), value: 1 };

@@ -7,7 +7,7 @@
 //! expect known-limit faulty-disk the reason
 //! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
-//! expect traces leadership      (which events the traces contain; default: all)
+//! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
 //! expect raft 100 1000 pre-vote check-quorum simulated   (heartbeat and election timeout in milliseconds, and what is on)
 //! workload append-list          (determines the model of each key; default: register)
@@ -37,6 +37,7 @@
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
 //! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
+//! n1: voters 3 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
 //! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
 //! ----
@@ -51,6 +52,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
+use crate::history::trace::Progress;
 use crate::history::trace::{
     Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
@@ -255,7 +257,12 @@ impl<'a> StoryLine<'a> {
             "complete" => expectations.complete = true,
             "successor" => expectations.successor = true,
             "known-limit" => expectations.known_limits.extend([(self.named(), self.rest())]),
-            "traces" => expectations.trace_coverage = self.named(),
+            "traces" => {
+                expectations.trace_coverage = self.named();
+                while !self.words.is_empty() {
+                    expectations.observables.insert(self.named());
+                }
+            }
             "consistency" => expectations.consistency = self.parse("a consistency"),
             _ => self.fail("an expectation"),
         }
@@ -529,6 +536,22 @@ impl<'a> StoryLine<'a> {
             }
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
             "reset" => TraceEvent::Reset,
+            "shared-terms" => TraceEvent::SharedTerms,
+            "voters" => TraceEvent::Voters { count: self.number() },
+            "received" => TraceEvent::VoteReceived {
+                own: self.accept("own"),
+                voter: self.next().into(),
+                term: self.number(),
+            },
+            "compared" => {
+                let [own, candidate] = [self.entry(), self.entry()].map(|(index, term)| (term, index));
+                TraceEvent::LogsCompared { own, candidate }
+            }
+            "status" => TraceEvent::Progress(Progress {
+                last: Some(self.number()),
+                commit: Some(self.number()),
+                applied: None,
+            }),
             "exit" => TraceEvent::Exit,
             _ => self.fail("a trace event"),
         }

@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::Evidence;
+use crate::evidence::{Observable, TraceCoverage};
+use crate::finding::Logged;
 use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{LogIndex, Trace, TraceEvent};
 use crate::history::{NodeId, Op, Operation};
@@ -20,6 +22,7 @@ pub(crate) const CHECKER: Checker = Checker {
     promise: Some("no operation is logged twice"),
     // With complete traces, `at-most-once` checks the same promise.
     applies: |evidence| !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence),
+    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Log], check)),
     ..Checker::new(check)
 };
 

@@ -145,23 +145,18 @@ fn missed_situations(evidence: &Evidence) -> Vec<String> {
     let observed = situations::observe(evidence);
     let missed = |name: &String| match observed.iter().find(|known| known.name == name) {
         Some(known) => known.missing().map(|missing| format!("situation {name} was not reached: {missing}")),
-        None => Some(format!("situation {name} cannot be detected in this run{}", lacking(name))),
+        None => {
+            let lacking =
+                situations::find(name).and_then(|situation| situation.lacks(&evidence.expectations));
+            let lacking = lacking.map(|fields| format!(": it needs {fields}")).unwrap_or_default();
+            Some(format!("situation {name} cannot be detected in this run{lacking}"))
+        }
     };
     let mut missing_items: Vec<String> = intended.iter().filter_map(missed).collect();
     if !missing_items.is_empty() && evidence.traces.is_empty() {
         missing_items.push("no node left a trace, and most situations are detected in traces".to_owned());
     }
     missing_items
-}
-
-/// Names the events that the traces would need to show a situation.
-fn lacking(name: &str) -> &'static str {
-    match situations::find(name).map(|situation| situation.needs) {
-        Some(TraceCoverage::Everything) => ": the traces do not contain the entries and commits of the nodes",
-        Some(TraceCoverage::Leaders) => ": no trace shows which node leads",
-        Some(TraceCoverage::Nothing) | None => "",
-        Some(_) => ": the traces do not contain candidates and votes",
-    }
 }
 
 /// Reports faults that took the leader away, if none of them led to a successor that acknowledged a write. An old leader that

@@ -5,12 +5,13 @@ pub(crate) mod connectivity;
 pub(crate) mod disturbance;
 pub(crate) mod leadership;
 pub(crate) mod level;
+mod observable;
 pub mod overload;
 pub(crate) mod receipts;
 pub(crate) mod restorations;
 pub(crate) mod summary;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{History, NodeId, OpKind, Time};
 use level::Level;
+pub use observable::Observable;
 
 /// Everything that a checker may read about a run.
 #[derive(Clone, Debug)]
@@ -111,6 +113,9 @@ pub struct Expectations {
     /// Which events the nodes' traces contain.
     #[serde(default, skip_serializing_if = "TraceCoverage::is_everything")]
     pub trace_coverage: TraceCoverage,
+    /// What the logs and the responses of a system without a trace can show, in addition to its leaders.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub observables: BTreeSet<Observable>,
     /// The limits that the scenario sets on the measures of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<Bound>,
@@ -196,6 +201,8 @@ pub enum TraceCoverage {
     Leaders,
     /// Like `Leadership`, for a system that does not use Raft. Its nodes need not store their terms.
     Roles,
+    /// Like `Leaders`, for a system without terms. The harness numbers the leaders in the order of their appearance.
+    LeadersWithoutTerms,
     /// No events on which checkers can rely.
     Nothing,
 }
@@ -205,7 +212,7 @@ impl TraceCoverage {
     pub fn covers(self, needed: Self) -> bool {
         match needed {
             Self::Nothing => true,
-            Self::Leaders => self != Self::Nothing,
+            Self::Leaders | Self::LeadersWithoutTerms => self != Self::Nothing,
             Self::Leadership | Self::Roles => {
                 matches!(self, Self::Leadership | Self::Roles | Self::Everything)
             }

@@ -7,15 +7,27 @@
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::explain::diagnosis::completed_at;
-use crate::finding::{Finding, Verdict};
-use crate::history::Time;
+use crate::finding::{Anomaly, Finding, Verdict};
+use crate::history::{History, Op, Operation, Reply, Time, is_update};
+use crate::text::log_lines::printable;
 use crate::text::{names, seconds};
 
-/// Adds a likely cause to each invalid finding if an earlier power loss with `mode=strict` removed directory entries
+/// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system called failed,
+/// or if an earlier power loss with `mode=strict` removed directory entries
 /// that common file systems keep.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
         return;
+    }
+    if !evidence.expectations.trace_coverage.is_everything() {
+        let invalid = findings.iter_mut().filter(|finding| finding.verdict == Verdict::Invalid);
+        for anomaly in invalid
+            .filter(|finding| !finding.symptom.depends_on_heals())
+            .flat_map(|finding| &mut finding.anomalies)
+        {
+            let cause = refusal(&evidence.history, anomaly);
+            anomaly.text.extend(cause);
+        }
     }
     let mut strict = disturbances(evidence);
     strict.retain(|fault| !fault.effect.lost_by_strict_mode.is_empty());
@@ -32,6 +44,40 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
             None => finding.summary = format!("{}; {line}", finding.summary),
         }
     }
+}
+
+/// Quotes the response to a failed update that the anomaly names, or that is the only source of a value that it names. The
+/// description decides which responses are refusals, and it may be wrong.
+fn refusal(history: &History, anomaly: &Anomaly) -> Option<String> {
+    let is_named = |operation: &&Operation| {
+        anomaly.events.iter().any(|event| {
+            event.line == history.line(operation.invoke_event)
+                && *event == history.locate(operation.invoke_event)
+        })
+    };
+    let named = history.operations().iter().filter(is_named).collect::<Vec<_>>();
+    let seen = |operation: &Operation| match (&operation.op, operation.reply()?) {
+        (_, &Reply::Read { value: seen } | &Reply::NotSwapped { seen }) => seen,
+        (&Op::Cas { from, .. }, Reply::Swapped) => Some(from),
+        _ => None,
+    };
+    let source = |reader: &Operation| {
+        let value = seen(reader)?;
+        let writes = |other: &&Operation| {
+            other.op.key() == reader.op.key()
+                && matches!(other.op, Op::Write { value: to, .. } | Op::Cas { to, .. } if to == value)
+        };
+        let mut writers = history.operations().iter().filter(writes);
+        writers.next().filter(|first| first.failed() && writers.all(Operation::failed))
+    };
+    let failed = named.iter().copied().find(|operation| operation.failed() && is_update(operation));
+    let failed = failed.or_else(|| named.iter().find_map(|reader| source(reader)))?;
+    Some(format!(
+        "likely cause: {} counts as failed because of the response `{}`; if the system can execute a request despite this \
+         response, it must not match `refused`, and a client program must answer `info`",
+        history.phrase(failed),
+        printable(&failed.reason()?.text, 300),
+    ))
 }
 
 fn strict_mode_cause(fault: &Disturbance) -> String {

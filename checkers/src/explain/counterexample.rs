@@ -182,6 +182,18 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
         TraceEvent::Reset => "discards its Raft state".to_owned(),
         TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
         TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
+        TraceEvent::SharedTerms => "allows several leaders in a term".to_owned(),
+        TraceEvent::VoteReceived { term, voter, .. } => {
+            format!("receives the vote of {voter} in term {term}")
+        }
+        TraceEvent::VoteRefused { candidate } => format!("refuses its vote to {candidate}"),
+        TraceEvent::LogsCompared { own, candidate } => {
+            format!("compares {}@{} with its own {}@{}", candidate.1, candidate.0, own.1, own.0)
+        }
+        TraceEvent::Voters { count } => format!("uses a configuration with {count} voters"),
+        TraceEvent::Progress(progress) => {
+            format!("is at index {}", progress.reached().or(progress.last).unwrap_or(0))
+        }
         TraceEvent::Exit => "has exited".to_owned(),
     }
 }

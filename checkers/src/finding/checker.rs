@@ -1,7 +1,7 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
-use super::{Budget, Finding};
-use crate::evidence::{Evidence, TraceCoverage};
+use super::{Budget, Finding, Verdict};
+use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage};
 
 /// A checker for one property of a run.
 pub struct Checker {
@@ -18,10 +18,32 @@ pub struct Checker {
     pub needs_plan: bool,
     /// The events that the traces must contain.
     pub(crate) needs: TraceCoverage,
+    /// How a system without a trace is judged, if its log or its responses can show a part of the property.
+    pub(crate) logged: Option<Logged>,
     pub(crate) clusters: Clusters,
     pub(crate) symptom: Symptom,
     pub(crate) suspect: Option<Suspect>,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
+}
+
+/// The check of a property in the logs and the responses of a system without a trace.
+#[derive(Clone, Copy)]
+pub(crate) struct Logged {
+    pub(crate) needs: TraceCoverage,
+    pub(crate) observables: &'static [Observable],
+    /// Returns the setting that the description must state, if it does not.
+    pub(crate) unstated: fn(&Expectations) -> Option<&'static str>,
+    pub(crate) judge: fn(&Evidence, Budget) -> Finding,
+}
+
+impl Logged {
+    pub(crate) const fn new(
+        needs: TraceCoverage,
+        observables: &'static [Observable],
+        judge: fn(&Evidence, Budget) -> Finding,
+    ) -> Self {
+        Self { needs, observables, unstated: |_| None, judge }
+    }
 }
 
 /// What a checker judges in a run whose cluster was restored from a backup.
@@ -72,7 +94,7 @@ pub enum Suspect {
 }
 
 /// The missing evidence of a checker that needs all events of the trace format.
-pub(crate) const NO_TRACE: &str = "the system writes no trace of its votes and log entries";
+const NO_TRACE: &str = "the system writes no trace of its votes and log entries";
 
 impl Checker {
     /// Returns a checker with default properties, which applies to every run.
@@ -84,6 +106,7 @@ impl Checker {
             applies: |_| true,
             needs_plan: true,
             needs: TraceCoverage::Nothing,
+            logged: None,
             clusters: Clusters::Together,
             symptom: Symptom::WrongResult,
             suspect: None,
@@ -95,19 +118,40 @@ impl Checker {
         self.promise.unwrap_or(self.about)
     }
 
+    /// Returns what the description of a system must add, so that this checker can judge its runs.
+    pub fn lacks(&self, expected: &Expectations) -> Option<String> {
+        match self.logged.filter(|_| !expected.trace_coverage.is_everything()) {
+            Some(logged) => expected
+                .lacks(logged.needs, logged.observables)
+                .or_else(|| (logged.unstated)(expected).map(str::to_owned)),
+            None => expected.lacks(self.needs, &[]),
+        }
+    }
+
     /// Checks whether the property holds for a run.
     pub fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let mut finding = match self.needs {
-            TraceCoverage::Nothing => (self.judge)(evidence, budget),
-            needs if !evidence.expectations.trace_coverage.covers(needs) => {
-                Finding::skipped(if needs.is_everything() {
-                    NO_TRACE
-                } else {
-                    "no log patterns show leaders and terms"
-                })
+        let logged = self.logged.filter(|_| !evidence.expectations.trace_coverage.is_everything());
+        let (needs, judge) = logged.map_or((self.needs, self.judge), |logged| (logged.needs, logged.judge));
+        let mut finding = match self.lacks(&evidence.expectations) {
+            Some(_) if needs.is_everything() => Finding::skipped(NO_TRACE),
+            Some(_) if !evidence.expectations.trace_coverage.covers(needs) => {
+                Finding::skipped("no log patterns show leaders and terms")
             }
-            _ if evidence.events().next().is_none() => Finding::unknown("no node left a trace"),
-            _ => (self.judge)(evidence, budget),
+            Some(fields) => match judge(evidence, budget) {
+                // The plan of an older run does not announce what its traces contain.
+                found
+                    if needs == TraceCoverage::Nothing
+                        && !found.is_skipped
+                        && found.verdict != Verdict::Unknown =>
+                {
+                    found
+                }
+                _ => Finding::skipped(&format!("it needs {fields} in a description")),
+            },
+            None if needs != TraceCoverage::Nothing && evidence.events().next().is_none() => {
+                Finding::unknown("no node left a trace")
+            }
+            None => judge(evidence, budget),
         };
         if finding.is_skipped {
             let missing = finding.summary.clone();

@@ -22,7 +22,7 @@ use crate::text::plain::message;
 
 pub use builder::FindingBuilder;
 pub use checker::{Checker, Suspect, Symptom};
-pub(crate) use checker::{Clusters, NO_TRACE};
+pub(crate) use checker::{Clusters, Logged};
 pub use kind::AnomalyKind;
 
 /// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum

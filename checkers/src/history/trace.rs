@@ -99,6 +99,27 @@ pub struct ReportedSettings {
     pub settings: BTreeMap<String, String>,
 }
 
+/// The indexes that a node without a trace has reported at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Progress {
+    /// The index of the last entry in its log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last: Option<LogIndex>,
+    /// Its commit index.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<LogIndex>,
+    /// The index of the last entry that it has applied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<LogIndex>,
+}
+
+impl Progress {
+    /// The index by which nodes are compared: the applied index, or else the commit index.
+    pub fn reached(self) -> Option<LogIndex> {
+        self.applied.or(self.commit)
+    }
+}
+
 /// One event of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -341,6 +362,36 @@ pub enum TraceEvent {
     },
     /// The log of the node shows that it leads, but not in which term.
     LeaderWithoutTerm,
+    /// The log of the node shows that it runs a variant of Raft in which a term can have several leaders.
+    SharedTerms,
+    /// The log of a candidate shows that it has received a vote.
+    VoteReceived {
+        /// The term of the vote.
+        term: Term,
+        /// The voter, as the system identifies it.
+        voter: String,
+        /// Whether the voter is known to be the candidate itself.
+        own: bool,
+    },
+    /// The node refuses its vote.
+    VoteRefused {
+        /// The node that requests the vote.
+        candidate: NodeId,
+    },
+    /// The node has compared the ends of two logs, and votes for the candidate.
+    LogsCompared {
+        /// The term and the index of the node's own last entry.
+        own: (Term, LogIndex),
+        /// The term and the index of the candidate's last entry.
+        candidate: (Term, LogIndex),
+    },
+    /// The log of the node shows a configuration.
+    Voters {
+        /// The number of voters.
+        count: u64,
+    },
+    /// The log of the node, or its response to a status request, shows how far it has come.
+    Progress(Progress),
     /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
     /// record its own end.
     Exit,
@@ -382,6 +433,12 @@ impl TraceEvent {
             Self::Reset => "reset",
             Self::OlderTerm { .. } => "older_term",
             Self::LeaderWithoutTerm => "leader_without_term",
+            Self::SharedTerms => "shared_terms",
+            Self::VoteReceived { .. } => "vote_received",
+            Self::VoteRefused { .. } => "vote_refused",
+            Self::LogsCompared { .. } => "logs_compared",
+            Self::Voters { .. } => "voters",
+            Self::Progress(_) => "progress",
             Self::Exit => "exit",
         }
     }
@@ -439,6 +496,9 @@ pub const EVENTS: &[&str] = &[
     "logged",
     "second_response",
     "failpoint",
+    "vote_received",
+    "vote_refused",
+    "voters",
     "exit",
 ];
 
@@ -702,6 +762,22 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
         "reset" => TraceEvent::Reset,
         "older_term" => TraceEvent::OlderTerm { term: number(line, "term")? },
         "leader_without_term" => TraceEvent::LeaderWithoutTerm,
+        "shared_terms" => TraceEvent::SharedTerms,
+        "vote_received" => TraceEvent::VoteReceived {
+            term: number(line, "term")?,
+            voter: line.field("voter")?,
+            own: line.field("own")?,
+        },
+        "vote_refused" => TraceEvent::VoteRefused { candidate: line.field("candidate")? },
+        "logs_compared" => {
+            TraceEvent::LogsCompared { own: line.field("own")?, candidate: line.field("candidate")? }
+        }
+        "voters" => TraceEvent::Voters { count: line.field("count")? },
+        "progress" => TraceEvent::Progress(Progress {
+            last: line.optional("last")?,
+            commit: line.optional("commit")?,
+            applied: line.optional("applied")?,
+        }),
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),
     })

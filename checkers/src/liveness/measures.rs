@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::lost_writes::CHECKER as LOST_WRITES;
 use crate::evidence::Evidence;
+use crate::evidence::Observable;
+use crate::evidence::TraceCoverage;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::leadership_intervals;
 use crate::finding::Budget;
+use crate::history::trace::Place;
 use crate::history::trace::{Role, TraceEvent};
 use crate::history::{Completion, Phase, Time, is_write};
 
@@ -30,7 +33,10 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "term_rise",
         about: "increase of the highest term of any node",
-        of: |run| run.traced(MeasuredRun::term_rise),
+        of: |run| {
+            let has_terms = run.evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
+            run.traced(MeasuredRun::term_rise).filter(|_| has_terms)
+        },
     },
     Measure {
         name: "leader_changes",
@@ -47,7 +53,13 @@ pub const MEASURES: &[Measure] = &[
     Measure {
         name: "votes",
         about: "votes, including those of candidates for themselves",
-        of: |run| run.voted(|run| run.count(is_vote)),
+        of: |run| {
+            // Some logs show only the campaigns.
+            let is_foreign = |(place, event): (Place<'_>, &TraceEvent)| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate != place.node());
+            let has_all = run.evidence.expectations.trace_coverage.is_everything()
+                || run.evidence.events().any(is_foreign);
+            run.traced(|run| run.count(is_vote)).filter(|_| has_all)
+        },
     },
     Measure {
         name: "leaderless_ms",
@@ -133,6 +145,7 @@ impl MeasuredRun<'_> {
     /// instead of 0.
     fn voted(&self, of: fn(&Self) -> f64) -> Option<f64> {
         let shows_votes = self.evidence.expectations.trace_coverage.is_everything()
+            || self.evidence.expectations.observables.contains(&Observable::Candidate)
             || self.events().any(|(_, event)| is_vote(event));
         self.traced(of).filter(|_| shows_votes)
     }

@@ -17,10 +17,11 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)",
     promise: Some("a leader without a quorum steps down"),
     applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.check_quorum),
+    logged: Some(super::logged::timers::CHECK_QUORUM),
     ..Checker::new(check)
 };
 
-fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+pub(super) fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut anomalies = Anomalies::new(evidence);
     for tenure in &run.steps().tenures {

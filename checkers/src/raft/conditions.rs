@@ -24,14 +24,13 @@ const DELAY_MAX: Time = 10 * SECOND;
 /// The minimum slack of a run on real processes.
 const REAL_SLACK_MIN: Time = 10 * SECOND;
 
-/// Returns the Raft settings of a run, if they are known, the traces contain all events, and the history contains all
-/// faults. A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
+/// Returns the Raft settings of a run, if they are known, and the history contains all faults. The checkers of logs need
+/// no exact timers. A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
 fn settings(evidence: &Evidence) -> Option<RaftSettings> {
     let has = |phase| evidence.history.phase_start(phase).is_some();
     let has_all_faults = has(Phase::Recovery) || !has(Phase::Drive);
-    evidence.expectations.raft.filter(|settings| {
-        !settings.approximate && has_all_faults && evidence.expectations.trace_coverage.is_everything()
-    })
+    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    evidence.expectations.raft.filter(|settings| has_all_faults && (is_logged || !settings.approximate))
 }
 
 /// A period on the clock of the history, including both ends.

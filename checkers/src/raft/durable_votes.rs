@@ -20,6 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
     promise: Some("one durable vote per term"),
     needs: TraceCoverage::Everything,
     suspect: Some(Suspect::LostData),
+    logged: Some(super::logged::votes::ONE_VOTE),
     ..Checker::new(check)
 };
 

@@ -28,6 +28,10 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
+        return Finding::skipped("this variant of Raft allows several leaders in a term");
+    }
+    let has_terms = evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
     // A cluster that was restored from a backup counts its terms from the beginning.
     let restorations = restorations(&evidence.history);
     let cluster = |place| restorations.partition_point(|restored| restored.began <= evidence.time(place));
@@ -40,7 +44,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let (mut has_resumed, mut has_candidates) = (false, false);
     for (place, event) in evidence.events() {
         let (group, role, term) = match event {
-            TraceEvent::Role { role, term } => (None, *role, *term),
+            TraceEvent::Role { role, term } if has_terms => (None, *role, *term),
             TraceEvent::GroupRole { group, role, term } => (Some(group.as_str()), *role, *term),
             TraceEvent::Boot { .. } => {
                 restarted.extend(leading.extract_if(.., |(node, _), _| *node == place.node()));
@@ -77,6 +81,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
         *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
     }
+    if leaders.is_empty() && !has_terms {
+        return Finding::skipped("the leaders of the system have no terms");
+    }
     if leaders.is_empty() {
         // Without this check, a run without leader events in its traces would be valid.
         return Finding::unknown("not checked: no node became leader");
@@ -88,6 +95,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
 
         let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
+        nodes.sort();
         nodes.dedup();
         let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
         let headline = if same_node {
@@ -128,7 +136,7 @@ fn pattern_hint(evidence: &Evidence, places: &[Place<'_>]) -> Option<String> {
     let after_fault = disturbances(evidence).iter().any(|fault| fault.began <= second);
     (!evidence.expectations.trace_coverage.is_everything() && !after_fault).then(|| {
         "likely cause: the log patterns that detect leaders, because no fault was injected before this; \
-         if the log contains several Raft groups, set `leader.group` (docs/own-system.md)"
+         if the log contains several Raft groups, set `leader.group` (docs/description.md)"
             .to_owned()
     })
 }

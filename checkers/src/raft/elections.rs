@@ -16,6 +16,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)",
     promise: Some("leaders have a majority of votes"),
     needs: TraceCoverage::Everything,
+    logged: Some(super::logged::votes::MAJORITY),
     ..Checker::new(check)
 };
 

@@ -18,6 +18,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a leader never overwrites or deletes entries in its log (Raft, Figure 3)",
     promise: Some("leaders only append"),
     needs: TraceCoverage::Everything,
+    logged: Some(super::logged::entries::APPEND_ONLY),
     ..Checker::new(check)
 };
 

@@ -14,6 +14,7 @@ pub(crate) const CHECKER: Checker = Checker {
     promise: Some("new leaders have all commits"),
     needs: TraceCoverage::Everything,
     suspect: Some(Suspect::LostData),
+    logged: Some(super::logged::entries::COMPLETENESS),
     ..Checker::new(check)
 };
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::conditions::{Conditions, SECOND, Window, affects_link};
 use super::{Anomalies, without_settings};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::trace::{Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
@@ -35,6 +35,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "no node sends far more messages than heartbeats, operations, entries and snapshots explain",
     promise: Some("no message storm"),
     symptom: Symptom::NeedlessMessages,
+    needs: TraceCoverage::Everything,
     ..Checker::new(check)
 };
 

@@ -16,6 +16,7 @@ pub(crate) mod leader_completeness;
 mod lineage;
 pub mod log_matching;
 pub(crate) mod log_view;
+mod logged;
 pub(crate) mod membership;
 pub(crate) mod message_storm;
 pub mod monotone;
@@ -31,7 +32,7 @@ pub(crate) mod state_machine_safety;
 mod steps;
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, NO_TRACE};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding};
 use crate::history::trace::Place;
 use crate::history::{Event, NodeId, Outcome, Time};
 use crate::text::joined;
@@ -56,8 +57,9 @@ const NOT_SIMULATED: &str = "only a simulated run has exact times";
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
 fn without_settings(evidence: &Evidence) -> Finding {
     let missing = match evidence.expectations.raft {
-        _ if !evidence.expectations.trace_coverage.is_everything() => NO_TRACE,
-        Some(settings) if !settings.approximate => "the run ended early",
+        Some(settings) if !settings.approximate || !evidence.expectations.trace_coverage.is_everything() => {
+            "the run ended early"
+        }
         Some(_) | None => "the exact timers of the system are unknown",
     };
     Finding::skipped(missing)

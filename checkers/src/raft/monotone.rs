@@ -14,7 +14,7 @@ use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
-use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use crate::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use crate::history::{Time, is_write};
 use crate::text::count;
 
@@ -32,6 +32,9 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
+        return Finding::skipped("the leaders of the system have no terms");
+    }
     let mut anomalies = Anomalies::new(evidence);
     let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
     for trace in &evidence.traces {
@@ -75,7 +78,7 @@ struct NodeRecord<'a> {
     boots: usize,
     /// The number of terms that the node entered, plus the number of changes of its commit index.
     steps: usize,
-    /// The number of times that the term changed while the node ran.
+    /// The number of times that the term or the reported commit index changed while the node ran.
     changes: usize,
     /// The number of restarts after which the term was compared with a stored term.
     recovered: usize,
@@ -139,6 +142,10 @@ impl<'a> NodeRecord<'a> {
                     self.steps += 1;
                     self.commit(place, anomalies, index);
                 }
+                TraceEvent::Progress(Progress { commit: Some(index), .. }) => {
+                    self.changes += usize::from(self.commit.is_some_and(|(last, _)| last != index));
+                    self.commit(place, anomalies, index);
+                }
                 TraceEvent::Truncate { from_index } => {
                     // A crash can undo a truncation that was not on disk yet. So after a restart, only the entries
                     // before the truncated part must still exist.
@@ -156,7 +163,7 @@ impl<'a> NodeRecord<'a> {
                     self.snapshot = Some((index, place));
                 }
                 TraceEvent::Reset => {
-                    (self.terms, self.stored) = (Vec::new(), None);
+                    (self.terms, self.stored, self.commit) = (Vec::new(), None, None);
                 }
                 _ => {}
             }

@@ -7,7 +7,7 @@ use super::check_quorum::lacking_voters;
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind};
 use super::{Anomalies, without_settings};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding};
 use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::text::{count, names, seconds};
@@ -16,6 +16,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "read-quorum",
     about: "a leader serves reads only with recent replies of a majority, and restarted nodes respect its lease (Raft thesis, 6.4)",
     promise: Some("reads need a quorum"),
+    needs: TraceCoverage::Everything,
     ..Checker::new(check)
 };
 

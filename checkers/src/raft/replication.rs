@@ -20,6 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "replication",
     about: "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)",
     promise: Some("followers catch up"),
+    logged: Some(super::logged::entries::CATCH_UP),
     ..Checker::new(check)
 };
 

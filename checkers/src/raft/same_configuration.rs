@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Evidence, receipts};
+use crate::evidence::{Observable, TraceCoverage};
+use crate::finding::Logged;
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::NodeId;
 use crate::history::trace::{Members, Place, ReportedSettings, TraceEvent};
@@ -16,16 +18,20 @@ type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "same-configuration",
-    about: "after a change of version or a restoration, all nodes are voters and report the same members and settings",
-    applies: |evidence| reports(evidence).next().is_some(),
+    about: "at the end of a run, all nodes are voters and report the same members and settings",
+    promise: Some("nodes agree on the members"),
+    applies: |evidence| {
+        !evidence.expectations.trace_coverage.is_everything() || reports(evidence).next().is_some()
+    },
     symptom: Symptom::DifferenceAtTheEnd,
+    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Members], check)),
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let reports = reports(evidence).collect::<Vec<_>>();
     let Some(&(_, first)) = reports.first() else {
-        return Finding::unknown("not checked: no node reported its configuration");
+        return Finding::skipped("no node reported its configuration");
     };
     // If a fault is still in force, a node may be cut off or removed.
     if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
+use crate::evidence::{Observable, TraceCoverage};
+use crate::finding::Logged;
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::NodeId;
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
@@ -21,6 +23,7 @@ pub(crate) const CHECKER: Checker = Checker {
     },
     symptom: Symptom::DifferenceAtTheEnd,
     suspect: Some(Suspect::LostData),
+    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Digest], check)),
     ..Checker::new(check)
 };
 

@@ -7,7 +7,7 @@
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::history::trace::{Place, PreVoteAnswer, Term};
 use crate::text::count;
@@ -20,6 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it",
     promise: Some("no needless elections"),
     symptom: Symptom::NeedlessElection,
+    needs: TraceCoverage::Everything,
     ..Checker::new(check)
 };
 

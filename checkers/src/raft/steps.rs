@@ -73,9 +73,9 @@ pub(super) struct NodeSteps<'a> {
 }
 
 impl<'a> NodeSteps<'a> {
-    fn new(trace: &'a Trace, evidence: &Evidence) -> Self {
+    fn new(trace: &'a Trace, evidence: &Evidence, mut voters: &'a [NodeId]) -> Self {
         let mut steps = Vec::with_capacity(64);
-        let (mut term, mut role, mut voters) = (0, Role::Follower, &[][..]);
+        let (mut term, mut role) = (0, Role::Follower);
         let (mut log, mut committed, mut progress) = (None::<LogEnd>, None, None);
         for (place, event) in trace.events() {
             let kind = match *event {
@@ -192,7 +192,8 @@ impl<'a> ClusterSteps<'a> {
     /// Returns no steps if a node left no trace, because the missing events could justify what the other nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
         let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
-        let nodes: Vec<_> = traces.iter().map(|trace| NodeSteps::new(trace, evidence)).collect();
+        let voters = super::logged::fixed_voters(evidence);
+        let nodes: Vec<_> = traces.iter().map(|trace| NodeSteps::new(trace, evidence, voters)).collect();
         let mut tenures = Vec::new();
         for NodeSteps { steps, .. } in &nodes {
             for (index, step) in steps.iter().enumerate() {

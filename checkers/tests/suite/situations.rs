@@ -29,11 +29,12 @@ fn both(name: &str) -> [String; 2] {
 }
 
 situations! {
-    campaign_against_working_leader, campaign_under_skewed_clock, constrained_election, died_at_failpoint,
+    campaign_against_working_leader, campaign_under_skewed_clock, candidate_killed, change_during_partition, constrained_election, died_at_failpoint,
     isolated_leader_returns, isolated_leader_with_uncommitted_tail,
     leader_killed_with_unacknowledged_writes, leader_stepped_down, overlapping_faults,
     paused_leader_returns, pre_vote_refused, quorum_lost, read_at_deposed_leader, removed_server_campaigns,
     snapshot_during_partition, snapshot_installed, tail_truncated, transfer_completed, two_leaders;
+    the_end_of_a_run_kills_no_candidate: "situations/candidate-killed/shutdown.txt",
     a_leader_stops_leading_when_its_process_ends: "situations/two-leaders/ended_by_itself.txt",
     healing_one_of_two_partitions_keeps_the_other: "situations/quorum-lost/overlapping_cuts.txt";
 }

@@ -38,26 +38,26 @@ stories! {
         queue_first_in_first_out, read_from_the_future, reads_go_back, refused_for_no_reason,
         same_value_twice, set_in_any_order, set_lost_element, stale_read, stale_read_of_few_values,
         swapped_away, value_from_nowhere, wrong_object;
-    elections: early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
+    elections: logged_outdated_log, logged_fewer_voters, logged_no_majority, early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
         vote_durable_late, vote_of_an_old_term;
-    pre_vote: fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
+    pre_vote: logged_isolated_campaign, logged_without_a_round, fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
         newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
         round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
-    replication: cut_off, stalled, stalled_snapshot;
-    check_quorum: followers_halted, loaded_machine, slow_clock, stays, steps_down;
+    replication: logged_slow_voter, logged_stuck_voter, cut_off, stalled, stalled_snapshot;
+    check_quorum: logged_leader_stays, followers_halted, loaded_machine, slow_clock, stays, steps_down;
     stable_leader: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
         transfer;
     message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
-    election_safety: reset_beside_a_leader, elected_twice, no_traces, nobody_led, one_leader_a_term,
+    election_safety: shared_terms, reset_beside_a_leader, elected_twice, no_traces, nobody_led, one_leader_a_term,
         several_groups, silent_node, terms_after_a_restoration, two_leaders_in_a_group, two_leaders_in_a_term,
         without_a_fault, resumed_after_a_restart, terms_after_a_reset, two_leaders_after_a_reset;
-    log_matching: append_before_the_snapshot_is_durable, committed_entry_removed, gap, no_entries,
+    log_matching: logged_commit_removed, append_before_the_snapshot_is_durable, committed_entry_removed, gap, no_entries,
         overwritten_tail, prev_log_check_skipped, removed_after_a_snapshot, removed_for_a_snapshot,
         removed_without_a_conflict, same_term_other_entry, snapshot_replaces_the_log, terms_decrease,
         truncation_lost_in_a_crash, old_tail_after_a_snapshot;
     state_machine_safety: applied_alike, applied_twice, two_entries_at_one_index;
-    durable_votes: sent_too_early, disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes,
+    durable_votes: logged_own_vote_lost, logged_two_votes, sent_too_early, disk_emptied, kept, term_forgotten, term_in_memory_only, two_votes,
         vote_forgotten;
     at_most_once: applied_twice, duplicate_suppressed, no_requests;
     logged_once: a_retry_by_the_server_is_found_without_a_read, a_retry_that_fails_hides_the_first_attempt,
@@ -78,7 +78,7 @@ stories! {
         overwritten_in_a_register, seen_through_one_node;
     membership: before_a_commit_of_the_term, forgotten_at_a_restart, kept_after_the_entry, latest_in_use,
         one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
-    leader_completeness: held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
+    leader_completeness: logged_late_winner, logged_short_log, held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
     recovery: empty_dequeues,
         one_node_only_writes, after_a_slow_boot, all_serve, cut_short, no_recovery_phase,
         one_node_silent, reads_only, slow_one_first, too_late, one_node_only_reads, followers_never_write,
@@ -92,8 +92,8 @@ stories! {
     coverage: invalid_response, aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
         key_never_read,
         no_successor, idle_successor, successor_writes;
-    leader_append_only: appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;
-    monotone: commit_index_goes_back, cut_before_the_crash, disk_emptied, durable_entries_lost,
+    leader_append_only: logged_late_step_down, logged_truncation, appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;
+    monotone: logged_commit_goes_back, commit_index_goes_back, cut_before_the_crash, disk_emptied, durable_entries_lost,
         durable_snapshot_lost, forward, term_goes_back, logged_term_lost, logged_term_not_stored, logged_once;
     durable_commit: old_acknowledgement, acknowledged_in_memory, after_a_majority, earlier_term_counted,
         earlier_term_included, entry_of_another_term, fewer_voters_need_fewer_copies, follower_ahead,

@@ -100,7 +100,11 @@ fn checkers_without_the_necessary_events_are_left_out() {
 #[test]
 fn situations_with_candidates_are_left_out_if_traces_contain_only_leaders() {
     let seen = |trace_coverage| {
-        let observed = situations::observe(&evidence(trace_coverage, &[(Role::Leader, 2)]));
+        let mut evidence = evidence(trace_coverage, &[(Role::Leader, 2)]);
+        if trace_coverage == TraceCoverage::Leadership {
+            evidence.expectations.observables.insert(history_checker::Observable::PreVoteRefused);
+        }
+        let observed = situations::observe(&evidence);
         observed.into_iter().map(|situation| situation.name).collect::<Vec<_>>()
     };
     let (of_leaders, of_roles) = (seen(TraceCoverage::Leaders), seen(TraceCoverage::Leadership));

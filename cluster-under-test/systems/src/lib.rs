@@ -10,8 +10,8 @@
 //! An adapter implements [`System`]: it starts the processes of a node, creates clients and finds out which node leads.
 //! An adapter does not depend on plans, workloads or scenarios: these belong to the harness.
 //!
-//! Each built-in system has its own file or directory in `adapters/`, and one entry in [`SYSTEMS`]. Many other systems
-//! need no Rust code: a [`DescriptionFile`] in TOML is enough.
+//! Only the systems that are part of the harness have an adapter of their own. Every other one is a [`DescriptionFile`] in
+//! TOML, including those that the harness bundles, such as etcd.
 
 mod adapters;
 mod description;
@@ -24,10 +24,11 @@ mod protocol;
 pub mod shell;
 mod system;
 
-pub use adapters::{
-    Bully, Etcd, REDIS, RaftKv, Redis, SYSTEMS, VALKEY, ZooKeeper, all, find, find_version, of, rules,
-};
-pub use description::DescriptionFile;
+pub use adapters::{RaftKv, SYSTEMS, all, find, find_version, of, rules};
+pub use description::actions::Action;
+pub use description::leader::PRESETS;
+pub use description::reader::{PatternMatches, recognize_library};
+pub use description::{DescriptionFile, MAIN_PROCESS};
 pub use node::observe::{LogLine, Observe, StateDigest, Translator};
 pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
@@ -35,7 +36,4 @@ pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
 
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, RequestError, SESSION};
-pub use system::{
-    AskSettings, AskStates, Backups, ClientEndpoint, Compaction, Facts, MemberAdmin, OperatorChange, Points,
-    Removed, System, VersionOf,
-};
+pub use system::{ClientEndpoint, Facts, Points, System};

@@ -29,21 +29,16 @@ impl Loopback {
             .collect::<Vec<_>>();
         // Use the same seeds as in the sandbox.
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
-        let specs = members.iter().map(|&(id, address)| NodeSpec {
-            id,
-            address,
-            members: members.clone(),
-            data_dir: run.data(id),
-            trace: run.trace(id),
-            failpoints: None,
-            joins: false,
+        let specs = members.iter().map(|&(id, _)| NodeSpec {
             program: plan.program.clone(),
             seed: seeds.next_u64(),
+            settings: plan.settings.clone(),
+            ..NodeSpec::new(id, members.clone(), &run.node(id))
         });
         let mut started = Self { specs: specs.collect(), nodes: Vec::new() };
         let system = systems::of(&plan.system, plan.described.as_ref())?;
         for spec in &started.specs {
-            for mut command in system.launch(spec, &plan.settings)? {
+            for (_, mut command) in system.launch(spec)? {
                 // A separate program of raft-kv has the options of the subcommand.
                 if let ("raft-kv", Some(program)) = (plan.system.as_str(), &plan.program) {
                     let subcommand = std::mem::replace(&mut command, Command::new(&program.path));

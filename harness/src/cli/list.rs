@@ -16,7 +16,7 @@ use systems::parameters::Parameter;
 
 use crate::error::Result;
 use crate::series::suite::{PACKETS, Suite};
-use crate::spec::faults::{machine, unsupported_reason};
+use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
 use crate::spec::scenario::{self};
 use crate::workload::WORKLOADS;
 
@@ -93,7 +93,7 @@ fn faults(machine: &Capabilities, system: &dyn System) -> Vec<(String, String)> 
         if let Some((reason, _)) = unsupported_reason(fault, Some(machine), system) {
             line("", &format!("NOT SUPPORTED HERE: {reason}"));
         }
-        match fault.opt_in_reason.or_else(|| (system.facts().opt_in_reason)(fault)) {
+        match opt_in_reason(fault, system) {
             Some(reason) => line("", &format!("in no group: {reason}")),
             None => line("", &format!("group: {}", fault.group)),
         }

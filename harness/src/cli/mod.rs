@@ -70,11 +70,11 @@ enum Command {
     Report(report::ReportArgs),
     /// Run a cluster without faults until Ctrl-C, for example to send requests with curl
     Up(Box<up::UpArgs>),
-    /// Write an example of a suite for every night
+    /// Write a commented description of your system, and a suite for it
     Init(suite::Init),
     /// List faults, checkers, systems, versions, workloads, scenarios, suites, bugs and more
     List(list::ListArgs),
-    /// Check which faults this machine supports, or download systems
+    /// Check what this machine or a description supports, or download systems
     Doctor(doctor::DoctorArgs),
     /// Delete old runs
     Clean(clean::CleanArgs),

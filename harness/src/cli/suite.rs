@@ -45,9 +45,12 @@ pub(super) struct SuiteArgs {
 
 #[derive(clap::Args)]
 pub(super) struct Init {
-    /// File to write; it must not exist
+    /// File for the suite; it must not exist
     #[arg(default_value = FILE, value_name = "FILE")]
     file: PathBuf,
+    /// Description file, which is written unless it exists, or the name of a system
+    #[arg(long, default_value = "mykv.toml", value_name = "FILE|NAME", value_parser = NonEmptyStringValueParser::new())]
+    system: String,
 }
 
 impl SuiteArgs {
@@ -88,12 +91,34 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
 }
 
 pub(super) fn init(args: &Init) -> Result<ExitCode> {
-    let written = File::create_new(&args.file).and_then(|mut file| file.write_all(FILES[0].1.as_bytes()));
-    written.map_err(|error| {
-        Error::usage(format!("cannot write {}: {error}", args.file.display()))
-            .help("choose a file that does not exist")
-    })?;
-    let file = super::short_path(&args.file);
-    super::print(&format!("  {file} was written; `harness nightly {file}` runs it\n"))
+    let create = |path: &Path, text: &str| {
+        File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| {
+            Error::usage(format!("cannot write {}: {error}", path.display()))
+                .help("choose a file that does not exist")
+        })
+    };
+    let (description, suite) = (Path::new(&args.system), super::short_path(&args.file));
+    let is_new =
+        description.extension().is_some_and(|extension| extension == "toml") && !description.exists();
+    if !is_new {
+        systems::find_version(&args.system)?;
+    }
+    create(
+        &args.file,
+        &include_str!("init/suite.toml")
+            .replace("\"mykv.toml\"", &toml::Value::from(&*args.system).to_string()),
+    )?;
+    if is_new {
+        let name = description
+            .file_stem()
+            .and_then(|stem| stem.to_str())
+            .filter(|name| systems::names::is_plain_name(name));
+        create(description, &include_str!("init/description.toml").replace("mykv", name.unwrap_or("mykv")))?;
+        let file = super::path_argument(description);
+        super::print(&format!(
+            "  {file} was written; edit it until `harness doctor --system {file}` boots your system\n"
+        ))?;
+    }
+    super::print(&format!("  {suite} was written; `harness nightly {suite}` runs it\n"))
         .map(|()| ExitCode::SUCCESS)
 }

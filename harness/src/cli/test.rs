@@ -39,7 +39,7 @@ pub(super) struct TestArgs {
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
-    /// Keep the captured packets of valid runs too
+    /// Keep the captured packets and the long logs of valid runs too
     #[arg(long)]
     pcap: bool,
     /// Also print the result of every checker, and the situations that the run reached
@@ -130,7 +130,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     // The program file may have changed since the plan was drawn.
     let (mut plan, mut rebuilt) = (Plan::clone(&admitted), false);
     for program in plan.program.iter_mut().chain(&mut plan.other_program) {
-        match plan.described {
+        match plan.described.as_ref().filter(|_| program.package.is_none()) {
             // For a user's own system, a changed program file is allowed: the run shows whether the new build still fails.
             Some(_) => rebuilt |= program.renew()?,
             None => program.verify()?,

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use checkers::{Consistency, Expectations};
 use nemesis::faults::selection::Choice;
-use systems::Settings;
 use systems::program::Program;
+use systems::{Settings, System};
 
 use super::Plan;
 use crate::error::{Error, Result};
@@ -91,11 +91,11 @@ impl RunSpec {
     /// Sets all missing fields and checks the result.
     pub(crate) fn complete(
         &self,
+        system: &dyn System,
         program: Option<Program>,
         other_program: Option<Program>,
         tun: Option<&Path>,
     ) -> Result<RunConfig> {
-        let (system, _) = self.cluster.system()?;
         self.refuse_unused_fault_options()?;
         let facts = system.facts();
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
@@ -142,12 +142,11 @@ impl RunSpec {
         };
         let (mut left_out, mut required_situations) = (chosen.left_out, Vec::new());
         for name in scenario.iter().flat_map(|known| known.situations(&settings)) {
-            if checkers::situations::find(&name).is_some_and(|known| facts.trace_coverage.covers(known.needs))
-            {
-                required_situations.push(name);
-            } else {
-                let reason = format!("{} does not record the necessary events", system.name());
-                left_out.add(Omitted::Situation, &name, reason);
+            match checkers::situations::find(&name).and_then(|known| known.lacks(&facts.evidence())) {
+                None => required_situations.push(name),
+                Some(fields) => {
+                    left_out.add(Omitted::Situation, &name, format!("it needs {fields} in a description"));
+                }
             }
         }
         scenario.iter().for_each(|scenario| scenario.leave_out_unstated(&settings, &mut left_out));

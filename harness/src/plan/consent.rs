@@ -70,7 +70,7 @@ impl Admitted<RunSpec> {
     ///
     /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
     pub fn resolve(&self, tun: Option<&Path>) -> Result<Admitted<RunConfig>> {
-        let config = self.complete(self.program()?, self.other_program()?, tun)?;
+        let config = self.complete(self.cluster.system()?.0, self.program()?, self.other_program()?, tun)?;
         config.program.iter().for_each(|_| remember(&fingerprint(&config)));
         Ok(Admitted(config))
     }

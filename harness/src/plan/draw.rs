@@ -57,7 +57,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let mut drawn = config.clone();
     if config.variety == Variety::Swarm {
         drawn = swarm::draw(config, stream(seed, SETTINGS));
-        system.adapt(&mut drawn.settings);
+        system.adapt(config.nodes, config.program.as_ref(), &mut drawn.settings);
     }
     drawn.operation_timeout_ms = swarm::operation_timeout_ms(&drawn, stream(seed, OPERATION_TIMEOUT));
     let config = &drawn;
@@ -67,15 +67,16 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         (None, Some(scenario)) => {
             scenario.schedule(config.nodes, Duration::from_millis(config.time_limit_ms))?
         }
-        (None, None) => random(config, streams.faults, is_leader_visible)?,
+        (None, None) => random(config, streams.faults, system)?,
     };
     if !is_leader_visible && schedule.needs_leader() {
         let (name, system) = (config.scenario.as_ref().map_or("", |scenario| &scenario.name), system.name());
         let message = format!("--scenario {name}: a step targets the leader, which {system} does not report");
-        return Err(Error::usage(message).help("add a [leader] section to the description of the system"));
+        return Err(Error::usage(message)
+            .help("add `library` or a [leader] section to the description of the system"));
     }
     maintenance::check(config, &schedule, system)?;
-    super::validate::check_failpoints(&schedule, system)?;
+    super::validate::check_steps(&schedule, system)?;
     let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.has_check_quorum();
     let mut left_out = left_out(config, &schedule, is_leader_visible);
     for kind in workload.operation_kinds.iter().filter(|kind| !operation_kinds.contains(kind)) {
@@ -101,6 +102,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         complete: true,
         consistency: config.expectations.consistency,
         trace_coverage: system.facts().trace_coverage,
+        observables: system.facts().evidence().observables,
         unavailable_max_ms: config.expectations.unavailable_max_ms.filter(|_| !is_check_quorum_drawn_off),
         majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
         known_limits: description.map(|file| file.known_limits.clone()).unwrap_or_default(),
@@ -151,17 +153,18 @@ fn schedule_spec(config: &RunConfig, is_leader_visible: bool) -> ScheduleSpec<'_
     }
 }
 
-fn random(config: &RunConfig, seed: u64, is_leader_visible: bool) -> Result<Schedule> {
+fn random(config: &RunConfig, seed: u64, system: &dyn System) -> Result<Schedule> {
+    let is_leader_visible = system.facts().shows_leader;
     // The usual durations suit the failover of raft-kv. That of another program may take much longer.
     let drawn = draw(&schedule_spec(config, is_leader_visible), seed).map(|schedule| match config.program {
         Some(_) => schedule.with_successor(config.time_limit_ms / 2),
         None => schedule,
     });
-    let drawn = drawn.map(|schedule| match &config.described {
+    let drawn = drawn.map(|schedule| match system.facts().is_dense {
         // The recovery time of a system that a user describes is not known. So each fault waits until all nodes serve
         // clients again. Without waits between the faults, the cluster could be unavailable for most of the run.
-        Some(_) => schedule.between_service(config.recovery_limit_ms),
-        None => schedule,
+        false => schedule.between_service(config.recovery_limit_ms),
+        true => schedule,
     });
     drawn.map_err(|error| {
         let usage = Error::usage(&error);
@@ -200,14 +203,19 @@ fn majority_service(
     let elections_ms =
         system.facts().elects_within.map(|timeouts| config.settings.election_ms.saturating_mul(timeouts));
     let Some(failover_ms) = stated_ms.or(elections_ms).or(config.expectations.unavailable_max_ms) else {
-        return MajorityService::NotJudged(match config.described {
-            Some(_) => {
-                "the description states neither `settings.election_ms` nor `settings.failover_ms`".to_owned()
-            }
-            None => {
-                format!("{} has no documented limit for a failover; see --unavailable-max", system.name())
-            }
-        });
+        return MajorityService::NotJudged(
+            match config
+                .described
+                .as_ref()
+                .filter(|file| file.description.settings.failover_timeouts.is_none())
+            {
+                Some(_) => "the description states neither `settings.election_ms` nor `settings.failover_ms`"
+                    .to_owned(),
+                None => {
+                    format!("{} has no documented limit for a failover; see --unavailable-max", system.name())
+                }
+            },
+        );
     };
     let unobserved_ms =
         if config.operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS { config.operation_timeout_ms } else { 0 };
@@ -235,13 +243,12 @@ fn required_situations(config: &RunConfig, system: &dyn System) -> Result<Vec<St
     let known = |name: &String| {
         let situation =
             names::find("situation", name, SITUATIONS.iter().copied(), |situation| situation.name)?;
-        if system.facts().trace_coverage.covers(situation.needs) {
+        let Some(fields) = situation.lacks(&system.facts().evidence()) else {
             return Ok(situation.name.to_owned());
-        }
-        let system = system.name();
-        Err(Error::usage(format!(
-            "--require-situation {name}: {system} does not record the necessary events"
-        )))
+        };
+        let message =
+            format!("--require-situation {name}: {} does not record the necessary events", system.name());
+        Err(Error::usage(message).help(format!("the situation needs {fields} in a description")))
     };
     let mut required = config.required_situations.iter().map(known).collect::<Result<Vec<_>>>()?;
     let of_scenario =

@@ -117,7 +117,11 @@ mod tests {
 
     fn config(scenario: &str, [first, other]: [&str; 2]) -> RunConfig {
         let program = |version: &str| {
-            Some(Program { version: version.into(), path: version.into(), ..Program::default() })
+            Some(Program {
+                version: version.into(),
+                path: format!("/bin/{}", if version == first { "true" } else { "false" }).into(),
+                ..Program::default()
+            })
         };
         let mut config = RunConfig::idle("etcd", 3, Settings::default());
         (config.program, config.other_program, config.time_limit_ms) =
@@ -143,7 +147,7 @@ mod tests {
     fn a_scenario_needs_all_its_changes_and_shows_both_programs() {
         let plan = plan(&config("rolling-downgrade", ["3.5.16", "3.5.30"]), 1).expect("one minor version");
         assert_eq!(plan.expectations.faults[0].times, 6);
-        assert!(plan.commands().concat().contains("3.5.30"));
+        assert!(plan.commands().concat().contains("after a change of version"));
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl Plan {
     /// Returns a usage error that names the file and the invalid field.
     pub fn read(path: &Path) -> Result<Self> {
         let text = file::read(path)?;
-        let plan: Self = serde_json::from_str(&text)
+        let mut plan: Self = serde_json::from_str(&text)
             .map_err(|error| Error::usage(format!("{}: not a plan: {error}", path.display())))?;
         if plan.format != FORMAT {
             return Err(Error::usage(format!(
@@ -133,6 +133,9 @@ impl Plan {
                 plan.format,
             )));
         }
+        // A plan without a description uses the bundled one of this build.
+        plan.described =
+            plan.described.or_else(|| systems::find(&plan.system).ok()?.facts().described.cloned());
         plan.check(path)?;
         Ok(plan)
     }
@@ -210,6 +213,11 @@ impl Plan {
             .map_or_else(|_| Settings::default(), System::settings)
     }
 
+    /// Whether the system bears many clients with short timeouts.
+    pub(crate) fn is_dense(&self) -> bool {
+        systems::of(&self.system, self.described.as_ref()).is_ok_and(|system| system.facts().is_dense)
+    }
+
     /// The options of the clients.
     pub fn client_options(&self) -> ClientOptions {
         ClientOptions {
@@ -218,7 +226,6 @@ impl Plan {
             object: workload::find(&self.workload).map_or(Object::Register, |workload| workload.object),
             guard: workload::find(&self.workload).map_or(Guard::Revision, |workload| workload.guard),
             lease: workload::find(&self.workload).ok().and_then(|workload| workload.lease),
-            wait_replicas: self.settings.parameters.get("wait_replicas").unwrap_or(0),
         }
     }
 

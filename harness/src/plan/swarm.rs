@@ -63,8 +63,7 @@ pub(crate) fn operation_timeout_ms(config: &RunConfig, seed: u64) -> u64 {
     let drawn_ms = draw_or_keep(usual_ms, &[1000, 5000, 10_000], &mut Pcg64Mcg::seed_from_u64(seed));
     // A correct node may need an election timeout for a response. The speed of a described system is not known, and each
     // timeout may restart its client program.
-    let shortest_ms =
-        if config.described.is_some() { usual_ms } else { config.settings.election_ms.min(usual_ms) };
+    let shortest_ms = if config.is_dense() { config.settings.election_ms.min(usual_ms) } else { usual_ms };
     // Clients must not wait for most of the run.
     drawn_ms.max(shortest_ms).min(config.time_limit_ms / 3)
 }

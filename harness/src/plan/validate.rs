@@ -5,9 +5,10 @@ use std::path::Path;
 use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
-use nemesis::schedule::Schedule;
+use nemesis::faults::NAMED_PROCESS;
+use nemesis::schedule::{Schedule, Step};
 use systems::names::is_plain_name;
-use systems::{Guard, System, TIMEOUT_MAX_MS};
+use systems::{Action, Guard, MAIN_PROCESS, System, TIMEOUT_MAX_MS};
 
 use super::{Plan, RunConfig, maintenance};
 use crate::error::{Error, Result};
@@ -61,11 +62,8 @@ impl Plan {
                     format!("system: `{}` differs from the name {name} in its description", self.system);
                 return Err(Error::usage(message));
             }
-            if self.program.is_some() && self.described.is_none() && system.facts().packages.is_empty() {
+            if self.program.is_some() && self.described.is_none() {
                 return Err(Error::usage(format!("program: {name} is built into harness")));
-            }
-            if self.described.is_none() && system.facts().described.is_some() {
-                return Err(Error::usage(format!("described: the description of {name} is missing")));
             }
             if self.described.is_some() && self.program.is_none() {
                 return Err(Error::usage(format!("program: the program of {name} is missing")));
@@ -88,7 +86,9 @@ impl Plan {
     ///
     /// Returns a usage error that names the corresponding option of the command line.
     pub fn check_system(&self) -> Result<()> {
-        maintenance::check(self, &self.schedule, self.supported_operations()?.0)
+        let system = self.supported_operations()?.0;
+        check_steps(&self.schedule, system)?;
+        maintenance::check(self, &self.schedule, system)
     }
 
     /// Checks that all values are in range.
@@ -194,8 +194,30 @@ impl Plan {
     }
 }
 
-/// Checks that the system has each failpoint that a step names.
-pub(super) fn check_failpoints(schedule: &Schedule, system: &dyn System) -> Result<()> {
+/// Checks that the system has each process, action and failpoint that a step names.
+pub(super) fn check_steps(schedule: &Schedule, system: &dyn System) -> Result<()> {
+    let (facts, name) = (system.facts(), system.name());
+    let further = facts
+        .described
+        .iter()
+        .flat_map(|file| file.description.processes.keys().map(String::as_str))
+        .collect::<Vec<_>>();
+    for Step { fault, params, .. } in &schedule.steps {
+        let is_known =
+            |process: &&str| further.contains(process) || *process == MAIN_PROCESS && !further.is_empty();
+        if let Some(process) = params.optional_word(NAMED_PROCESS.name).filter(|process| !is_known(process)) {
+            let help = match further[..] {
+                [] => "remove the setting: without [processes] in a description, a node is a single unit"
+                    .to_owned(),
+                _ => format!("its processes are {MAIN_PROCESS}, {}", further.join(", ")),
+            };
+            return Err(Error::usage(format!("{fault}: {name} has no process `{process}`")).help(help));
+        }
+        if params.has_word("stay", "learner") && facts.action(Action::Promote).is_none() {
+            return Err(Error::usage(format!("{fault}: {name} has no learners"))
+                .help("add `actions.add` and `actions.promote` to its description"));
+        }
+    }
     let Some(points) = system.facts().failpoints else { return Ok(()) };
     let mut named = schedule.steps.iter().filter_map(|step| nemesis::faults::failpoint(&step.params));
     let Some(unknown) = named.find(|point| !points.all.contains(point)) else { return Ok(()) };

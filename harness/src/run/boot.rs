@@ -4,13 +4,14 @@
 //! A node counts as serving when it has completed an operation of the workload on a key that the run does not use.
 //! Operations during the boot are not recorded in the history and do not affect the verdict.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId};
 use checkers::log_lines::{is_error, printable};
 use nemesis::net::Network;
-use systems::{Client, NodeSpec};
+use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
@@ -25,6 +26,8 @@ use crate::workload::{self, Workload};
 
 /// Maximum time for which [`boot`] waits for the observer to find a leader, after all nodes serve requests.
 const OBSERVER_LIMIT: Duration = Duration::from_secs(2);
+/// The number of times that a restarted node may end during the boot.
+const CRASH_LOOP: usize = 10;
 /// Time between two attempts to complete an operation through a starting node.
 const RETRY_PERIOD: Duration = Duration::from_millis(25);
 
@@ -84,26 +87,41 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let limit = cluster.system().facts().boot_limit;
+    let facts = cluster.system().facts();
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
-    let mut last_death: Option<Death> = None;
+    let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     for attempt in 1.. {
-        let Err(client_error) = probe(&mut *client, workload, &format!("boot-{node}-{attempt}")).await else {
-            break;
+        let obstacle = match cluster.pending_step(node) {
+            Some(step) => Err(format!("{step} (see {})", cluster.spec(node).steps_log().display())),
+            None => probe(&mut *client, workload, &format!("boot-{node}-{attempt}"))
+                .await
+                .map_err(|error| format!("its client's last error: {error}")),
         };
-        last_death = cluster.deaths_while_booting().pop().or(last_death);
-        if let Some(death) = last_death.as_ref().filter(|_| !cluster.system().facts().restarts) {
-            let message = format!("{} ended while booting: {}", death.node, death.status);
+        let Err(obstacle) = obstacle.and_then(|()| all_vote(cluster, node)) else { break };
+        for death in cluster.deaths_while_booting() {
+            *deaths.entry(death.node).or_default() += 1;
+            last_death = Some(death);
+        }
+        // Another node may be waiting for this one, but this one cannot serve without a majority.
+        let looping = deaths
+            .iter()
+            .filter(|(_, times)| **times >= CRASH_LOOP)
+            .map(|(node, _)| *node)
+            .collect::<Vec<_>>();
+        let is_loop = looping.contains(&node) || 2 * looping.len() >= plan.nodes.into();
+        if let Some(death) =
+            last_death.as_ref().filter(|death| !facts.restarts || is_loop && looping.contains(&death.node))
+        {
+            let times =
+                if facts.restarts { format!(" {} times", deaths[&death.node]) } else { String::new() };
+            let message = format!("{} ended{times} while booting: {}", death.node, death.status);
             return Err(Error::harness(message).help(log_excerpts(cluster.specs(), death.node)));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
-        if began.elapsed() > limit {
-            let message = format!(
-                "{node} did not serve within {} s; its client's last error: {client_error}",
-                limit.as_secs()
-            );
+        if began.elapsed() > facts.boot_limit {
+            let message = format!("{node} did not serve within {} s; {obstacle}", facts.boot_limit.as_secs());
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
             return Err(Error::harness(message)
@@ -112,6 +130,27 @@ async fn wait_until_serving(
         sleep(RETRY_PERIOD).await;
     }
     Ok(())
+}
+
+/// Fails until the last node reports all nodes as voters, if the description lists members. A system may serve while it
+/// still promotes its members, but it then tolerates fewer faults.
+fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
+    let nodes = cluster.node_ids();
+    if nodes.last() != Some(&node)
+        || !cluster.system().facts().described.is_some_and(|file| file.has(Action::Members))
+    {
+        return Ok(());
+    }
+    let voters =
+        cluster.configuration(node).map_err(|reason| format!("actions.members: {reason}"))?.members.voters;
+    if voters == nodes {
+        Ok(())
+    } else {
+        Err(format!(
+            "it reports only the voters {}",
+            voters.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
+        ))
+    }
 }
 
 /// Executes operations of the workload on this key, to check whether the client's node serves requests. An error
@@ -203,18 +242,7 @@ mod tests {
     fn both_streams_of_every_node_that_logged_an_error_are_shown() {
         let run = std::env::temp_dir().join(format!("boot-{}", std::process::id()));
         let node = |id: u16, stdout: &str, stderr: &str| {
-            let trace = run.join(format!("n{id}/trace.jsonl"));
-            let spec = NodeSpec {
-                id: NodeId(id),
-                address: [10, 77, 0, 1].into(),
-                members: Vec::new(),
-                data_dir: PathBuf::new(),
-                trace,
-                failpoints: None,
-                joins: false,
-                program: None,
-                seed: 0,
-            };
+            let spec = NodeSpec::new(NodeId(id), Vec::new(), &run.join(format!("n{id}")));
             std::fs::create_dir_all(run.join(format!("n{id}"))).expect("a temporary directory");
             std::fs::write(spec.stdout(), stdout).expect("it is ours");
             std::fs::write(spec.stderr(), stderr).expect("it is ours");

@@ -53,6 +53,8 @@ pub struct Runner {
     /// Whether a run continues until its time limit even if a violation has been found. With `keep_going`, all runs
     /// have the same length.
     pub keep_going: bool,
+    /// Whether a valid run keeps its packets and its long logs.
+    pub keep_files: bool,
     /// The maximum number of repetitions of a plan at the same time.
     pub jobs: u32,
 }
@@ -60,7 +62,13 @@ pub struct Runner {
 impl Runner {
     /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
     pub fn new(results: PathBuf, tun: &Path, jobs: Option<u32>) -> Self {
-        Self { results, tun: tun.to_owned(), keep_going: false, jobs: jobs.unwrap_or(pool::cores() as u32) }
+        Self {
+            results,
+            tun: tun.to_owned(),
+            keep_going: false,
+            keep_files: false,
+            jobs: jobs.unwrap_or(pool::cores() as u32),
+        }
     }
 
     /// Runs the plan and waits for its verdict.
@@ -105,9 +113,7 @@ impl Runner {
         let mut command = this_program();
         command.args(["test", "--json", "--allow-programs", "--plan", "/dev/stdin"]);
         command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
-        if self.keep_going {
-            command.arg("--keep-going");
-        }
+        command.args(self.keep_going.then_some("--keep-going")).args(self.keep_files.then_some("--pcap"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
         // when the thread that started the child process ends. This thread waits for the child process, so the thread

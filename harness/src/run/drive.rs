@@ -23,7 +23,7 @@ use nemesis::{actor, mutant};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::ClientOptions;
+use systems::{Action, ClientOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -91,7 +91,7 @@ impl Driver {
         }
         progress.phase("read", "reading every key through every node");
         recorder.phase(Phase::FinalReads);
-        let unresponsive = self.final_reads().await;
+        let (unresponsive, ()) = tokio::join!(self.final_reads(), self.wait_for_laggards());
         for node in &unresponsive {
             progress.warn(&format!(
                 "{node} has not answered a read for {limit_ms} ms; its remaining final reads are skipped"
@@ -199,6 +199,25 @@ impl Driver {
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
         // is unknown.
         probes.shutdown().await;
+    }
+
+    /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has
+    /// passed. The checker `replication` then decides.
+    async fn wait_for_laggards(&self) {
+        if self.cluster.system().facts().action(Action::Status).is_none() {
+            return;
+        }
+        let (observer, nodes) = (self.cluster.observer(), self.cluster.node_ids());
+        let (began, overloaded) = (Instant::now().into_std(), self.recorder.overloaded());
+        let target = nodes.iter().filter_map(|&node| Some(observer.reached(node)?.0)).max().unwrap_or(0);
+        let has_reached =
+            |&node: &NodeId| observer.reached(node).is_some_and(|(index, at)| index >= target && at > began);
+        let waited_ns =
+            || overload::counted(began.elapsed().as_nanos() as u64, self.recorder.overloaded() - overloaded);
+        while !nodes.iter().all(has_reached)
+            && waited_ns() / 1_000_000 < self.plan.recovery_limit_ms
+            && self.stop.sleep(PROBE_PERIOD).await
+        {}
     }
 
     /// Reads every key through every node. Returns the nodes that stopped responding.

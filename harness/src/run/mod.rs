@@ -35,7 +35,7 @@ use crate::run::self_check::{Ledger, defect};
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
-    /// Whether the packet capture is kept even if the run is valid.
+    /// Whether the packet capture and long logs are kept even if the run is valid.
     pub keep_pcap: bool,
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
@@ -87,7 +87,10 @@ pub async fn run(
     if driven.is_ok() {
         cluster.record_states()?;
         cluster.record_requests(progress)?;
-        if (is_restored || plan.schedule.needs(Needs::Versions)) && !stop.requested() {
+        // A trace has the members already.
+        if cluster.system().facts().described.is_some_and(|file| file.has(systems::Action::Members))
+            && !stop.requested()
+        {
             cluster.record_configurations()?;
         }
     }
@@ -154,14 +157,14 @@ pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<
 const KEPT_LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Deletes files that are needed only to analyze a failure: the data and the long logs of the nodes, and the packet
-/// capture. Keeps the packet capture if `keep_pcap` is `true`.
+/// capture. With `keep_pcap`, deletes only the data.
 fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<()> {
     for node in plan.node_ids() {
         let data = run.data(node);
         std::fs::remove_dir_all(&data).map_err(|error| Error::io("remove", &data, &error))?;
         let _ = std::fs::remove_file(run.disk_journal(node));
         for log in run.logs(node) {
-            if std::fs::metadata(&log).is_ok_and(|log| log.len() > KEPT_LOG_BYTES_MAX) {
+            if std::fs::metadata(&log).is_ok_and(|log| log.len() > KEPT_LOG_BYTES_MAX && !keep_pcap) {
                 std::fs::remove_file(&log).map_err(|error| Error::io("remove", &log, &error))?;
             }
         }

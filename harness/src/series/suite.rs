@@ -12,7 +12,7 @@ use super::expect::Expect;
 use crate::error::{Error, Result};
 use crate::spec::RunSpec;
 
-/// The built-in suites that are files, each with its text. The first is the default, which `harness init` writes.
+/// The built-in suites that are files, each with its text. The first is the default.
 pub(crate) const FILES: [(&str, &str); 5] = [
     ("nightly", include_str!("suites/nightly.toml")),
     ("conformance", include_str!("suites/conformance.toml")),

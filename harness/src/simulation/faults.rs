@@ -21,6 +21,9 @@ use super::world::{World, index};
 /// The time within which a disk must reach the operation at which it loses power.
 const OPERATION_WITHIN: Time = 3 * SECOND;
 
+/// The time within which a transfer succeeds, if it does.
+const TRANSFER_WITHIN: Time = SECOND / 2;
+
 /// A fault that is in force, or whose injection is in progress.
 pub(super) struct Active {
     model: FaultModel,
@@ -124,7 +127,9 @@ impl World {
             FaultModel::Links(..)
             | FaultModel::Ramp(..)
             | FaultModel::CutInTurn(..)
-            | FaultModel::Transfer => return,
+            | FaultModel::Transfer { .. } => return,
+            FaultModel::Abandoned(model) if matches!(**model, FaultModel::Remove) => &mut effect.removed,
+            FaultModel::Abandoned(_) => return,
         };
         affected.insert(node);
     }
@@ -221,7 +226,23 @@ impl World {
                     effect.wiped.insert(node);
                 }
             }
-            FaultModel::Transfer if !self.transfer(targets) => {
+            FaultModel::Abandoned(model) => {
+                let is_done = match &**model {
+                    FaultModel::Transfer { from, to } => {
+                        if waited == 0 {
+                            self.transfer(from, to);
+                        }
+                        // Later, the others may elect the successor by themselves.
+                        self.leader().is_some_and(|leader| to.contains(&leader)) && waited < TRANSFER_WITHIN
+                    }
+                    _ => targets.iter().any(|&node| self.remove(node)),
+                };
+                return match is_done {
+                    true => InjectionState::Ended(Outcome::Indeterminate, "the request has taken effect"),
+                    false => wait(Time::MAX, Outcome::Installed, "the request was abandoned"),
+                };
+            }
+            FaultModel::Transfer { from, to } if !self.transfer(from, to) => {
                 return wait(Time::MAX, Outcome::Indeterminate, "no other node has become the leader");
             }
             _ => {}

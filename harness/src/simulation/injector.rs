@@ -17,9 +17,8 @@ use super::world::{World, index};
 
 /// The interval at which a waiting injection or heal continues.
 const POLL: Time = 50 * MILLISECOND;
-/// The time for which a heal tries to make its nodes voters again. The final heal tries for longer.
-const RESTORE_WITHIN: Time = 5 * SECOND;
-const FINAL_RESTORE_WITHIN: Time = 60 * SECOND;
+/// The time for which a heal tries to make its nodes voters again.
+const RESTORE_WITHIN: Time = 60 * SECOND;
 
 #[derive(Clone, Copy)]
 pub(super) struct Simulated<'a>(pub(super) &'a RefCell<World>);
@@ -36,7 +35,7 @@ pub(super) enum WaitingWork {
     /// The injection with this index in [`World::faults`].
     Inject(usize),
     /// A heal that tries until the deadline to make these nodes voters.
-    Restore { nodes: BTreeSet<NodeId>, deadline: Time, is_final: bool },
+    Restore { nodes: BTreeSet<NodeId>, deadline: Time },
 }
 
 impl Changes for Injected {
@@ -128,13 +127,13 @@ impl Injector for Simulated<'_> {
         let mut nodes = injected.effect.removed;
         nodes.retain(|node| others.iter().all(|other| !other.effect.removed.contains(node)));
         let deadline = nanos(self.now()) + RESTORE_WITHIN;
-        self.resume(WaitingWork::Restore { nodes, deadline, is_final: false }, true)
+        self.resume(WaitingWork::Restore { nodes, deadline }, true)
     }
 
     fn heal_everything(&mut self, nodes: BTreeSet<NodeId>) -> TaskState<Self> {
         self.nodes().into_iter().for_each(|node| self.0.borrow_mut().revive(node));
-        let deadline = nanos(self.now()) + FINAL_RESTORE_WITHIN;
-        self.resume(WaitingWork::Restore { nodes, deadline, is_final: true }, true)
+        let deadline = nanos(self.now()) + RESTORE_WITHIN;
+        self.resume(WaitingWork::Restore { nodes, deadline }, true)
     }
 
     fn resume(&mut self, work: WaitingWork, may_continue: bool) -> TaskState<Self> {
@@ -152,18 +151,16 @@ impl Injector for Simulated<'_> {
                     return ended(outcome, seen, injected);
                 }
             },
-            WaitingWork::Restore { nodes, deadline, is_final } => {
+            WaitingWork::Restore { nodes, deadline } => {
                 if nodes.iter().filter(|&&node| !world.make_voter(node)).count() == 0 {
                     return ended(Outcome::Installed, "healed", Injected::default());
                 }
                 if now >= *deadline || !may_continue {
-                    // As in real runs, only the final heal must succeed, because other faults may prevent the change.
-                    let (outcome, seen) = if *is_final {
-                        (Outcome::Indeterminate, "a removed node is not a voter again")
-                    } else {
-                        (Outcome::Installed, "the removed node becomes a voter again in the final heal")
-                    };
-                    return ended(outcome, seen, Injected::default());
+                    return ended(
+                        Outcome::Indeterminate,
+                        "a removed node is not a voter again",
+                        Injected::default(),
+                    );
                 }
             }
         }

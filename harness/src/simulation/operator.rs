@@ -43,11 +43,10 @@ impl World {
         false
     }
 
-    /// Transfers the leadership from one of these nodes to any other node.
-    pub(super) fn transfer(&mut self, from: &[NodeId]) -> bool {
+    /// Transfers the leadership from one of the nodes in `from` to one of those in `to`.
+    pub(super) fn transfer(&mut self, from: &[NodeId], to: &[NodeId]) -> bool {
         let is_done = self.leader().is_some_and(|leader| !from.contains(&leader));
-        let others = self.nodes().into_iter().filter(|node| !from.contains(node));
-        if !is_done && let Some(to) = others.choose(&mut self.shared.rng) {
+        if !is_done && let Some(to) = to.iter().choose(&mut self.shared.rng) {
             self.ask(self.leader(), "/v3/maintenance/transfer-leadership", json!({ "targetID": to.0 }));
         }
         is_done

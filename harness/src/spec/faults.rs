@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use nemesis::capability::{Capabilities, DEFECT_HELP, Defect};
 use nemesis::faults::selection::{self, Choice};
 use nemesis::faults::{FAULTS, Fault, Needs, find};
-use systems::System;
+use systems::{Action, System};
 
 use crate::error::{Error, Result};
 use crate::spec::left_out::{LeftOut, Omitted};
@@ -87,7 +87,7 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
         );
     }
     let unsupported_reason = |fault: &Fault| unsupported_reason(fault, machine, system);
-    let opt_in_reason = |fault: &Fault| fault.opt_in_reason.or_else(|| (system.facts().opt_in_reason)(fault));
+    let opt_in_reason = |fault: &Fault| opt_in_reason(fault, system);
     let is_supported = |choice: &Choice| {
         unsupported_reason(find(&choice.fault).expect("`selection::parse` accepts only existing faults"))
             .is_none()
@@ -147,18 +147,29 @@ pub(crate) fn unsupported_reason(
     if let Some(missing) = machine.and_then(|machine| machine.missing(needs)) {
         return Some((missing.reason.clone(), missing.help.clone()));
     }
-    let missing = match needs {
-        Needs::Failpoints if facts.failpoints.is_none() => "has no failpoints",
-        Needs::Membership if facts.members.is_none() => "does not support membership changes",
-        Needs::Compaction if facts.compaction.is_none() => "has no compaction that the harness can request",
-        Needs::Versions if facts.packages.is_empty() && facts.described.is_none() => "has only one version",
-        Needs::Backups if facts.backups.is_none() => "has no backup procedure that the harness knows",
+    let (action, missing) = match needs {
+        Needs::Failpoints if facts.failpoints.is_none() => (None, "has no failpoints"),
+        Needs::Versions if facts.described.is_none() => (None, "has only one version"),
+        Needs::Membership if fault.takes_links => {
+            (Some(Action::Transfer), "does not support leadership transfers")
+        }
+        Needs::Membership => (Some(Action::Remove), "does not support membership changes"),
+        Needs::Compaction => (Some(Action::Compact), "has no compaction that the harness can request"),
+        Needs::Backups => (Some(Action::Backup), "has no backup procedure that the harness knows"),
         _ => return None,
     };
-    let help = "select other faults with --faults, or another system with --system".to_owned();
+    let help = match action {
+        Some(action) if facts.action(action).is_some() => return None,
+        Some(action) if facts.described.is_some() => format!("add `{action}` to its description"),
+        _ => "select other faults with --faults, or another system with --system".to_owned(),
+    };
     Some((format!("{} {missing}", system.name()), help))
 }
 
+/// Returns why a correct system, or this one, may fail under the fault. Such a fault is injected only by name.
+pub(crate) fn opt_in_reason(fault: &Fault, system: &dyn System) -> Option<&'static str> {
+    fault.opt_in_reason.or_else(|| system.facts().opt_in_faults.get(fault.name).map(String::as_str))
+}
 #[cfg(test)]
 mod tests {
     use systems::RaftKv;

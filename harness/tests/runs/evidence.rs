@@ -64,17 +64,7 @@ impl Kind {
 
 /// Writes the roles of a trace as a log, and reads this log as a run of the plan does.
 fn logged(plan: &Plan, trace: &Trace) -> Trace {
-    let node = NodeSpec {
-        id: trace.node(),
-        address: [10, 77, 0, 1].into(),
-        members: Vec::new(),
-        data_dir: "data".into(),
-        trace: "trace.jsonl".into(),
-        failpoints: None,
-        joins: false,
-        program: None,
-        seed: 0,
-    };
+    let node = NodeSpec::new(trace.node(), Vec::new(), "n".as_ref());
     let mut observe = systems::of(&plan.system, plan.described.as_ref()).expect("a system").observe(&node);
     let mut lines = Vec::new();
     for TraceLine { at_ns, event } in trace.lines() {
@@ -82,9 +72,7 @@ fn logged(plan: &Plan, trace: &Trace) -> Trace {
             // The harness adds these events for any system.
             (TraceEvent::Logged { .. } | TraceEvent::SecondResponse(_), _)
             | (TraceEvent::Exit, Observe::Log { .. }) => vec![event.clone()],
-            (TraceEvent::Boot { .. }, Observe::Log { translator, .. }) => {
-                translator.read("--- started by the harness ---").events
-            }
+            (TraceEvent::Boot { .. }, Observe::Log { translator, .. }) => translator.start(false),
             (TraceEvent::Role { role, term }, Observe::Log { translator, .. }) => {
                 translator.read(&format!("{role:?} in term {term}")).events
             }

@@ -179,3 +179,210 @@ fn a_system_whose_clients_support_only_queues_is_tested() {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.contains("do not support read") && error.contains("choose --workload queue"), "{error}");
 }
+
+/// Returns the output of `harness test` with three nodes of this description.
+fn test(scratch: &Scratch, description: &str, args: &str) -> std::process::Output {
+    let file = scratch.path().join("mine.toml");
+    std::fs::write(&file, description).expect("our own file");
+    let mut command = harness(scratch.path(), &["test", "--seed", "1", "--json"]);
+    command.args(args.split(' ')).arg("--system").arg(file).output().expect("the harness starts")
+}
+
+/// The installed injections and heals of the latest run, with their evidence.
+fn receipts(scratch: &Scratch) -> Vec<String> {
+    let history =
+        std::fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("the run exists");
+    history.lines().filter(|line| line.contains(r#""outcome":"installed""#)).map(str::to_owned).collect()
+}
+
+/// A store without nodes: a client keeps each key in a file, and answers only if it has the token.
+const FILES: &str = r#"
+    client.lines.operations = ["read", "write"]
+    client.lines.command = ["sh", "-c", '''
+        [ "$0" = "$(cat {shared}/token)" ] && echo '{"type":"ready"}' || exit
+        while IFS='":,}' read -r _ _ _ _ _ _ _ _ _ _ f _ _ _ _ _ key _ _ _ _ value _; do
+            file={shared}/$key
+            case $f in
+            read) echo '{"type":"ok","reply":"read","value":'"$(cat "$file" 2>/dev/null || echo null)}" ;;
+            write) echo "$value" > "$file.$$"; mv "$file.$$" "$file"; echo "$1" ;;
+            esac
+        done''', "{token}", "{written}"]
+    values.written = [{ if = "honest == 1", then = '{"type":"ok","reply":"write"}' }, '{"type":"fail","reason":"503 try again"}']
+    parameters.honest = { about = "", values.range = [0, 1], default = 1 }"#;
+
+#[test]
+fn steps_and_named_processes_follow_the_life_cycle() {
+    let description = format!(
+        r#"name = "parts"
+        about = "two processes per node"
+        node.command = ["sleep", "600"]
+        processes.agent.command = ["sh", "-c", "echo $$ >> agents; sleep 600 & wait"]
+        steps = [
+            {{ command = ["sh", "-c", "echo $$ | tee {{shared}}/token"], save.token = '(\d+)' }},
+            {{ each_start = true, command = ["sh", "-c", "echo {{token}} >> starts; cat agents"], expect = '\d' }},
+        ]
+        {FILES}"#
+    );
+    let scratch = Scratch::new("parts");
+    let output =
+        test(&scratch, &description, "--nodes 3 --rate 20 --time-limit 8 --faults kill:n2:process=agent");
+    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
+    let read =
+        |path: &str| std::fs::read_to_string(scratch.path().join("latest/nodes").join(path)).expect(path);
+    let kills = receipts(&scratch).iter().filter(|line| line.contains("agent has ended")).count();
+    assert!(kills > 0 && !receipts(&scratch).concat().contains("SIGKILL"), "only the agent was killed");
+    assert_eq!([1, 2].map(|id| read(&format!("n{id}/files/agents")).lines().count()), [1, 1 + kills]);
+    assert!(read("n2/files/starts").lines().all(|token| token == read("shared/token").trim()));
+    assert!(read("n1/steps.log").contains("step 1: sh -c") && !read("n2/steps.log").contains("step 1"));
+
+    let output = test(&scratch, &description, "--faults pause:process=agnet");
+    assert!(
+        output.status.code() == Some(254) && shown(&output).contains("main, agent"),
+        "{}",
+        shown(&output)
+    );
+}
+
+#[test]
+fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
+    let scratch = Scratch::new("no-boot");
+    let base = "name = 'broken'\nabout = ''\nclient.http-kv.port = 1\n";
+    let node = "node = { command = ['sh', '-c', 'echo bad licence >&2; exit 3'], restart = true, boot_limit_s = 3600 }";
+    let output = shown(&test(&scratch, &format!("{base}{node}"), "--nodes 3 --faults none"));
+    assert!(
+        output.contains("times while booting: exit status 3") && output.contains("bad licence"),
+        "{output}"
+    );
+    let node =
+        "node = { command = ['sleep', '600'], boot_limit_s = 5 }\nsteps = [{ command = ['ls', 'nothing'] }]";
+    let output = shown(&test(&scratch, &format!("{base}{node}"), "--nodes 1 --faults none"));
+    assert!(output.contains("step 1") && output.contains("steps.log"), "{output}");
+}
+
+#[test]
+fn a_voter_that_forwards_requests_but_never_catches_up_is_invalid() {
+    let description = format!(
+        r#"name = "stuck"
+        about = "n3 stays at index 1"
+        node.command = ["sleep", "600"]
+        steps = [{{ command = ["sh", "-c", "echo $$ | tee {{shared}}/token"], save.token = '(\d+)' }}]
+        actions.status = {{ command = ["echo", "{{= 100 - id / 3 * 99}}"], save.applied = '(\d+)' }}
+        {FILES}"#
+    );
+    let scratch = Scratch::new("stuck");
+    let output =
+        test(&scratch, &description, "--nodes 3 --rate 20 --time-limit 3 --faults none --recovery-limit 12");
+    assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
+    assert!(
+        object(&output)["findings"].to_string().contains("n3 was still at index 1"),
+        "{}",
+        shown(&output)
+    );
+}
+
+#[test]
+fn a_violation_shows_the_response_that_counted_as_a_refusal() {
+    let lying =
+        FILES.replace(r#"echo "$1" ;;"#, r#"case $key in boot*) echo "$2" ;; *) echo "$1" ;; esac ;;"#);
+    let lying = lying.replace(r#""{written}"]"#, r#""{written}", '{"type":"ok","reply":"write"}']"#);
+    let description = format!(
+        "name = 'lying'\nabout = ''\nnode.command = ['sleep', '600']\n\
+         steps = [{{ command = ['sh', '-c', 'echo $$ | tee {{shared}}/token'], save.token = '(\\d+)' }}]\n{lying}"
+    );
+    let scratch = Scratch::new("lying");
+    let output = test(&scratch, &description, "--nodes 1 --rate 50 --faults none --param honest=0");
+    assert_eq!(output.status.code(), Some(1), "{}", shown(&output));
+    let output =
+        Command::new(HARNESS).arg("explain").arg(scratch.path().join("latest")).output().expect("it starts");
+    let text = shown(&output).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("because of the response `503 try again`"), "{text}");
+}
+
+#[test]
+fn the_actions_of_a_description_work_under_other_faults() {
+    let actions = include_str!("../../../cluster-under-test/systems/src/adapters/raft_kv.toml");
+    let actions = &actions[actions.find("[actions]").expect("it has actions")..];
+    let node = NODE.replace(r#""--seed","#, r#""--trace", "{trace}", "--seed","#);
+    let steps = r#"about = ""
+        must = ""
+        may = ""
+        must_not = ""
+        nodes = 5
+        time_limit_s = 14
+        rate = 20
+        roles.away = "follower"
+        [[steps]]
+        at_ms = 500
+        duration_ms = 6000
+        fault = "partition"
+        target = "@away"
+        trigger = { when = "leader-known", within_ms = 5000 }
+        until = { when = { all = [{ healed = 2 }, { healed = 3 }] }, within_ms = 7000 }
+        [[steps]]
+        at_ms = 600
+        duration_ms = 3000
+        fault = "remove-member"
+        target = "follower"
+        params.stay = "learner"
+        trigger = { when = { in-force = 1 }, within_ms = 5000 }
+        [[steps]]
+        at_ms = 4000
+        duration_ms = 1000
+        fault = "transfer-leadership"
+        target = "leader->@away"
+        params.expect = "abandoned"
+        trigger = { when = { all = ["leader-known", { healed = 2 }] }, within_ms = 5000 }"#;
+    let scratch = Scratch::new("actions");
+    let scenario = scratch.path().join("scenario.toml");
+    std::fs::write(&scenario, steps).expect("our own file");
+    let description = format!("name = 'mine'\nclient.etcd-v3.port = 2379\n{node}\n{actions}");
+    let output =
+        test(&scratch, &description, &format!("--election-timeout 2s --scenario {}", scenario.display()));
+    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
+    let receipts = receipts(&scratch);
+    let position = |fault: &str, phase: &str| {
+        let wanted = format!(r#""fault":"{fault}","phase":"{phase}""#);
+        receipts
+            .iter()
+            .position(|line| line.contains(&wanted))
+            .unwrap_or_else(|| panic!("{wanted}: {receipts:?}"))
+    };
+    let promoted = position("remove-member", "heal");
+    assert!(
+        promoted < position("partition", "heal") && receipts[promoted].contains("n1 n2 n3 n4 n5"),
+        "{receipts:?}"
+    );
+    assert!(receipts[position("transfer-leadership", "inject")].contains("expect=abandoned"));
+}
+
+#[test]
+fn init_writes_a_description_and_a_suite_and_doctor_names_what_is_missing() {
+    let scratch = Scratch::new("init");
+    let run = |args: &str| {
+        shown(
+            &Command::new(HARNESS)
+                .args(args.split(' '))
+                .current_dir(scratch.path())
+                .output()
+                .expect("it starts"),
+        )
+    };
+    assert!(run("init").contains("harness doctor --system mykv.toml"));
+    assert!(run("doctor --system mykv.toml").contains("program `./mykv` not found"));
+    std::fs::write(
+        scratch.path().join("mykv.toml"),
+        format!("name = 'mine'\n{NODE}\n[client.etcd-v3]\nport = 2379"),
+    )
+    .expect("ours");
+    let suite = run("nightly --list");
+    assert!(suite.contains("--system mykv.toml") && suite.contains("--bug forget-vote"), "{suite}");
+    let report = run("doctor --system mykv.toml").split_whitespace().collect::<Vec<_>>().join(" ");
+    for expected in [
+        "none of etcd-raft, hashicorp-raft, raft-rs, openraft is recognized",
+        "needs `library`, or patterns for its log",
+        "NO replication: needs `actions.status`",
+        "NO transfer-leadership: add `actions.transfer`",
+    ] {
+        assert!(report.contains(expected), "{expected}: {report}");
+    }
+}

@@ -27,7 +27,7 @@ fn redis_is_valid_without_faults() {
     fetch(REDIS);
     let (status, object) = run("redis-calm", &["--faults", "none", "--time-limit", "4"]);
     assert_eq!(status, Some(0), "{object}");
-    for name in ["linearizable", "lost-writes", "election-safety", "monotone"] {
+    for name in ["linearizable", "lost-writes"] {
         assert_eq!(finding(&object, name)["verdict"], "valid", "{object}");
     }
 }
@@ -50,7 +50,7 @@ fn redis_loses_acknowledged_writes_of_an_isolated_master() {
     let is_reached =
         |name: &str| situations.iter().any(|seen| seen["name"] == name && seen["reached"] == true);
     assert!(is_reached("two-leaders"), "{object}");
-    // Each master has its own epoch, so the elections are correct. Redis loses the writes by design.
+    // Each epoch has one elected sentinel, so the elections are correct. Redis loses the writes by design.
     assert_eq!(finding(&object, "election-safety")["verdict"], "valid", "{object}");
 }
 
@@ -66,5 +66,5 @@ fn options_that_redis_does_not_support_are_rejected_before_any_process_starts() 
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(rejection(&["--workload", "txn"]).contains("--workload txn"));
-    assert!(rejection(&["--heartbeat", "50ms"]).contains("no setting for the ping interval"));
+    assert!(rejection(&["--heartbeat", "50ms"]).contains("does not pass this setting"));
 }

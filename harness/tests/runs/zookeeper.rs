@@ -27,7 +27,7 @@ fn zookeeper_survives_the_death_of_its_leader() {
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
     let judged = object["findings"].as_array().expect("a list");
     let is_valid = |name: &str| judged.iter().any(|f| f["checker"] == name && f["verdict"] == "valid");
-    for name in ["linearizable", "election-safety", "monotone"] {
+    for name in ["linearizable", "election-safety"] {
         assert!(is_valid(name), "{name}: {object}");
     }
     assert!(object["leader_changes"].as_u64() >= Some(1), "{object}");
@@ -39,7 +39,7 @@ fn zookeeper_survives_the_death_of_its_leader() {
 #[ignore = "downloads a system; runs every night"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {
     let scratch = Scratch::new("zookeeper-election");
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/zookeeper.toml");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/zookeeper/zookeeper.toml");
     let args = ["test", "--nodes", "3", "--workload", "election", "--faults", "none", "--time-limit", "12"];
     let rest = ["--recovery-limit", "90", "--seed", "1", "--json", "--system", file.to_str().expect("ours")];
     let output = harness(scratch.path(), &[&args[..], &rest].concat()).output().expect("the harness starts");
@@ -91,11 +91,11 @@ fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_start
         assert_eq!(output.status.code(), Some(254), "{}", shown(&output));
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
-    assert!(rejection(&["--pre-vote", "off"]).contains("--pre-vote off"));
+    assert!(rejection(&["--pre-vote", "off"]).contains("--pre-vote: "));
     assert!(rejection(&["--election-timeout", "1050ms"]).contains("a multiple of --heartbeat"));
     assert!(rejection(&["--workload", "guarded-txn"]).contains("compare ranges"));
     assert!(rejection(&["--workload", "unguarded-append"]).contains("guards every update"));
     // The logs of ZooKeeper do not mention candidates, so refused PreVotes cannot be detected.
     assert!(rejection(&["--require-situation", "pre-vote-refused"]).contains("does not record"));
-    assert!(rejection(&["--binary", "Cargo.toml"]).contains("must be in the same directory"));
+    assert!(rejection(&["--binary", "Cargo.toml"]).contains("is not zookeeper"));
 }

@@ -25,6 +25,8 @@ pub struct ActiveFault {
     pub killed: BTreeMap<NodeId, Identity>,
     /// Nodes that are paused.
     pub paused: BTreeMap<NodeId, Paused>,
+    /// Named processes that were killed or paused without the rest of their node.
+    pub(crate) processes: BTreeSet<(NodeId, String)>,
     /// Nodes that are restarted repeatedly.
     pub(crate) storms: BTreeMap<NodeId, Storm>,
     /// Nodes whose CPU time is limited.
@@ -127,6 +129,7 @@ impl ActiveFault {
     pub fn is_empty(&self) -> bool {
         self.killed.is_empty()
             && self.paused.is_empty()
+            && self.processes.is_empty()
             && self.storms.is_empty()
             && self.slowed.is_empty()
             && self.armed.is_empty()
@@ -161,7 +164,7 @@ impl ActiveFault {
             ..FaultEffect::default()
         };
         effect.faulty_disk.extend(self.flips.iter().map(|flip| flip.node));
-        effect.impaired.extend(self.tcp.keys());
+        effect.impaired.extend(self.tcp.keys().chain(self.processes.iter().map(|(node, _)| node)));
         for link in self.cut.keys() {
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) => drop(effect.cut.insert((from, to))),
@@ -185,6 +188,7 @@ impl ActiveFault {
         for active in faults {
             union.killed.extend(&active.killed);
             union.paused.extend(&active.paused);
+            union.processes.extend(active.processes.iter().cloned());
             union.storms.extend(active.storms.clone());
             union.slowed.extend(active.slowed.clone());
             union.armed.extend(&active.armed);

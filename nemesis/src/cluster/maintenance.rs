@@ -3,16 +3,20 @@
 
 use std::path::PathBuf;
 
-use checkers::history::{Backup, NodeId, Revision};
+use checkers::history::{Backup, NodeId};
 
 use crate::cluster::{Answer, ClusterError};
 
 /// Performs the procedures of an operator. A system that lacks a procedure answers with [`ClusterError::Refused`].
 pub trait Maintenance {
-    /// Asks the node to discard all revisions of the cluster before the current one. The answer is this revision.
-    fn compact(&mut self, asked: NodeId) -> Answer<Revision>;
-    /// Reads at an old revision. The answer is `true` if the node refuses the read because of a compaction.
-    fn is_compacted(&mut self, asked: NodeId, revision: Revision) -> Answer<bool>;
+    /// Asks the node to take a snapshot, or to discard old revisions.
+    fn compact(&mut self, asked: NodeId) -> Answer<Compacted>;
+
+    /// Does what the system requires before a running node changes its version.
+    fn prepare_version(&mut self, _node: NodeId) -> Answer<()> {
+        Answer::known(Ok(()))
+    }
+
     /// Selects the version of the run that the node does not run now, for all later starts of the node.
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError>;
     /// Takes a backup of the cluster through this node.
@@ -34,3 +38,6 @@ pub struct VersionChange {
     /// The new program, or a directory that contains the new program and not the former one.
     pub location: PathBuf,
 }
+
+/// The last response of a node that has accepted a compaction; an error if it contradicts the compaction.
+pub type Compacted = Result<String, String>;

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use crate::clock::probe::ProbeProcess;
@@ -22,7 +23,7 @@ mod signals;
 
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
-pub use maintenance::{Maintenance, VersionChange};
+pub use maintenance::{Compacted, Maintenance, VersionChange};
 pub use signals::{NodeSignals, Signals};
 
 /// Starts, stops and lists the OS processes of the nodes.
@@ -59,6 +60,12 @@ pub trait Processes {
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError>;
     /// Sends SIGCONT to all processes of the node.
     fn resume(&mut self, node: NodeId) -> Result<(), ClusterError>;
+    /// Sends SIGKILL, SIGSTOP or SIGCONT to one named process of a node and to its children, and returns their pids. After
+    /// SIGKILL, the rest of the node keeps running, and SIGCONT starts the process again.
+    fn control(&mut self, node: NodeId, name: &str, _signal: Signal) -> Result<Vec<Pid>, ClusterError> {
+        Err(ClusterError::Refused { action: "signal", node, reason: format!("it has no process `{name}`") })
+    }
+
     /// Deletes the data of a node that is down.
     fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {
         let reason = "the location of its data is not known".to_owned();
@@ -90,11 +97,18 @@ pub trait Membership {
     /// Asks the node `asked` for its current configuration: all members and whether they can vote. The reported
     /// configuration may be uncommitted.
     fn members(&mut self, asked: NodeId) -> Answer<BTreeMap<NodeId, Suffrage>>;
-    /// Adds the node as a learner.
+    /// Adds the node: as a learner, if the system has learners.
     fn add(&mut self, node: NodeId) -> Answer<()>;
-    /// Promotes a learner to a voter. If the process of the node ended when the node was removed, the process is first
-    /// started as a new member. `members` are the current members of the cluster.
-    fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()>;
+
+    /// Starts a node that was added again with an empty disk, if its system requires this and it has not happened yet.
+    /// `members` are the current members of the cluster.
+    fn rejoin(&mut self, _node: NodeId, _members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
+    /// Promotes a learner to a voter.
+    fn promote(&mut self, node: NodeId) -> Answer<()>;
+
     /// Removes the node from the cluster. The process of the removed node continues to run, unless the system stops it.
     fn remove(&mut self, node: NodeId) -> Answer<()>;
     /// Requests that the leader transfers its leadership to this node. The answer is `Ok` only if the former leader

@@ -11,7 +11,7 @@ use checkers::history::{NodeId, Outcome, Receipt};
 use super::context::FaultContext;
 use super::disk::rules::require_sound;
 use super::error::FaultResult;
-use super::members::changes::{APPLIED_WITHIN, make_voter};
+use super::members::changes::{APPLIED_WITHIN, is_voter_everywhere, make_voter};
 use super::partitions::{self, all_links, client_links, require_open};
 use super::process::kill::start;
 use super::process::pause::resume;
@@ -45,6 +45,7 @@ pub fn changes(
         process::pause_clients::restore,
         process::crash_at::disarm,
         process::pause::restore,
+        process::named::restore,
         process::slow::restore,
         process::kill::restore,
         maintenance::restore,
@@ -82,7 +83,7 @@ pub fn everything(cluster: &mut dyn Cluster, removed: &BTreeSet<NodeId>) -> Faul
     // time limit, because the reason why one node cannot be added usually applies to the other nodes too.
     let deadline = cx.cluster.now() + APPLIED_WITHIN;
     for &node in removed {
-        healed = healed.and(make_voter(&mut cx, node, deadline));
+        healed = healed.and(make_voter(&mut cx, node, deadline, is_voter_everywhere));
     }
     healed.map(|()| cx.proof.receipt(Outcome::Installed))
 }

@@ -21,10 +21,10 @@ use crate::target::Target;
 /// Discards the old revisions of all keys, again and again.
 ///
 /// Each compaction keeps only the current revision, so it overtakes every watch that is behind. Such a watch must report
-/// the compaction, and must not skip events. The evidence is that the node refuses a read at a discarded revision.
+/// the compaction, and must not skip events. The evidence is the response of the node; for etcd, it refuses a read at a discarded revision.
 pub(super) const COMPACT: Fault = Fault {
     name: "compact",
-    about: "repeatedly discard all revisions before the current one, by requests to the target node",
+    about: "repeatedly ask the target node to take a snapshot or to discard old revisions",
     targets: &[Target::One, Target::Leader],
     params: &[Param::number("period_ms", [50, 600_000], &[200, 500, 1000])
         .about("the time between two compactions")],
@@ -87,8 +87,8 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
     let others = cx.cluster.nodes().into_iter().filter(|node| !injection.targets.contains(node));
     for node in injection.targets.iter().copied().chain(others) {
         let request = maintenance(cx.cluster)?.compact(node);
-        let discarded = match cx.answered(request) {
-            Ok(revision) => revision.saturating_sub(1),
+        let response = match cx.answered(request) {
+            Ok(response) => response,
             Err(reason) => {
                 cx.proof.note(Response.saw(reason).on(node));
                 if cx.wait(RETRY_DELAY) {
@@ -98,15 +98,8 @@ fn compact(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mu
             }
         };
         cx.active.compacting.insert(node);
-        let read = maintenance(cx.cluster)?.is_compacted(node, discarded);
-        let is_refused = cx.answered(read);
-        let seen = match &is_refused {
-            Ok(true) => "refused, because the revision is compacted",
-            Ok(false) => "still possible",
-            Err(reason) => reason,
-        };
-        let observation = Response.saw(seen).of(format!("to a read at revision {discarded}")).on(node);
-        cx.proof.require(is_refused == Ok(true), observation);
+        let (Ok(seen) | Err(seen)) = &response;
+        cx.proof.require(response.is_ok(), Response.saw(seen).of("to the compaction").on(node));
         return Ok(());
     }
     Ok(())
@@ -123,6 +116,11 @@ fn compact_again(cx: &mut FaultContext<'_>) -> FaultResult {
 fn replace(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
         let Some(_) = running_target(cx, node)? else { continue };
+        let prepared = maintenance(cx.cluster)?.prepare_version(node);
+        if let Err(reason) = cx.answered(prepared) {
+            cx.proof.note(Response.saw(reason).on(node));
+            continue;
+        }
         match maintenance(cx.cluster)?.change_version(node) {
             Ok(change) => {
                 cx.proof.note(Nemesis.saw(format!("changes from {} to {}", change.from, change.to)).on(node));

@@ -41,6 +41,7 @@ pub use model::FaultModel;
 pub use params::{Param, Params, Range};
 use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
+pub use process::named::NAMED_PROCESS;
 
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&Fault] = &[

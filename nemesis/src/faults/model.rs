@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use checkers::history::NodeId;
+
 use crate::clock::{Clock, ClockChange};
 use crate::disk::{self, Mode, Pattern, Unsynced};
 use crate::net::{self, Link};
@@ -43,8 +45,15 @@ pub enum FaultModel {
     Demote,
     /// The targets are removed from the cluster and killed, and their data is deleted.
     Wipe,
-    /// The leader transfers its leadership to a node that is not a target.
-    Transfer,
+    /// The leader transfers its leadership.
+    Transfer {
+        /// The nodes that must no longer lead.
+        from: Vec<NodeId>,
+        /// The nodes that may be chosen as the successor.
+        to: Vec<NodeId>,
+    },
+    /// This removal or transfer is requested, and must have no effect until the end of its step.
+    Abandoned(Box<FaultModel>),
     /// The disks of the targets get this rule.
     Disk(disk::DiskRule),
     /// The targets are killed and may lose unsynced data.

@@ -40,6 +40,8 @@ pub enum Range {
     },
     /// An integer from 0 to this maximum. It is never drawn: if the user does not set the parameter, it stays unset.
     Optional(i64),
+    /// One of these words, or any text if there are none. It is never drawn.
+    OptionalWord(&'static [&'static str]),
     /// One of these words. If the user does not set the parameter, one of these words is drawn.
     Word(&'static [&'static str]),
     /// One of `words`. If the user does not set the parameter, one of the `usual` words is drawn.
@@ -59,6 +61,8 @@ impl fmt::Display for Range {
         match self {
             Self::Number { min, max, usual } => write!(f, "{min} to {max}; {}", default_value(usual)),
             Self::Optional(max) => write!(f, "0 to {max}; default: 0"),
+            Self::OptionalWord([]) => f.write_str("not set by default"),
+            Self::OptionalWord(words) => write!(f, "{}; not set by default", words.join(" or ")),
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
             Self::Choice { words, usual } => {
                 write!(f, "one of {}; {}", words.join(", "), default_value(usual))
@@ -131,7 +135,7 @@ impl Params {
     }
 
     /// The word that a parameter is set to; `None` if it is not set to a word.
-    pub(crate) fn optional_word(&self, name: &str) -> Option<&str> {
+    pub fn optional_word(&self, name: &str) -> Option<&str> {
         if let ParamValue::Word(word) = self.0.get(name)? { Some(word) } else { None }
     }
 
@@ -167,7 +171,9 @@ impl Params {
             Range::Number { .. } | Range::Optional(_) => {
                 ParamValue::Number(text.parse().map_err(|_| format!("{name}: `{text}` is not an integer"))?)
             }
-            Range::Word(_) | Range::Choice { .. } | Range::Text(_) => ParamValue::Word(text.to_owned()),
+            Range::Word(_) | Range::Choice { .. } | Range::Text(_) | Range::OptionalWord(_) => {
+                ParamValue::Word(text.to_owned())
+            }
         };
         parameter.check(&value)?;
         self.0.insert(name.to_owned(), value);
@@ -244,6 +250,8 @@ impl Param {
             (Range::Optional(max), _) => {
                 Self { range: Range::Number { min: 0, max, usual: &[] }, ..*self }.check(value)
             }
+            (Range::OptionalWord([]), _) => Self { range: Range::Text(&[]), ..*self }.check(value),
+            (Range::OptionalWord(words), _) => Self { range: Range::Word(words), ..*self }.check(value),
             (Range::Number { min, max, .. }, ParamValue::Number(number)) if (min..=max).contains(number) => {
                 Ok(())
             }
@@ -267,7 +275,7 @@ impl Param {
 
     fn draw(&self, rng: &mut Rng) -> Option<ParamValue> {
         Some(match self.range {
-            Range::Optional(_) => return None,
+            Range::Optional(_) | Range::OptionalWord(_) => return None,
             Range::Number { usual, .. } => ParamValue::Number(usual[rng.random_range(0..usual.len())]),
             Range::Word(words) | Range::Choice { usual: words, .. } | Range::Text(words) => {
                 ParamValue::Word(words[rng.random_range(0..words.len())].to_owned())

@@ -224,7 +224,7 @@ mod tests {
             "partition-ring:leader",
             "target of partition-ring: it always affects the whole cluster; remove the target",
         );
-        check("kill:percent=3", "kill: it has no parameters, so `percent` cannot be set");
+        check("kill:percent=3", "kill: it has no parameter `percent`; its parameters are process");
         check(
             "kill:n1:n2",
             "target of kill: only one target is possible, so `n2` is invalid; write several nodes as n1+n2",

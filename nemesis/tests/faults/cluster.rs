@@ -449,8 +449,8 @@ impl Membership for TestCluster {
         Answer::known(Ok(()))
     }
 
-    fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()> {
-        assert!(members.contains(&node) && self.members.contains_key(&node), "{node} was added before");
+    fn promote(&mut self, node: NodeId) -> Answer<()> {
+        assert!(self.members.contains_key(&node), "{node} was added before");
         if self.pid(node).is_none() || self.catches_up_after > 0 {
             self.catches_up_after = self.catches_up_after.saturating_sub(1);
             let reason = "it has not caught up".to_owned();

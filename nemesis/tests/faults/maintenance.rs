@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use checkers::history::{Backup, NodeId, Outcome, Revision};
-use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, VersionChange};
+use checkers::history::{Backup, NodeId, Outcome};
+use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, VersionChange};
 
 use crate::cluster::{Flaw, TestCluster};
 use crate::common::{assert_outcome, healed, injected};
@@ -19,12 +19,13 @@ impl TestCluster {
 }
 
 impl Maintenance for TestCluster {
-    fn compact(&mut self, asked: NodeId) -> Answer<Revision> {
-        Answer::known(self.unless_refused(asked, 7))
-    }
-
-    fn is_compacted(&mut self, _asked: NodeId, revision: Revision) -> Answer<bool> {
-        Answer::known(Ok(revision < 7 && self.flaw != Flaw::MaintenanceIgnored))
+    fn compact(&mut self, asked: NodeId) -> Answer<Compacted> {
+        let response = if self.flaw == Flaw::MaintenanceIgnored {
+            Err("still possible".into())
+        } else {
+            Ok("compacted".into())
+        };
+        Answer::known(self.unless_refused(asked, response))
     }
 
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
@@ -53,7 +54,7 @@ impl Maintenance for TestCluster {
 #[test]
 fn a_compaction_is_proven_by_a_refused_read() {
     let (receipt, _) = injected(&mut TestCluster::new(1), "compact", &[1]);
-    assert_outcome(&receipt, Outcome::Installed, "read at revision 6: refused");
+    assert_outcome(&receipt, Outcome::Installed, "compaction: compacted");
     let (receipt, _) = injected(&mut TestCluster::new(1).with(Flaw::MaintenanceIgnored), "compact", &[1]);
     assert_outcome(&receipt, Outcome::Indeterminate, "still possible");
 }

@@ -76,13 +76,9 @@ fn a_member_is_removed_while_it_runs_and_has_its_vote_again_after_the_heal() {
     assert_outcome(&receipt, Outcome::Installed, "stays removed because of another fault");
     assert_eq!(members(&cluster), "n1 n3");
 
-    let (_, mut cut) = injected(&mut cluster, "partition", &[3]);
-    let receipt = healed_with_others(&mut cluster, &mut active.clone(), &cut);
-    assert_outcome(&receipt, Outcome::Installed, "becomes a voter again in the final heal");
-    assert_eq!(members(&cluster), "n1 n3");
-    healed(&mut cluster, &mut cut);
-
-    let receipt = healed(&mut cluster, &mut active);
+    // Another fault in force does not delay the promotion.
+    let (_, cut) = injected(&mut cluster, "partition", &[3]);
+    let receipt = healed_with_others(&mut cluster, &mut active, &cut);
     assert_outcome(&receipt, Outcome::Installed, "n2 members reported by n1 n2 n3: n1 n2 n3");
     assert_eq!(members(&cluster), "n1 n2 n3");
     assert!(active.is_empty());
@@ -109,7 +105,7 @@ fn members_that_do_not_change_are_detected() {
     let (_, mut active) = injected(&mut cluster, "remove-member", &[2]);
     cluster.flaw = Flaw::MembersFixed;
     let receipt = healed(&mut cluster, &mut active);
-    assert_outcome(&receipt, Outcome::Indeterminate, "not applied within 10000 ms; n1: n1 n3; ");
+    assert_outcome(&receipt, Outcome::Indeterminate, "not applied within 60000 ms; n1: n1 n3; ");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::slice::from_ref;
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::TraceCoverage;
+use crate::evidence::{Observable, TraceCoverage};
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
 
@@ -21,6 +21,7 @@ pub(super) const CAMPAIGN_AGAINST_WORKING_LEADER: Situation = Situation {
     about: "a node campaigned against a leader that still served an update afterwards",
     source: "Raft thesis, section 4.2.3 and 9.6",
     needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
     steps: &[
         "a node campaigned while another node led",
         "a client then requested an update",
@@ -100,6 +101,7 @@ pub(super) const REMOVED_SERVER_CAMPAIGNS: Situation = Situation {
     about: "a node campaigned after it had been removed from the cluster",
     source: "Raft thesis, section 4.2.3: disruptive servers",
     needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
     steps: &["a node was removed", "it campaigned after that"],
     detector: || Box::new(Stateless(removed_server)),
 };
@@ -115,5 +117,29 @@ fn removed_server(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sig
     if let Some(removed) = cluster.fault_on(|effect| &effect.removed, id) {
         let text = format!("{id} campaigned in term {term} after its removal");
         seen.reached(now, text, from_ref(&removed.at));
+    }
+}
+
+/// A candidate that dies leaves votes behind that no other candidate can get in its term.
+pub(super) const CANDIDATE_KILLED: Situation = Situation {
+    name: "candidate-killed",
+    about: "a node died while it was requesting votes",
+    source: "Raft paper, section 5.2 and 5.5",
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
+    steps: &["a node died", "it was requesting votes"],
+    detector: || Box::new(Stateless(candidate_killed)),
+};
+
+fn candidate_killed(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    for (id, node) in cluster.ended_by(now).into_iter().filter_map(|id| Some((id, cluster.node(id)?))) {
+        seen.step(0);
+        if matches!(node.role, Some(Role::Candidate | Role::PreCandidate)) {
+            seen.reached(
+                now,
+                format!("{id} died during its campaign in term {}", node.term),
+                &node.role_event(),
+            );
+        }
     }
 }

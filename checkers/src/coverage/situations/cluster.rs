@@ -26,6 +26,8 @@ pub(super) struct ClusterState<'a> {
     exits: BTreeSet<NodeId>,
     /// The newest term that had a leader, and the leader of this term.
     newest: Option<(Term, NodeId)>,
+    /// Whether the traces show the entries of the nodes. Otherwise, only a truncation shows that there were uncommitted ones.
+    pub(super) shows_entries: bool,
 }
 
 /// The state of one node.
@@ -90,6 +92,7 @@ impl<'a> ClusterState<'a> {
             healed: healed.collect(),
             exits: exits.collect(),
             newest: None,
+            shows_entries: evidence.expectations.trace_coverage.is_everything(),
         }
     }
 
@@ -233,7 +236,9 @@ impl<'a> ClusterState<'a> {
     fn follow_traced(&mut self, place: Place<'a>, event: &TraceEvent) {
         let id = place.node();
         let node = self.nodes.get_mut(&id).expect("every traced node is known");
-        node.log.follow(event);
+        if self.shows_entries {
+            node.log.follow(event);
+        }
         match *event {
             TraceEvent::Boot { term, snapshot_index, .. } => {
                 node.alive = true;

@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::TraceCoverage;
+use crate::evidence::{Observable, TraceCoverage};
 use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::history::{EventRef, NodeId};
 use crate::trace::TransferPhase;
@@ -17,6 +17,7 @@ pub(super) const PRE_VOTE_REFUSED: Situation = Situation {
     about: "a PreVote was rejected because a leader was alive",
     source: "Raft thesis, section 9.6 and 4.2.3",
     needs: TraceCoverage::Leadership,
+    observables: &[Observable::PreVoteRefused],
     steps: &[
         "a node answered a PreVote",
         "it rejected the PreVote because it had a leader",
@@ -47,6 +48,7 @@ pub(super) const CONSTRAINED_ELECTION: Situation = Situation {
     about: "links were cut, there was no leader, and a PreVote was rejected because the candidate's log was behind",
     source: "OmniPaxos, EuroSys 2023, section 2.2: constrained elections; Raft paper, section 5.4.1",
     needs: TraceCoverage::Leadership,
+    observables: &[Observable::PreVoteOutdated],
     steps: &[
         "links were cut",
         "a node answered a PreVote during the cut, without a leader",
@@ -78,6 +80,7 @@ pub(super) const CAMPAIGN_UNDER_SKEWED_CLOCK: Situation = Situation {
     about: "a node campaigned while its clock was skewed",
     source: "Raft paper, section 5.6: timing and availability",
     needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
     steps: &["a clock was skewed", "that node campaigned during the skew"],
     detector: || Box::new(Stateless(skewed_clock)),
 };
@@ -101,7 +104,8 @@ pub(super) const TRANSFER_COMPLETED: Situation = Situation {
     name: "transfer-completed",
     about: "a leader transferred its leadership, and the target was the next leader",
     source: "Raft thesis, section 3.10",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Transfer],
     steps: &[
         "a leadership transfer was requested",
         "the leader sent TimeoutNow to the target",
@@ -112,23 +116,29 @@ pub(super) const TRANSFER_COMPLETED: Situation = Situation {
 
 #[derive(Default)]
 struct Transfers {
-    /// The node that received the last `TimeoutNow`, and the event that shows this.
-    target: Option<(NodeId, EventRef)>,
+    /// The node that received the last `TimeoutNow`, or with `false` the node that sent it, and the event that shows this.
+    target: Option<(NodeId, bool, EventRef)>,
 }
 
 impl Detector for Transfers {
-    fn before(&mut self, now: &RunEvent<'_>, _cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
         match now.traced() {
-            Some((_, &TraceEvent::Transfer { to, phase, .. })) => match phase {
+            Some((id, &TraceEvent::Transfer { to, phase, .. })) => match phase {
                 TransferPhase::Requested => seen.step(0),
                 TransferPhase::Sent => {
                     seen.step(1);
-                    self.target = Some((to, now.locate()));
+                    // A leader that names itself has not logged the target.
+                    let is_named = to != id || cluster.node(id).is_none_or(|node| !node.leads());
+                    self.target = Some((to, is_named, now.locate()));
                 }
                 TransferPhase::Done | TransferPhase::Abandoned => {}
             },
             Some((id, &TraceEvent::Role { role: Role::Leader, term })) => {
-                let Some((_, sent_at)) = self.target.take().filter(|(to, _)| *to == id) else { return };
+                let Some((.., sent_at)) =
+                    self.target.take().filter(|(node, is_target, _)| (*node == id) == *is_target)
+                else {
+                    return;
+                };
                 seen.reached(now, format!("{id} leads term {term} after the transfer"), &[sent_at]);
             }
             _ => {}

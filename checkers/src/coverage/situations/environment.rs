@@ -15,6 +15,7 @@ pub(super) const QUORUM_LOST: Situation = Situation {
     about: "faults left no connected majority of running nodes",
     source: "Raft paper, section 5.1 and 5.5",
     needs: TraceCoverage::Nothing,
+    observables: &[],
     steps: &["a fault stopped or disconnected a node", "no connected majority was left"],
     detector: || Box::<QuorumLost>::default(),
 };
@@ -59,6 +60,7 @@ pub(super) const OVERLAPPING_FAULTS: Situation = Situation {
     about: "faults of two kinds were in force at the same time",
     source: "OmniPaxos, EuroSys 2023, section 2: partial connectivity and crashes together",
     needs: TraceCoverage::Nothing,
+    observables: &[],
     steps: &["a fault was injected", "a fault of another kind was in force"],
     detector: || Box::new(Stateless(overlapping_faults)),
 };
@@ -79,6 +81,7 @@ pub(super) const DIED_AT_FAILPOINT: Situation = Situation {
     about: "a node died at an armed failpoint",
     source: "Gunawi and others, NSDI 2011: failures at chosen points",
     needs: TraceCoverage::Everything,
+    observables: &[],
     steps: &["a node died at a failpoint"],
     detector: || Box::new(Stateless(died_at_failpoint)),
 };

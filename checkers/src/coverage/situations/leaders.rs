@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::TraceCoverage;
+use crate::evidence::{Observable, TraceCoverage};
 use crate::history::trace::{LogIndex, Role, Term, TraceEvent};
 use crate::history::{Event, EventRef, FaultPhase, NodeId};
 use crate::text::count;
@@ -18,6 +18,7 @@ pub(super) const TWO_LEADERS: Situation = Situation {
     about: "two running nodes led at the same time, in different terms",
     source: "Raft thesis, section 6.2 and 6.4: a deposed leader that has not learned of the newer term",
     needs: TraceCoverage::Leaders,
+    observables: &[],
     steps: &[
         "a node became leader",
         "another node became leader of a newer term",
@@ -44,7 +45,8 @@ pub(super) const ISOLATED_LEADER_WITH_UNCOMMITTED_TAIL: Situation = Situation {
     name: "isolated-leader-with-uncommitted-tail",
     about: "an isolated leader held uncommitted entries until another leader was elected or it died",
     source: "Raft paper, section 5.3, Figure 7; thesis, section 6.2",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Truncation],
     steps: &[
         "a leader was isolated",
         "it held an uncommitted entry during the isolation",
@@ -58,7 +60,8 @@ pub(super) const ISOLATED_LEADER_RETURNS: Situation = Situation {
     name: "isolated-leader-returns",
     about: "an isolated leader rejoined, and its uncommitted entries were removed",
     source: "Raft paper, section 5.3: conflicting entries are overwritten",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Truncation],
     steps: &[
         "a leader was isolated",
         "it held an uncommitted entry during the isolation",
@@ -96,6 +99,10 @@ impl Detector for IsolatedLeaders {
         for id in overtaken {
             let (Some(leader), Some(node)) = (self.cut.remove(&id), cluster.node(id)) else { continue };
             let tail = node.tail();
+            if !cluster.shows_entries {
+                self.tails.insert(id, (0, vec![leader.cut_at, now.locate()]));
+                continue;
+            }
             if tail.is_empty() {
                 continue;
             }
@@ -116,7 +123,9 @@ impl Detector for IsolatedLeaders {
             && let Some((first, events)) = self.tails.remove(&id)
         {
             // The truncation counts only if it removed entries that were uncommitted when the leader was replaced.
-            if cluster.node(id).is_some_and(|node| *node.tail().end() >= first.max(from_index)) {
+            if !cluster.shows_entries
+                || cluster.node(id).is_some_and(|node| *node.tail().end() >= first.max(from_index))
+            {
                 let text = format!("{id} removed its entries from index {} on", first.max(from_index));
                 seen.reached(now, text, &events);
             }
@@ -164,6 +173,7 @@ pub(super) const PAUSED_LEADER_RETURNS: Situation = Situation {
     about: "a leader was paused, another was elected, and the first resumed as if it still led",
     source: "Raft thesis, section 6.4: a deposed leader that has not learned of the newer term",
     needs: TraceCoverage::Leaders,
+    observables: &[],
     steps: &[
         "a leader was paused",
         "another leader was elected during the pause",
@@ -226,20 +236,41 @@ pub(super) const LEADER_KILLED_WITH_UNACKNOWLEDGED_WRITES: Situation = Situation
     name: "leader-killed-with-unacknowledged-writes",
     about: "a leader died with uncommitted entries in its log",
     source: "Raft paper, section 5.3 and 5.4.2",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Truncation],
     steps: &["a leader died", "it held an uncommitted entry"],
-    detector: || Box::new(Stateless(leader_killed)),
+    detector: || Box::<KilledLeaders>::default(),
 };
 
-fn leader_killed(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
-    for id in cluster.ended_by(now) {
-        let Some(node) = cluster.node(id).filter(|node| node.leads()) else { continue };
-        seen.step(0);
-        let tail = node.tail();
-        if !tail.is_empty() {
-            let entries = count(tail.count(), "entry");
-            let text = format!("{id} died as leader of term {} with {entries} uncommitted", node.term);
-            seen.reached(now, text, &node.role_event());
+#[derive(Default)]
+struct KilledLeaders {
+    /// The dead leaders whose entries the traces do not show, each with its term and the event of its end.
+    unknown: BTreeMap<NodeId, (Term, EventRef)>,
+}
+
+impl Detector for KilledLeaders {
+    fn before(&mut self, now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+        for id in cluster.ended_by(now) {
+            let Some(node) = cluster.node(id).filter(|node| node.leads()) else { continue };
+            seen.step(0);
+            let tail = node.tail();
+            if !cluster.shows_entries {
+                self.unknown.insert(id, (node.term, now.locate()));
+            } else if !tail.is_empty() {
+                let entries = count(tail.count(), "entry");
+                let text = format!("{id} died as leader of term {} with {entries} uncommitted", node.term);
+                seen.reached(now, text, &node.role_event());
+            }
+        }
+        if let Some((id, event @ (TraceEvent::Truncate { .. } | TraceEvent::Role { role: Role::Leader, .. }))) =
+            now.traced()
+            && let (Some((term, died)), TraceEvent::Truncate { from_index }) =
+                (self.unknown.remove(&id), event)
+        {
+            let text = format!(
+                "{id} died as leader of term {term}, and then removed its entries from index {from_index} on"
+            );
+            seen.reached(now, text, &[died]);
         }
     }
 }
@@ -251,6 +282,7 @@ pub(super) const LEADER_STEPPED_DOWN: Situation = Situation {
     about: "a leader stepped down without having seen a newer term",
     source: "Raft thesis, section 6.2: a leader that hears from no quorum steps down",
     needs: TraceCoverage::Leaders,
+    observables: &[],
     steps: &["a leader stepped down", "its term had not changed"],
     detector: || Box::new(Stateless(stepped_down)),
 };

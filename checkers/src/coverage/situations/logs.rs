@@ -2,10 +2,10 @@
 
 use std::slice::from_ref;
 
-use super::cluster::ClusterState;
+use super::cluster::{ClusterState, NodeState};
 use super::moment::RunEvent;
 use super::{Sightings, Situation, Stateless};
-use crate::evidence::TraceCoverage;
+use crate::evidence::{Observable, TraceCoverage};
 use crate::history::trace::{SnapshotOrigin, TraceEvent};
 
 /// A follower that is too far behind receives a snapshot, because its leader no longer has the entries that the
@@ -14,7 +14,8 @@ pub(super) const SNAPSHOT_INSTALLED: Situation = Situation {
     name: "snapshot-installed",
     about: "a node that was too far behind installed a snapshot of its leader",
     source: "Raft paper, section 7",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::SnapshotInstalled],
     steps: &["a node took a snapshot", "a node installed a snapshot of its leader"],
     detector: || Box::new(Stateless(snapshot_installed)),
 };
@@ -32,7 +33,8 @@ pub(super) const SNAPSHOT_DURING_PARTITION: Situation = Situation {
     name: "snapshot-during-partition",
     about: "a snapshot was installed while links between nodes were cut",
     source: "Raft paper, section 7 and 5.5",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::SnapshotInstalled],
     steps: &["links were cut", "a snapshot was installed", "both happened at the same time"],
     detector: || Box::new(Stateless(snapshot_during_partition)),
 };
@@ -54,7 +56,8 @@ pub(super) const TAIL_TRUNCATED: Situation = Situation {
     name: "tail-truncated",
     about: "a node removed entries from the end of its log that conflicted with its leader's",
     source: "Raft paper, section 5.3 and Figure 2, AppendEntries rule 3",
-    needs: TraceCoverage::Everything,
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Truncation],
     steps: &["a node removed entries from its log"],
     detector: || Box::new(Stateless(tail_truncated)),
 };
@@ -67,4 +70,24 @@ fn tail_truncated(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sig
         None => format!("{id} removed entries from {from_index} on"),
     };
     seen.reached(now, text, &[]);
+}
+
+/// The nodes behind a cut link still use the old configuration.
+pub(super) const CHANGE_DURING_PARTITION: Situation = Situation {
+    name: "change-during-partition",
+    about: "a leader began to use a new configuration while links between nodes were cut",
+    source: "Raft thesis, section 4.1 and 4.2",
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Voters],
+    steps: &["a leader began to use a new configuration", "links were cut at that moment"],
+    detector: || Box::new(Stateless(change_during_partition)),
+};
+
+fn change_during_partition(now: &RunEvent<'_>, cluster: &ClusterState<'_>, seen: &mut Sightings) {
+    let Some((id, TraceEvent::Members { .. } | TraceEvent::Voters { .. })) = now.traced() else { return };
+    if cluster.node(id).is_some_and(NodeState::leads) {
+        seen.step(0);
+        let Some(cut) = cluster.cut() else { return };
+        seen.reached(now, format!("{id} changed the configuration during {}", cut.fault), from_ref(&cut.at));
+    }
 }

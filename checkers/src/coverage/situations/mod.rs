@@ -24,7 +24,7 @@ mod logs;
 mod moment;
 mod reads;
 
-use crate::evidence::{Evidence, TraceCoverage};
+use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage};
 use crate::history::{EventRef, Phase, Recorded, Time};
 
 use cluster::ClusterState;
@@ -43,7 +43,9 @@ pub const SITUATIONS: &[&Situation] = &[
     &elections::CAMPAIGN_UNDER_SKEWED_CLOCK,
     &campaigns::CAMPAIGN_AGAINST_WORKING_LEADER,
     &campaigns::REMOVED_SERVER_CAMPAIGNS,
+    &campaigns::CANDIDATE_KILLED,
     &logs::TAIL_TRUNCATED,
+    &logs::CHANGE_DURING_PARTITION,
     &environment::DIED_AT_FAILPOINT,
     &logs::SNAPSHOT_INSTALLED,
     &logs::SNAPSHOT_DURING_PARTITION,
@@ -62,11 +64,20 @@ pub struct Situation {
     /// The publication that describes the situation.
     pub source: &'static str,
     /// The events that traces must contain for the situation to be detected.
-    pub needs: TraceCoverage,
+    needs: TraceCoverage,
+    /// What a system without a trace must show in addition.
+    observables: &'static [Observable],
     /// The steps that lead to the situation, in order. The last step completes the situation. If a run does not reach
     /// the situation, the report shows which steps were observed and which step is missing.
     pub steps: &'static [&'static str],
     detector: fn() -> Box<dyn Detector>,
+}
+
+impl Situation {
+    /// Returns what the description of a system must add, so that its runs can show this situation.
+    pub fn lacks(&self, expected: &Expectations) -> Option<String> {
+        expected.lacks(self.needs, self.observables)
+    }
 }
 
 /// A detector for one situation in one run.
@@ -179,8 +190,8 @@ pub fn find(name: &str) -> Option<&'static Situation> {
 /// system cannot show.
 pub fn observe(evidence: &Evidence) -> Vec<Observed> {
     let mut cluster = ClusterState::of(evidence);
-    let coverage = evidence.expectations.trace_coverage;
-    let situations: Vec<_> = SITUATIONS.iter().filter(|situation| coverage.covers(situation.needs)).collect();
+    let situations: Vec<_> =
+        SITUATIONS.iter().filter(|situation| situation.lacks(&evidence.expectations).is_none()).collect();
     let start = |situation: &&&Situation| {
         ((situation.detector)(), Sightings { steps: vec![0; situation.steps.len()], ..Sightings::default() })
     };

@@ -16,6 +16,7 @@ pub(super) const READ_AT_DEPOSED_LEADER: Situation = Situation {
     about: "a leader received a read of a register after a node in a newer term had acknowledged a write to it",
     source: "Raft thesis, section 6.4; etcd issue 20418",
     needs: TraceCoverage::Leaders,
+    observables: &[],
     steps: &[
         "a write was acknowledged while a node led an older term",
         "that node received a read of the key",

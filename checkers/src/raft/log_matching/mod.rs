@@ -36,6 +36,7 @@ pub const CHECKER: Checker = Checker {
     about: "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)",
     promise: Some("logs match"),
     needs: TraceCoverage::Everything,
+    logged: Some(super::logged::entries::COMMITS_STAY),
     ..Checker::new(check)
 };
 

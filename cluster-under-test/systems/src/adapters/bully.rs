@@ -9,6 +9,7 @@ use checkers::TraceCoverage;
 use checkers::history::OpKind;
 
 use super::raft_kv::{CLIENT_PORT, node_command};
+use crate::description::MAIN_PROCESS;
 use crate::error::{Error, Result};
 use crate::node::program::Program;
 use crate::node::settings::{Reads, Settings};
@@ -16,7 +17,7 @@ use crate::protocol::etcd::{self as gateway, EtcdGateway};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, System};
 
 /// The adapter for clusters that use the Bully algorithm.
-pub struct Bully;
+pub(super) struct Bully;
 
 impl System for Bully {
     fn name(&self) -> &'static str {
@@ -37,7 +38,7 @@ impl System for Bully {
         Settings { pre_vote: Some(false), check_quorum: Some(false), ..Settings::default() }
     }
 
-    fn adapt(&self, settings: &mut Settings) {
+    fn adapt(&self, _nodes: u16, _program: Option<&Program>, settings: &mut Settings) {
         (settings.pre_vote, settings.check_quorum) = (Some(false), Some(false));
     }
 
@@ -58,12 +59,13 @@ impl System for Bully {
             .map_or(Ok(()), |(_, message)| Err(Error::usage(message)))
     }
 
-    fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
+    fn launch(&self, node: &NodeSpec) -> io::Result<Vec<(String, Command)>> {
+        let settings = &node.settings;
         let mut command = node_command("bully", node);
         command
             .args(["--period-ms", &settings.heartbeat_ms.to_string()])
             .args(["--patience-ms", &settings.election_ms.to_string()]);
-        Ok(vec![command])
+        Ok(vec![(MAIN_PROCESS.to_owned(), command)])
     }
 
     fn client(&self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {

@@ -1,42 +1,39 @@
-//! The adapter for all systems that a TOML file describes. With a description file, a system can be tested without its
-//! own adapter in Rust.
-//!
-//! The description file specifies how a node is started, where the leader can be observed, and which built-in protocol
-//! the clients use. Without data about leaders, faults cannot target the leader, and the report lists the checkers for
-//! elections as not checked.
+//! The adapter for all systems that a TOML file describes.
 
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use checkers::TraceCoverage;
-use checkers::history::{Op, OpKind};
-use checkers::trace::LogIndex;
+use checkers::history::{NodeId, OpKind};
 
-use super::{SYSTEMS, ZooKeeper};
-use crate::description::http_kv::{self, HttpKv, HttpKvRequests};
-use crate::description::leader::{LeaderTable, Patterns};
-use crate::description::lines::{LinesClient, LinesOptions, Start};
+use super::SYSTEMS;
+use crate::description::http_kv::HttpKv;
+use crate::description::lines::{LinesClient, LinesOptions};
 use crate::description::values::Placeholders;
-use crate::description::{Description, DescriptionFile, Protocol, bundled, fill};
+use crate::description::{
+    CommandArgument, Description, DescriptionFile, MAIN_PROCESS, Protocol, bundled, fill,
+};
 use crate::error::{Error, Result};
 use crate::node::program::Program;
 use crate::node::settings::{Reads, Settings};
 use crate::node::write_file;
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
-use crate::protocol::redis::{self as redis, RedisClient, RedisOptions, Server};
+use crate::protocol::redis::{self as redis, RedisClient};
 use crate::protocol::zookeeper::{self as zookeeper, ZooKeeperClient};
 use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Observe, System};
 
+/// The default time for a failover, in election timeouts: six for the election, and six for the nodes to reconnect.
+const FAILOVER_TIMEOUTS: u64 = 12;
+
 /// The adapter for a system that a description file defines.
-pub(super) struct Described {
+struct Described {
     file: &'static DescriptionFile,
     description: &'static Description,
-    leader: Option<Patterns>,
-    client: &'static Protocol,
-    /// The compiled options, if the protocol is `http-kv`.
-    requests: Option<HttpKvRequests>,
+    facts: Facts,
 }
 
 /// Returns the system of a description that has already been read.
@@ -49,66 +46,110 @@ pub(super) fn of(file: &DescriptionFile) -> Result<&'static dyn System> {
     // Leak the description, because every system must be `'static`, like the built-in systems. The leak is harmless: a
     // command reads a handful of descriptions of a few kilobytes each, and then exits.
     let file: &'static DescriptionFile = Box::leak(Box::new(file.clone()));
-    let invalid = |problem| Error::usage(format!("{}: {problem}", file.path.display()));
-    file.description.check().map_err(invalid)?;
+    let invalid = |problem: String| Error::usage(format!("{}: {problem}", file.path.display()));
+    file.description.check().map_err(|problem| invalid(problem.to_string()))?;
     let name = &file.description.name;
     if SYSTEMS.iter().any(|system| system.name() == name) {
         return Err(invalid(format!("name: `{name}` is the name of a built-in system; choose another name")));
     }
-    let client = &file.description.client;
-    let requests = if let Protocol::HttpKv(options) = client { options.compile().ok() } else { None };
-    let leader = file.description.leader.as_ref().map(LeaderTable::compile).transpose().map_err(invalid)?;
-    Ok(Box::leak(Box::new(Described { file, description: &file.description, leader, client, requests })))
+    Ok(Box::leak(Box::new(Described { file, description: &file.description, facts: facts(file) })))
+}
+
+fn facts(file: &'static DescriptionFile) -> Facts {
+    let (description, usual) = (&file.description, Facts::default());
+    let Description { node, client, settings, .. } = description;
+    let (uses_etcd_api, leader) = (matches!(client, Protocol::EtcdV3 { .. }), description.leader_table());
+    let is_traced = description.uses_placeholder("trace");
+    let has_timeout = settings.election_ms.is_some() || description.uses_placeholder("election_ms");
+    let is_http = uses_etcd_api || matches!(client, Protocol::HttpKv(_));
+    Facts {
+        about: &description.about,
+        packages: &description.download,
+        described: Some(file),
+        operator: Some(file),
+        parameters: &description.parameters,
+        starts_in_order: description.starts_in_order(),
+        restarts: node.restart,
+        boot_limit: Duration::from_secs(node.boot_limit_s),
+        panic_status: node.panic_status.unwrap_or(usual.panic_status),
+        panic_pattern: node.panic.as_deref().unwrap_or(usual.panic_pattern),
+        elects_within: Some(settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS))
+            .filter(|timeouts| has_timeout && *timeouts > 0),
+        trace_coverage: match &leader {
+            Some(leader) => leader.trace_coverage(),
+            None if is_traced => TraceCoverage::Everything,
+            None => TraceCoverage::Nothing,
+        },
+        shows_leader: leader.is_some() || is_traced,
+        // If a server with the API of etcd has no leases, it rejects the first request, and the boot fails with its error.
+        has_leases: uses_etcd_api,
+        compares_ranges: uses_etcd_api,
+        has_unguarded_updates: !matches!(client, Protocol::ZooKeeper { .. }),
+        client_endpoint: client.port().map(if is_http { ClientEndpoint::Http } else { ClientEndpoint::Tcp }),
+        is_dense: description.defaults.as_ref().is_some_and(|defaults| defaults.dense),
+        version_changes: description.version_changes,
+        excluded_faults: &description.excluded_faults,
+        opt_in_faults: &description.opt_in_faults,
+        ..usual
+    }
 }
 
 impl Described {
-    fn requests(&self) -> &HttpKvRequests {
-        self.requests.as_ref().expect("the options of http-kv were checked")
-    }
-
-    fn trace_coverage(&self) -> TraceCoverage {
-        match &self.leader {
-            _ if self.description.uses_placeholder("trace") => TraceCoverage::Everything,
-            Some(leader) => leader.trace_coverage(),
-            None => TraceCoverage::Nothing,
-        }
-    }
-
-    fn client_endpoint(&self) -> Option<ClientEndpoint> {
-        match self.client {
-            Protocol::EtcdV3 { port } => Some(ClientEndpoint::Http(*port)),
-            Protocol::ZooKeeper { port } => Some(ClientEndpoint::Tcp(*port)),
-            Protocol::HttpKv(options) => Some(ClientEndpoint::Http(options.port)),
-            Protocol::Redis(options) => Some(ClientEndpoint::Tcp(options.port)),
-            Protocol::Lines(options) => options.port.map(ClientEndpoint::Tcp),
-        }
-    }
-
-    fn refuse<T>(&self, option: &str, reason: &str) -> Result<T> {
-        Err(Error::usage(format!("{option}: {} {reason}", self.name())))
-    }
-
-    /// Rejects a command-line option if the description file does not pass the value of this option to the nodes.
+    /// Rejects an option whose value would not reach the nodes or the clients.
     fn check_settings(&self, requested: &Settings) -> Result<()> {
-        let defaults = self.description.default_settings();
-        let settings = [
-            ("heartbeat_ms", requested.heartbeat_ms == defaults.heartbeat_ms),
-            ("election_ms", requested.election_ms == defaults.election_ms),
-            ("snapshot_entries", requested.snapshot_entries == defaults.snapshot_entries),
-            ("pre_vote", requested.pre_vote == defaults.pre_vote),
-            ("check_quorum", requested.check_quorum == defaults.check_quorum),
-        ];
-        let ignored = settings
-            .into_iter()
-            .find(|(name, is_default)| !is_default && !self.description.uses_placeholder(name));
-        let Some((name, _)) = ignored else { return Ok(()) };
-        let (option, file) = (name.replace('_', "-"), self.file.path.display());
-        Err(Error::usage(format!("--{option}: {file} does not pass this setting to the nodes")).help(
-            format!(
-                "add {{{name}}} to node.command, node.env or node.files; if the nodes have a fixed value, \
-             omit --{option} and write the value as {name} under [settings]"
+        let (defaults, client) = (self.description.default_settings(), &self.description.client);
+        // A client of ZooKeeper chooses how it reads.
+        let needs_leases = requested.reads == Reads::Lease && !matches!(client, Protocol::ZooKeeper { .. });
+        let options = [
+            ("--heartbeat", "heartbeat_ms", requested.heartbeat_ms != defaults.heartbeat_ms),
+            ("--election-timeout", "election_ms", requested.election_ms != defaults.election_ms),
+            (
+                "--snapshot-entries",
+                "snapshot_entries",
+                requested.snapshot_entries != defaults.snapshot_entries,
             ),
-        ))
+            ("--pre-vote", "pre_vote", requested.pre_vote != defaults.pre_vote),
+            ("--check-quorum", "check_quorum", requested.check_quorum != defaults.check_quorum),
+            ("--unsafe-no-fsync", "unsafe_no_fsync", requested.unsafe_no_fsync),
+            ("--reads lease", "lease_reads", needs_leases),
+        ];
+        let (system, file) = (self.name(), self.file.path.display());
+        if let Some((option, name, _)) =
+            options.into_iter().find(|(_, name, is_set)| *is_set && !self.description.uses_placeholder(name))
+        {
+            return Err(Error::usage(format!("{option}: {file} does not pass this setting to the nodes"))
+                .help(format!(
+                    "if {system} has the setting, add {{{name}}} to node.command, node.env or node.files; \
+                 otherwise omit the option, and state a fixed value under [settings]"
+                )));
+        }
+        let has_local_reads = match client {
+            Protocol::HttpKv(store) => store.local_read.is_some(),
+            Protocol::Lines(_) => self.description.uses_placeholder("local_reads"),
+            _ => true,
+        };
+        if requested.reads == Reads::Serializable && !has_local_reads {
+            return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
+                .help("add `local_read` to [client.http-kv], or pass {local_reads} to the client program"));
+        }
+        if requested.bug.is_some() {
+            return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));
+        }
+        Ok(())
+    }
+
+    /// Returns the message of the first requirement that a cluster with these settings does not meet.
+    fn unmet(&self, nodes: u16, program: Option<&Program>, settings: &Settings) -> Option<&String> {
+        let members = (1..=nodes).map(|id| (NodeId(id), [0; 4].into())).collect();
+        let node = NodeSpec {
+            program: program.cloned(),
+            settings: settings.clone(),
+            ..NodeSpec::new(NodeId(1), members, Path::new("."))
+        };
+        let mut requirements = self.description.requires.iter();
+        requirements
+            .find(|(condition, _)| !Placeholders::new(self.file, &node).holds(condition))
+            .map(|(_, message)| message)
     }
 }
 
@@ -118,180 +159,168 @@ impl System for Described {
     }
 
     fn facts(&self) -> Facts {
-        let node = &self.description.node;
-        let uses_etcd_api = matches!(self.client, Protocol::EtcdV3 { .. });
-        let trace_coverage = self.trace_coverage();
-        let has_timeout = self.description.settings.election_ms.is_some()
-            || self.description.uses_placeholder("election_ms");
-        Facts {
-            about: &self.description.about,
-            packages: &self.description.download,
-            described: Some(self.file),
-            parameters: &self.description.parameters,
-            starts_in_order: self.description.uses_placeholder("earlier"),
-            restarts: node.restart,
-            boot_limit: Duration::from_secs(node.boot_limit_s),
-            panic_pattern: node.panic.as_deref().unwrap_or(Facts::default().panic_pattern),
-            // Six for the election, and six for the nodes to reconnect.
-            elects_within: has_timeout.then_some(12),
-            trace_coverage,
-            shows_leader: self.leader.is_some() || trace_coverage != TraceCoverage::Nothing,
-            // The API of etcd has leases. If a server with this API does not support leases, it rejects the first lease
-            // request, and the boot fails with its error.
-            has_leases: uses_etcd_api,
-            compares_ranges: uses_etcd_api,
-            has_unguarded_updates: !matches!(self.client, Protocol::ZooKeeper { .. }),
-            client_endpoint: self.client_endpoint(),
-            excluded_faults: &self.description.excluded_faults,
-            ..Facts::default()
-        }
+        self.facts
     }
 
     fn settings(&self) -> Settings {
         self.description.default_settings()
     }
 
-    fn adapt(&self, settings: &mut Settings) {
+    fn adapt(&self, nodes: u16, program: Option<&Program>, settings: &mut Settings) {
         let defaults = self.description.default_settings();
-        let is_configurable = |name| self.description.uses_placeholder(name);
-        // If the heartbeat interval or the election timeout is fixed, use the default values of both. Not every
-        // election timeout works with every heartbeat interval.
-        if !is_configurable("heartbeat_ms") || !is_configurable("election_ms") {
-            (settings.heartbeat_ms, settings.election_ms) = (defaults.heartbeat_ms, defaults.election_ms);
-        }
-        if !is_configurable("snapshot_entries") {
+        let is_fixed = |name| !self.description.uses_placeholder(name);
+        if is_fixed("snapshot_entries") {
             settings.snapshot_entries = defaults.snapshot_entries;
         }
-        if !is_configurable("pre_vote") {
+        if is_fixed("pre_vote") {
             settings.pre_vote = defaults.pre_vote;
         }
-        if !is_configurable("check_quorum") {
+        if is_fixed("check_quorum") {
             settings.check_quorum = defaults.check_quorum;
+        }
+        // Not every election timeout works with every heartbeat interval.
+        if is_fixed("heartbeat_ms")
+            || is_fixed("election_ms")
+            || self.unmet(nodes, program, settings).is_some()
+        {
+            (settings.heartbeat_ms, settings.election_ms) = (defaults.heartbeat_ms, defaults.election_ms);
         }
     }
 
-    fn check(&self, _nodes: u16, program: Option<&Program>, settings: &Settings) -> Result<()> {
-        if settings.bug.is_some() {
-            return self.refuse("--bug", "has no planted bugs; only raft-kv has them");
-        }
-        if settings.unsafe_no_fsync {
-            return self.refuse(
-                "--unsafe-no-fsync",
-                "is started as its description file specifies; turn off fsync in node.command, node.env or node.files",
-            );
-        }
-        if settings.reads == Reads::Lease {
-            return self.refuse(
-                "--reads lease",
-                "is started as its description file specifies; turn on lease reads in node.command, node.env or node.files",
-            );
-        }
-        let has_serializable_reads =
-            matches!(self.client, Protocol::EtcdV3 { .. } | Protocol::ZooKeeper { .. });
-        if settings.reads == Reads::Serializable && !has_serializable_reads {
-            return self.refuse(
-                "--reads serializable",
-                "has only one kind of read; this option needs [client.etcd-v3] or [client.zookeeper]",
-            );
+    fn check(&self, nodes: u16, program: Option<&Program>, settings: &Settings) -> Result<()> {
+        self.check_settings(settings)?;
+        if let Some(message) = self.unmet(nodes, program, settings) {
+            return Err(Error::usage(format!("{}: {message}", self.name())));
         }
         if self.file.path.is_relative() {
             bundled::write()?;
         }
-        if !self.description.download.is_empty() {
-            self.file.find("node.command", &self.description.node.command, program)?;
+        let description = self.description;
+        let is_replaced = description.download.is_empty() && description.program.is_none();
+        let main = Some(("node.command".to_owned(), &description.node.command[..])).filter(|_| !is_replaced);
+        let client = match &description.client {
+            Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),
+            _ => None,
+        };
+        for (field, command) in main.into_iter().chain(client).chain(description.tools()) {
+            let node = NodeSpec {
+                program: program.cloned(),
+                settings: settings.clone(),
+                ..NodeSpec::new(NodeId(1), Vec::new(), Path::new("."))
+            };
+            let found = Placeholders::new(self.file, &node).program(&field, command);
+            // Not every version of a downloaded system has all tools. An action that lacks one fails when it is needed.
+            if description.download.is_empty() || !description.is_action(command) {
+                found?;
+            }
         }
-        if let Protocol::Lines(options) = self.client {
-            self.file.find("client.lines.command", &options.command, program)?;
-        }
-        for (field, command) in self.description.tools() {
-            self.file.find(field, command, program)?;
-        }
-        self.check_settings(settings)
+        Ok(())
     }
 
-    fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
-        let values = Placeholders { file: self.file, node, settings: Some(settings) };
-        let directory = node.files();
+    fn launch(&self, node: &NodeSpec) -> io::Result<Vec<(String, Command)>> {
+        let (values, directory, table) =
+            (Placeholders::new(self.file, node), node.files(), &self.description.node);
         std::fs::create_dir_all(&directory)?;
-        for (path, text) in &self.description.node.files {
-            // `join` does not change an absolute path, such as a path that begins with `{data}`.
-            let path = directory.join(values.fill(path));
-            write_file(&path, &values.fill(text))?;
+        if self.description.uses_placeholder("shared") {
+            std::fs::create_dir_all(node.shared())?;
         }
-        if let Some(leader) = &self.leader {
-            leader.mark_start(node)?;
+        // `join` does not change an absolute path, such as a path that begins with `{data}`.
+        let path = |path: &String| directory.join(values.fill(path));
+        let missing = table.initial_files.iter().filter(|(name, _)| !path(name).exists());
+        table
+            .files
+            .iter()
+            .chain(missing)
+            .try_for_each(|(name, text)| write_file(&path(name), &values.fill(text)))?;
+        let mut commands = vec![(MAIN_PROCESS.to_owned(), values.prepared(values.node_command()?)?)];
+        for (name, process) in &self.description.processes {
+            let mut command = values.command(&format!("processes.{name}.command"), &process.command)?;
+            command.envs(process.env.iter().map(|(name, text)| (name, values.fill(text))));
+            commands.push((name.clone(), command));
         }
-        Ok(vec![values.prepared(values.node_command()?)?])
+        Ok(commands)
     }
 
     fn client(&self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {
-        match self.client {
+        match &self.description.client {
             Protocol::EtcdV3 { port } => Box::new(EtcdGateway::new((node.address, *port).into(), options)),
-            Protocol::ZooKeeper { port } => {
+            Protocol::ZooKeeper { port, .. } => {
                 Box::new(ZooKeeperClient::new((node.address, *port).into(), options))
             }
-            Protocol::HttpKv(_) => Box::new(HttpKv::new(node.address, self.requests().clone(), options)),
-            Protocol::Redis(RedisOptions { port, .. }) => {
-                Box::new(RedisClient::new(node.address, Server::Own(*port), options))
+            Protocol::HttpKv(store) => Box::new(HttpKv::new(self.file, node, store, options)),
+            Protocol::Redis(server) => {
+                let replicas = server
+                    .wait_replicas
+                    .as_ref()
+                    .and_then(|text| Placeholders::new(self.file, node).fill(text).parse().ok());
+                Box::new(RedisClient::new(node.address, server, replicas.unwrap_or(0), options))
             }
-            Protocol::Lines(LinesOptions { command, env, .. }) => {
-                let values = Placeholders { file: self.file, node, settings: None };
-                let program = self.file.find("client.lines.command", command, node.program.as_ref());
-                let start = Start {
-                    program: program.unwrap_or_default(),
-                    arguments: values.arguments(&command[1..]),
-                    env: env.iter().map(|(name, text)| (name.clone(), values.fill(text))).collect(),
-                    directory: node.files(),
-                    log: node.client_log(),
-                };
-                Box::new(LinesClient::new(start, options))
+            Protocol::Lines(lines) => {
+                let (file, node) = (self.file, node.clone());
+                Box::new(LinesClient::new(
+                    Box::new(move || client_command(Placeholders::new(file, &node), lines)),
+                    options,
+                ))
             }
         }
     }
 
     fn supports(&self, kind: OpKind) -> bool {
-        match self.client {
-            Protocol::EtcdV3 { .. } => gateway::supports(kind),
-            Protocol::ZooKeeper { .. } => ZooKeeper.supports(kind),
-            Protocol::HttpKv(_) => http_kv::OPERATIONS.contains(&kind),
+        match &self.description.client {
+            Protocol::EtcdV3 { .. } => kind == OpKind::Watch || gateway::supports(kind),
+            Protocol::ZooKeeper { .. } => kind != OpKind::Watch,
+            Protocol::HttpKv(store) => store.supports(kind),
             Protocol::Redis(options) => {
                 redis::OPERATIONS.contains(&kind)
                     && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
             }
+            // Few systems have watches, so a client program must declare them.
             Protocol::Lines(options) => {
-                // Few systems have watches, so a client program must declare them.
                 options.operations.as_ref().map_or(kind != OpKind::Watch, |all| all.contains(&kind))
             }
         }
     }
 
     fn examples(&self, address: SocketAddr, program: Option<&Program>) -> Vec<String> {
-        match self.client {
+        let value = |name: &str| match name {
+            "address" => Some(address.ip().to_string()),
+            "port" => Some(address.port().to_string()),
+            _ => self.file.value(name, program),
+        };
+        match &self.description.client {
             Protocol::EtcdV3 { .. } => gateway::examples(address),
-            Protocol::ZooKeeper { .. } => zookeeper::examples(address, zookeeper::COMMAND_LINE),
-            Protocol::HttpKv(_) => self.requests().examples(address),
-            Protocol::Redis(_) => redis::examples(address, redis::COMMAND_LINE),
-            Protocol::Lines(options) => {
-                let value = |name: &str| match name {
-                    "address" => Some(address.ip().to_string()),
-                    "port" => Some(address.port().to_string()),
-                    _ => self.file.value(name, program),
-                };
-                options.examples.iter().map(|text| fill(text, value)).collect()
-            }
+            Protocol::HttpKv(store) => store.examples(address),
+            Protocol::ZooKeeper { examples, .. } if examples.is_empty() => zookeeper::examples(address),
+            Protocol::Redis(options) if options.examples.is_empty() => redis::examples(address),
+            client => client.examples().iter().map(|text| fill(text, &value)).collect(),
         }
     }
 
-    fn logged(&self, node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, String> {
-        let Some(log) = &self.description.log else { return Ok(Vec::new()) };
-        log.read(Placeholders { file: self.file, node, settings: None })
-            .map_err(|error| format!("log.command: {error}"))
-    }
-
     fn observe(&self, node: &NodeSpec) -> Observe {
-        // If the node does not write a trace file, the harness observes no events.
-        self.leader.as_ref().map_or(Observe::Trace(node.trace.clone()), |leader| leader.observe(node))
+        self.file.observe(node)
     }
+}
+
+/// The command of a client program. Unlike a node, it has the environment of the harness.
+fn client_command(
+    values: Placeholders<'_>,
+    LinesOptions { command, env, .. }: &LinesOptions,
+) -> Result<Command, String> {
+    command
+        .iter()
+        .flat_map(CommandArgument::texts)
+        .chain(env.values())
+        .try_for_each(|text| values.require(text))?;
+    let mut client =
+        Command::new(values.program("client.lines.command", command).map_err(|error| error.message)?);
+    let log = File::options().append(true).create(true).open(values.node.client_log());
+    client
+        .args(values.arguments(&command[1..]))
+        .envs(env.iter().map(|(name, text)| (name, values.fill(text))));
+    client
+        .current_dir(values.node.files())
+        .stderr(log.map_err(|error| format!("cannot open client.log: {error}"))?);
+    Ok(client)
 }
 
 #[cfg(test)]
@@ -301,7 +330,7 @@ mod tests {
     #[test]
     fn a_description_cannot_have_the_name_of_a_built_in_system() {
         let mut file = bundled::DESCRIPTIONS[0].clone();
-        file.description.name = "etcd".to_owned();
+        file.description.name = "raft-kv".to_owned();
         assert!(of(&file).is_err_and(|error| error.message.contains("built-in system")));
     }
 }

@@ -11,21 +11,13 @@ use crate::system::System;
 
 mod bully;
 mod described;
-mod etcd;
 mod raft_kv;
-#[cfg(test)]
-mod recorded;
-mod redis;
-mod zookeeper;
 
-pub use bully::Bully;
-pub use etcd::Etcd;
+use bully::Bully;
 pub use raft_kv::{RaftKv, rules};
-pub use redis::{REDIS, Redis, VALKEY};
-pub use zookeeper::ZooKeeper;
 
 /// All built-in systems, in the order in which `harness list` shows them.
-pub const SYSTEMS: &[&dyn System] = &[&RaftKv, &Etcd, &REDIS, &VALKEY, &ZooKeeper, &Bully];
+pub const SYSTEMS: &[&dyn System] = &[&RaftKv, &Bully];
 
 /// Returns all systems that have a name: the built-in systems and the bundled descriptions of `examples/`.
 pub fn all() -> impl Iterator<Item = &'static dyn System> + Clone {

@@ -13,13 +13,14 @@ use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, USUAL};
 use raft_kv::node::Tuning;
 use raft_kv::raft::rules::{PAPER, Rules};
 
-use crate::adapters::etcd::members::EtcdMembers;
+use crate::description::DescriptionFile;
+use crate::description::MAIN_PROCESS;
 use crate::error::{Error, Result};
 use crate::node::parameters::{Parameter, Parameters};
 use crate::node::program::Program;
 use crate::node::settings::{Reads, Settings};
 use crate::protocol::etcd::{self as gateway, EtcdGateway};
-use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Points, Removed, System, names};
+use crate::{Client, ClientEndpoint, ClientOptions, Facts, NodeSpec, Points, System, names};
 
 pub(super) const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -40,6 +41,12 @@ static PARAMETERS: LazyLock<Parameters> = LazyLock::new(|| {
         ("lease_margin", Parameter::number(lease, [1, 100], LEASE_PERCENT)),
     ];
     parameters.map(|(name, parameter)| (name.to_owned(), parameter)).into()
+});
+
+/// The requests with which an operator changes the members and the leader.
+static OPERATOR: LazyLock<DescriptionFile> = LazyLock::new(|| {
+    DescriptionFile::parse("raft_kv.toml".as_ref(), include_str!("raft_kv.toml"))
+        .expect("the description is valid")
 });
 
 /// Returns the protocol rules of raft-kv with this planted bug. If `bug` is `None`, returns the rules of the Raft
@@ -93,11 +100,7 @@ impl System for RaftKv {
             parameters: &PARAMETERS,
             client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
             failpoints: Some(Points { all: &ALL_POINTS, usual: &USUAL_POINTS, exit_status: EXIT_FAILPOINT }),
-            members: Some(&EtcdMembers {
-                client_port: CLIENT_PORT,
-                peer_port: PEER_PORT,
-                removed: Removed::GoesOn,
-            }),
+            operator: Some(&OPERATOR),
             ..Facts::default()
         }
     }
@@ -115,7 +118,8 @@ impl System for RaftKv {
         rules(settings.bug.as_deref()).map(|_| ())
     }
 
-    fn launch(&self, node: &NodeSpec, settings: &Settings) -> io::Result<Vec<Command>> {
+    fn launch(&self, node: &NodeSpec) -> io::Result<Vec<(String, Command)>> {
+        let settings = &node.settings;
         let on_off = |on: bool| if on { "on" } else { "off" };
         let mut command = node_command("raft-kv", node);
         command
@@ -143,7 +147,7 @@ impl System for RaftKv {
         if let Some(bug) = &settings.bug {
             command.args(["--bug", bug]);
         }
-        Ok(vec![command])
+        Ok(vec![(MAIN_PROCESS.to_owned(), command)])
     }
 
     fn client(&self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {

@@ -1,7 +1,7 @@
 //! The descriptions in `examples/` that are part of the harness program, so that `--system NAME` selects them.
 //!
 //! The path of a bundled description is relative to `examples/`, and is the same on every machine. Before a run, the
-//! harness writes all files of `examples/` into its cache, where nodes and client programs read them.
+//! harness writes their files into its cache, where nodes and client programs read them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,22 +12,8 @@ use crate::error::{Error, Result};
 use crate::file;
 use crate::node::program::sha256_of;
 
-/// The paths of the bundled descriptions. The name of each file is the name of its system.
-const BUNDLED: &[&str] = &[
-    // The order is that of `harness list`.
-    "nats/nats.toml",
-    "ovsdb/ovsdb.toml",
-    "pysyncobj/pysyncobj.toml",
-    "dqlite/dqlite.toml",
-    "rabbitmq/rabbitmq.toml",
-    "replication/mariadb.toml",
-    "replication/galera.toml",
-    "replication/quorum.toml",
-    "replication/isr.toml",
-];
-
-/// The path and the contents of each file in `examples/`.
-const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/examples.rs"));
+// The paths of the bundled descriptions as `BUNDLED`, and the path and the contents of each file beside them as `FILES`.
+include!(concat!(env!("OUT_DIR"), "/examples.rs"));
 
 /// The bundled descriptions.
 pub(crate) static DESCRIPTIONS: LazyLock<Vec<DescriptionFile>> = LazyLock::new(|| {

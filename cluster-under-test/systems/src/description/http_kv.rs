@@ -1,37 +1,34 @@
-//! A client for key-value stores with an HTTP API. The client supports only registers, and sends one request for each
-//! read and each write.
+//! A client for the registers of a key-value store with an HTTP API.
 //!
-//! Key-value stores differ in their responses. So the client joins the status and the body of a response into one text,
-//! such as `404 no such key`. Regular expressions for this text determine the completion of the operation:
+//! Patterns for the status and the body of a response, such as `404 no such key`, determine the completion:
 //!
 //! | operation | response | completion |
 //! |---|---|---|
 //! | read | matches `absent` | `ok`: the key does not exist |
 //! | read | matches `value` | `ok`: the first group is the value |
 //! | read | anything else, or none | `fail`: a read has no effect |
-//! | write | matches `written` | `ok` |
-//! | write | matches `refused`, or the request was not sent | `fail` |
-//! | write | anything else, or none | `info` |
+//! | compare-and-set | matches `conflict` | by value, `ok`: it differed; by revision, `fail` |
+//! | update | matches `written` | `ok` |
+//! | update | matches `refused`, or the request was not sent | `fail` |
+//! | update | anything else, or none | `info` |
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use checkers::history::{Completion, FailureReason, Op, OpKind, Reply};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use checkers::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
 use checkers::log_lines::is_error;
-use http_body_util::Full;
-use hyper::body::Bytes;
-use hyper::{Method, Request, Uri};
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::leader::capturing;
-use super::{fill, pattern, unknown};
-use crate::protocol::http::Connection;
-use crate::protocol::{BoxFuture, Client, ClientOptions};
-
-/// The operations that the client for HTTP key-value stores supports.
-pub(crate) const OPERATIONS: &[OpKind] = &[OpKind::Read, OpKind::Write];
+use super::pattern::{Pattern, Subject};
+use super::request::{RequestLine, Response, Session};
+use super::values::Placeholders;
+use super::{DescriptionFile, fill};
+use crate::node::NodeSpec;
+use crate::node::settings::Reads;
+use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, RequestError, fail, info};
 
 /// The requests to a store, and the patterns for its responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,158 +36,102 @@ pub(crate) const OPERATIONS: &[OpKind] = &[OpKind::Read, OpKind::Write];
 pub struct HttpKvOptions {
     /// The client port of each node.
     pub port: u16,
-    /// The request that reads a key: method and path.
-    pub read: String,
-    /// The request that writes a key: method and path.
-    pub write: String,
-    /// The body of a write request.
+    /// The request that reads a key.
+    pub read: RequestLine,
+    /// Its body.
+    pub read_body: String,
+    /// The request that reads the node's own copy of a key, for `--reads serializable`.
+    pub local_read: Option<RequestLine>,
+    /// Its body; by default, that of a read.
+    pub local_read_body: Option<String>,
+    /// The request that writes a key.
+    pub write: RequestLine,
+    /// Its body.
     pub body: String,
-    /// The headers of read requests and write requests.
+    /// The request that writes a key if it has the value `{from}`, or the revision `{revision}`.
+    pub cas: Option<RequestLine>,
+    /// Its body; by default, that of a write.
+    pub cas_body: Option<String>,
+    /// The headers of all requests.
     pub headers: BTreeMap<String, String>,
-    /// The pattern for the response to a read of an existing key. The first capture group is the value.
-    pub value: String,
-    /// The pattern for the response to a read of a key that does not exist.
-    pub absent: String,
-    /// The pattern for the response to a write that succeeded.
-    pub written: String,
-    /// The pattern for a response that guarantees that the write had no effect and never will.
-    pub refused: String,
+    /// The value in the response to a read: a number, or a number in Base64.
+    pub value: Pattern,
+    /// The revision of the key in the response to a read, if a compare-and-set compares revisions.
+    pub revision: Option<Pattern>,
+    /// The response to a read of a key that does not exist.
+    pub absent: Pattern,
+    /// The response to an update that succeeded.
+    pub written: Pattern,
+    /// The response to a compare-and-set whose condition did not hold.
+    pub conflict: Pattern,
+    /// A response that guarantees that the update had no effect and never will.
+    pub refused: Pattern,
+    /// The leader in a response that names it in its body: its address, name or number.
+    pub redirect: Option<Pattern>,
 }
 
 impl Default for HttpKvOptions {
     fn default() -> Self {
         Self {
             port: 0,
-            headers: BTreeMap::new(),
-            read: "GET /{key}".to_owned(),
-            write: "PUT /{key}".to_owned(),
+            read: RequestLine("GET /{key}".to_owned()),
+            read_body: String::new(),
+            local_read: None,
+            local_read_body: None,
+            write: RequestLine("PUT /{key}".to_owned()),
             body: "{value}".to_owned(),
-            value: r"^200 (\d+)\s*$".to_owned(),
-            absent: "^404 ".to_owned(),
-            written: r"^2\d\d ".to_owned(),
-            refused: "^(400|404|405|413) ".to_owned(),
+            cas: None,
+            cas_body: None,
+            headers: BTreeMap::new(),
+            value: Pattern::known(r"^200 (\d+)\s*$"),
+            revision: None,
+            absent: Pattern::known("^404 "),
+            written: Pattern::known(r"^2\d\d "),
+            conflict: Pattern::known("^(409|412) "),
+            refused: Pattern::known("^(400|404|405|413) "),
+            redirect: None,
         }
     }
-}
-
-/// The options of the client, with parsed requests and compiled patterns.
-#[derive(Clone, Debug)]
-pub(crate) struct HttpKvRequests {
-    options: HttpKvOptions,
-    read: (Method, String),
-    write: (Method, String),
-    value: Regex,
-    absent: Regex,
-    written: Regex,
-    refused: Regex,
 }
 
 impl HttpKvOptions {
-    /// Checks and compiles the options. An error message begins with the name of the invalid field.
-    pub(crate) fn compile(&self) -> Result<HttpKvRequests, String> {
-        if self.port == 0 {
-            return Err("client.http-kv: missing field `port`".to_owned());
-        }
-        let value = capturing("client.http-kv.value", &self.value, "value", r"^200 (\d+)")?;
-        if let Some(problem) = unknown(&self.body, &["key", "value"]) {
-            return Err(format!("client.http-kv.body: {problem}"));
-        }
-        let compiled = HttpKvRequests {
-            options: self.clone(),
-            read: request_line("client.http-kv.read", &self.read, &["key"])?,
-            write: request_line("client.http-kv.write", &self.write, &["key", "value"])?,
-            value,
-            absent: pattern("client.http-kv.absent", &self.absent)?,
-            written: pattern("client.http-kv.written", &self.written)?,
-            refused: pattern("client.http-kv.refused", &self.refused)?,
-        };
-        // Build a sample request to check the headers.
-        compiled
-            .request(&compiled.read, "host", "k", None)
-            .map_err(|problem| format!("client.http-kv.headers: {problem}"))?;
-        Ok(compiled)
+    pub(crate) fn supports(&self, kind: OpKind) -> bool {
+        matches!(kind, OpKind::Read | OpKind::Write) || (kind == OpKind::Cas && self.cas.is_some())
     }
-}
 
-/// Parses a method and a path, such as `PUT /{key}`.
-fn request_line(field: &str, text: &str, placeholders: &[&str]) -> Result<(Method, String), String> {
-    if let Some(problem) = unknown(text, placeholders) {
-        return Err(format!("{field}: {problem}"));
-    }
-    let parts = text.split_once(' ').and_then(|(method, path)| Some((method.parse().ok()?, path.trim())));
-    let sample = |path: &str| fill(path, |_| Some("1".to_owned())).parse::<Uri>().is_ok();
-    match parts {
-        Some((method, path)) if path.starts_with('/') && sample(path) => Ok((method, path.to_owned())),
-        _ => Err(format!(
-            "{field}: `{text}` is not an HTTP method and a path; write for example `GET /{{key}}`"
-        )),
-    }
-}
-
-impl HttpKvRequests {
     /// Returns `curl` commands that write and read a key at the node with this address.
     pub(crate) fn examples(&self, address: SocketAddr) -> Vec<String> {
-        let filled = |text: &str| {
-            fill(text, |name| Some(if name == "key" { "hello".to_owned() } else { "7".to_owned() }))
+        let value = |name: &str| {
+            Some(["hello", "7"][["key", "value"].iter().position(|known| *known == name)?].to_owned())
         };
-        let headers = self.options.headers.iter().map(|(name, text)| format!(" -H '{name}: {text}'"));
+        let quoted = |text: &str| crate::shell::quoted(fill(text, &value));
+        let headers =
+            self.headers.iter().map(|(name, text)| format!(" -H {}", quoted(&format!("{name}: {text}"))));
         let headers = headers.collect::<String>();
-        let [write, read] = [&self.write, &self.read].map(|(method, path)| {
-            let path = filled(path);
-            // Quote a path that contains `?` or `&`, because the shell would interpret these characters.
-            let path = if path.contains(['?', '&']) { format!("'{path}'") } else { path };
-            format!("curl -s http://{address}{path} -X {method}{headers}")
-        });
-        vec![format!("{write} -d '{}'", filled(&self.options.body)), read]
-    }
-
-    fn request(
-        &self,
-        (method, path): &(Method, String),
-        host: &str,
-        key: &str,
-        value: Option<u64>,
-    ) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-        let filled = |text: &str| {
-            fill(text, |name| match name {
-                "key" => Some(key.to_owned()),
-                "value" => value.map(|value| value.to_string()),
-                _ => None,
-            })
+        let command = |(line, body): (&RequestLine, &String)| {
+            let (method, _, path) = line.parts().expect("the line was checked");
+            let body = if body.is_empty() { String::new() } else { format!(" -d {}", quoted(body)) };
+            format!("curl -s {} -X {method}{headers}{body}", quoted(&format!("http://{address}{path}")))
         };
-        let body = value.map(|_| filled(&self.options.body)).unwrap_or_default();
-        let mut request = Request::builder().method(method).uri(filled(path)).header("host", host);
-        for (name, text) in &self.options.headers {
-            request = request.header(name, text);
-        }
-        request.body(Full::new(Bytes::from(body)))
+        [(&self.write, &self.body), (&self.read, &self.read_body)].map(command).into()
     }
 
-    fn read(&self, response: &str) -> Completion {
+    fn value(&self, response: &Subject<'_>) -> OpResult<Option<Value>> {
         if self.absent.is_match(response) {
-            return Completion::Ok(Reply::Read { value: None });
+            return Ok(None);
         }
-        let value = self.value.captures(response).and_then(|found| found.get(1)?.as_str().parse().ok());
-        match value {
-            Some(value) => Completion::Ok(Reply::Read { value: Some(value) }),
+        let decoded = |text: &str| String::from_utf8(STANDARD.decode(text).ok()?).ok()?.parse().ok();
+        match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
+            Some(value) => Ok(Some(value)),
             // Some servers report errors with the status 200.
-            None if response.starts_with('2') && !is_error(response) && !self.refused.is_match(response) => {
+            None if response.text.starts_with('2')
+                && !is_error(response.text)
+                && !self.refused.is_match(response) =>
+            {
                 let help = "matches none of the patterns `value`, `absent` and `refused`";
-                Completion::Fail {
-                    reason: FailureReason::invalid_response(&format!("`{}` {help}", shortened(response))),
-                }
+                fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(response.text))))
             }
-            None => Completion::Fail { reason: shortened(response).into() },
-        }
-    }
-
-    fn written(&self, response: &str) -> Completion {
-        if self.written.is_match(response) {
-            Completion::Ok(Reply::Write)
-        } else if self.refused.is_match(response) {
-            Completion::Fail { reason: shortened(response).into() }
-        } else {
-            Completion::Info { reason: shortened(response).into() }
+            None => fail(shortened(response.text)),
         }
     }
 }
@@ -201,151 +142,125 @@ fn shortened(response: &str) -> String {
     response.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX).collect()
 }
 
-/// A client that sends all requests to one node of the key-value store.
+/// A client that begins each operation at the same node.
 pub(crate) struct HttpKv {
-    connection: Connection,
-    requests: HttpKvRequests,
+    file: &'static DescriptionFile,
+    node: NodeSpec,
+    store: &'static HttpKvOptions,
     options: ClientOptions,
+    session: Session,
+    /// Whether the node has redirected an update that it may have executed. Each later update begins with a read, which can
+    /// follow the redirect, and goes to the node that has answered it.
+    reads_first: bool,
 }
 
+type Values = Vec<(String, String)>;
+
 impl HttpKv {
-    pub(crate) fn new(address: Ipv4Addr, requests: HttpKvRequests, options: ClientOptions) -> Self {
-        let connection = Connection::new((address, requests.options.port).into());
-        Self { connection, requests, options }
+    pub(crate) fn new(
+        file: &'static DescriptionFile,
+        node: &NodeSpec,
+        store: &'static HttpKvOptions,
+        options: ClientOptions,
+    ) -> Self {
+        Self {
+            file,
+            node: node.clone(),
+            store,
+            options,
+            session: Session::new(options.timeout),
+            reads_first: false,
+        }
     }
 
-    async fn perform(&mut self, op: &Op) -> Completion {
-        let (key, value) = match op {
-            Op::Read { key } => (key, None),
-            Op::Write { key, value } => (key, Some(*value)),
-            other => {
-                let reason = format!("[client.http-kv] has no request for the operation `{}`", other.kind());
-                return Completion::Fail { reason: reason.into() };
+    async fn send(
+        &mut self,
+        (line, body): (&RequestLine, &str),
+        own: &Values,
+        to: Option<SocketAddr>,
+        is_read: bool,
+    ) -> Result<Response, RequestError> {
+        let values = Placeholders { file: self.file, node: &self.node, own };
+        let mut texts = self.store.headers.values().map(String::as_str).chain([&*line.0, body]);
+        texts
+            .try_for_each(|text| values.require(text))
+            .map_err(|reason| RequestError { may_have_effect: false, reason })?;
+        self.session.follow(values, line, (body, &BTreeMap::new()), to, is_read).await
+    }
+
+    async fn read(&mut self, own: &Values, reads: Reads) -> OpResult<(Option<Value>, Response)> {
+        let store = self.store;
+        let request = match store.local_read.as_ref().filter(|_| reads == Reads::Serializable) {
+            Some(line) => (line, store.local_read_body.as_deref().unwrap_or(&store.read_body)),
+            None => (&store.read, &*store.read_body),
+        };
+        let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
+        Ok((store.value(&Subject::new(&response.text))?, response))
+    }
+
+    async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
+        self.session.deadline = Instant::now() + self.options.timeout;
+        let store = self.store;
+        let mut own = vec![("key".to_owned(), op.key().unwrap_or_default().to_owned())];
+        let (request, value, from) = match (op, &store.cas) {
+            (Op::Read { .. }, _) => {
+                return Ok(Reply::Read { value: self.read(&own, self.options.reads).await?.0 });
+            }
+            (Op::Write { value, .. }, _) => ((&store.write, &*store.body), *value, None),
+            (Op::Cas { from, to, .. }, Some(line)) => {
+                ((line, store.cas_body.as_deref().unwrap_or(&store.body)), *to, Some(*from))
+            }
+            (other, _) => {
+                return fail(format!("[client.http-kv] has no request for the operation `{}`", other.kind()));
             }
         };
-        let requests = &self.requests;
-        let line = if value.is_some() { &requests.write } else { &requests.read };
-        let request = match requests.request(line, &self.connection.host(), key, value) {
-            Ok(request) => request,
-            Err(error) => return Completion::Fail { reason: error.to_string().into() },
+        own.extend([
+            ("value".to_owned(), value.to_string()),
+            ("from".to_owned(), from.unwrap_or(0).to_string()),
+        ]);
+        let (revision, mut to) = (store.revision.as_ref().filter(|_| from.is_some()), None);
+        if revision.is_some() || self.reads_first {
+            let (seen, response) = self.read(&own, Reads::ReadIndex).await?;
+            to = Some(response.from);
+            if let Some(pattern) = revision {
+                if seen != from {
+                    return Ok(Reply::NotSwapped { seen });
+                }
+                let Some(revision) = pattern.extract(&Subject::new(&response.text)) else {
+                    return fail(FailureReason::invalid_response(&format!(
+                        "`{}` does not match `revision`",
+                        shortened(&response.text)
+                    )));
+                };
+                own.push(("revision".to_owned(), revision));
+            }
+        }
+        let Response { text, is_redirect, .. } = match self.send(request, &own, to, false).await {
+            Ok(response) => response,
+            Err(error) if error.may_have_effect => return info(error.reason),
+            Err(error) => return fail(error.reason),
         };
-        let deadline = Instant::now() + self.options.timeout;
-        match self.connection.ask(request, deadline).await {
-            Ok((status, body)) => {
-                let response = format!("{status} {}", String::from_utf8_lossy(&body));
-                if value.is_some() { self.requests.written(&response) } else { self.requests.read(&response) }
+        let response = Subject::new(&text);
+        match from {
+            // Another write may have stored the same value, so a new revision says nothing about the value.
+            Some(_) if store.conflict.is_match(&response) && revision.is_some() => {
+                fail(format!("conflict: {}", shortened(&text)))
             }
-            Err(error) if value.is_some() && error.may_have_effect => {
-                Completion::Info { reason: error.reason.into() }
+            Some(_) if store.conflict.is_match(&response) => Ok(Reply::Mismatch),
+            _ if store.written.is_match(&response) && !is_redirect => {
+                Ok(if from.is_some() { Reply::Swapped } else { Reply::Write })
             }
-            Err(error) => Completion::Fail { reason: error.reason.into() },
+            _ if store.refused.is_match(&response) => fail(shortened(&text)),
+            _ => {
+                self.reads_first |= is_redirect;
+                info(shortened(&text))
+            }
         }
     }
 }
 
 impl Client for HttpKv {
     fn invoke<'a>(&'a mut self, op: &'a Op) -> BoxFuture<'a, Completion> {
-        Box::pin(self.perform(op))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use axum::Router;
-    use axum::http::StatusCode;
-    use checkers::model::Object;
-
-    use super::*;
-    use crate::node::settings::Reads;
-
-    fn options(text: &str) -> HttpKvOptions {
-        toml::from_str(text).expect("the options can be parsed")
-    }
-
-    /// Returns the completions of a write and a read as text. The store returns the same `status` and `body` for both
-    /// requests.
-    async fn completions(status: u16, body: &'static str, text: &str) -> String {
-        let response = move || async move { (StatusCode::from_u16(status).expect("a status"), body) };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(response)).await });
-        let requests = options(&format!("port = {port}\n{text}")).compile().expect("the options are valid");
-        let timeout = Duration::from_secs(5);
-        let client = ClientOptions {
-            timeout,
-            reads: Reads::ReadIndex,
-            object: Object::Register,
-            guard: crate::Guard::Revision,
-            lease: None,
-            wait_replicas: 0,
-        };
-        let mut store = HttpKv::new(Ipv4Addr::LOCALHOST, requests, client);
-        let write = store.invoke(&Op::Write { key: "k".to_owned(), value: 7 }).await;
-        let read = store.invoke(&Op::Read { key: "k".to_owned() }).await;
-        format!("{} {}", summary(&write), summary(&read))
-    }
-
-    fn summary(completion: &Completion) -> String {
-        match completion {
-            Completion::Ok(Reply::Read { value }) => format!("{value:?}"),
-            Completion::Ok(_) => "ok".to_owned(),
-            Completion::Fail { .. } => "fail".to_owned(),
-            Completion::Info { .. } => "info".to_owned(),
-        }
-    }
-
-    #[tokio::test]
-    async fn the_default_patterns_recognise_common_responses() {
-        assert_eq!(completions(200, "7\n", "").await, "ok Some(7)");
-        assert_eq!(completions(404, "", "").await, "fail None");
-        assert_eq!(completions(200, "seven", "").await, "ok fail");
-        // After status 503, the outcome of a write is unknown, because the node may have forwarded the write to a
-        // leader.
-        assert_eq!(completions(503, "no leader", "").await, "info fail");
-        assert_eq!(completions(307, "ask n2", "").await, "info fail");
-    }
-
-    #[tokio::test]
-    async fn patterns_of_the_file_replace_the_defaults() {
-        let text = "written = '^200 done'\nabsent = 'no rows'\nrefused = 'not leader'";
-        assert_eq!(completions(200, "Error: no rows in result set", text).await, "info None");
-        assert_eq!(completions(200, "done", text).await, "ok fail");
-        assert_eq!(completions(200, "not leader", text).await, "fail fail");
-        assert_eq!(completions(200, r#"{"v": 12}"#, r#"value = '"v": (\d+)'"#).await, "ok Some(12)");
-    }
-
-    #[test]
-    fn a_successful_read_without_a_value_is_an_invalid_response() {
-        let requests = options("port = 1\nrefused = 'busy'").compile().expect("the options are valid");
-        let is_invalid = |response| matches!(requests.read(response), Completion::Fail { reason } if reason.invalid_response);
-        assert!(["200 ", "200 -17", "200 99999999999999999999999"].into_iter().all(is_invalid));
-        assert!(!["200 Error: locked", "200 busy", "503 no leader"].into_iter().any(is_invalid));
-    }
-
-    #[test]
-    fn requests_have_the_method_path_body_and_headers_of_the_file() {
-        let text = "port = 1\nwrite = 'POST /set?k={key}'\nbody = '{\"v\": {value}}'\nheaders = { a = 'b' }";
-        let requests = options(text).compile().expect("the options are valid");
-        let request = requests.request(&requests.write, "n1", "r3", Some(5)).expect("the request is valid");
-        assert_eq!((request.method(), request.uri().to_string().as_str()), (&Method::POST, "/set?k=r3"));
-        assert_eq!(request.headers()["a"], "b");
-        assert_eq!(format!("{:?}", request.body()), format!("{:?}", Full::new(Bytes::from(r#"{"v": 5}"#))));
-    }
-
-    #[test]
-    fn errors_name_the_field() {
-        let problem = |text: &str| options(&format!("port = 1\n{text}")).compile().expect_err(text);
-        assert!(
-            problem("read = '/{key}'")
-                .starts_with("client.http-kv.read: `/{key}` is not an HTTP method and a path")
-        );
-        assert!(
-            problem("write = 'PUT /{kee}'").starts_with("client.http-kv.write: unknown placeholder {kee}")
-        );
-        assert!(problem("value = '7'").starts_with("client.http-kv.value: `7` has no capture group"));
-        assert!(problem("absent = '('").starts_with("client.http-kv.absent: "));
-        assert!(problem("headers = { 'a b' = 'c' }").starts_with("client.http-kv.headers: "));
+        Box::pin(async move { self.perform(op).await.map_or_else(|completion| completion, Completion::Ok) })
     }
 }

@@ -1,375 +1,204 @@
-//! Extracts leaders and terms from a log or from status responses, with the patterns in a description file.
+//! The table `[leader]`: patterns for the events in the log of a node. A [preset](PRESETS) has those of one Raft library.
 
-use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, Write};
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::TraceCoverage;
-use checkers::trace::{Role, Term, TraceEvent};
-use regex::Regex;
+use checkers::{Observable, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
-use super::status::{StatusEndpoint, StatusPoller};
-use crate::{LogLine, NodeSpec, Observe, Translator};
+use super::Description;
+use super::actions::Action;
+use super::pattern::Pattern;
 
-/// How to recognize the leader: patterns for the lines of a log, or for the responses of a status endpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "the table [leader]")]
-pub struct LeaderTable {
-    /// The output stream to which the node writes its log.
-    pub log: Option<OutputStream>,
-    /// The status endpoint to poll instead of reading a log.
-    pub status: Option<StatusEndpoint>,
-    /// A pattern for the name of the Raft group in a line, for systems with several Raft groups. The first capture
-    /// group that matches is the name of the Raft group. Lines that do not match this pattern are ignored.
-    pub group: Option<String>,
-    /// A pattern for lines that contain the current term of the node. The first capture group that matches is the term.
-    pub term: String,
-    /// A pattern for the line that the node logs when it becomes leader.
-    pub leader: String,
-    /// A pattern for the line that the node logs when it becomes follower.
-    pub follower: String,
-    /// A pattern for the line that the node logs when it becomes candidate.
-    pub candidate: Option<String>,
-    /// A pattern for the line that the node logs when it becomes pre-candidate, that is, when it requests pre-votes.
-    pub pre_candidate: Option<String>,
-    /// A pattern for the line that the node logs when it discards its Raft state without a restart. Its terms then begin
-    /// again.
-    pub reset: Option<String>,
+/// The name and the table `[leader]` of each library.
+pub const PRESETS: &[(&str, &str)] = &[
+    ("etcd-raft", include_str!("presets/etcd-raft.toml")),
+    ("hashicorp-raft", include_str!("presets/hashicorp-raft.toml")),
+    ("raft-rs", include_str!("presets/raft-rs.toml")),
+    ("openraft", include_str!("presets/openraft.toml")),
+];
+
+/// Declares the table with its patterns, and the functions that go through all of them.
+macro_rules! table {
+    ($($(#[$doc:meta])+ $field:ident,)+) => {
+        /// How the events of a node are recognized in its log.
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields, expecting = "the table [leader]")]
+        pub struct LeaderTable {
+            /// The output stream with the log. By default, standard error, or both streams with a library.
+            pub log: Option<OutputStream>,
+            /// An endpoint whose responses the patterns are applied to, instead of a log. Polling misses changes, and a
+            /// response may mix two moments. So faults can then target the leader, but no checker uses the events.
+            pub status: Option<StatusEndpoint>,
+            /// What the terms of the system promise.
+            pub terms: Option<Terms>,
+            $($(#[$doc])+
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub $field: Option<Pattern>,)+
+        }
+
+        impl LeaderTable {
+            /// The patterns that are set, with the names of their fields.
+            pub(crate) fn patterns(&self) -> Vec<(&'static str, &Pattern)> {
+                [$((stringify!($field), &self.$field)),+].into_iter().filter_map(|(name, pattern)| Some((name, pattern.as_ref()?))).collect()
+            }
+
+            pub(super) fn patterns_mut(&mut self) -> impl Iterator<Item = &mut Option<Pattern>> {
+                [$(&mut self.$field),+].into_iter()
+            }
+        }
+    };
+}
+
+table! {
+    /// The name of the Raft group in a line, for systems with several. Other lines are ignored.
+    group,
+    /// The ID by which the other nodes know this node.
+    own_id,
+    /// The current term of the node.
+    term,
+    /// A term that the node has not entered yet. It becomes the term of the next campaign or leadership that names none.
+    next_term,
+    /// The node becomes leader.
+    leader,
+    /// The node becomes follower.
+    follower,
+    /// The node requests votes.
+    candidate,
+    /// The node requests PreVotes.
+    pre_candidate,
+    /// The node discards its Raft state without a restart, so its terms begin again.
+    reset,
+    /// The node runs a variant of Raft in which a term can have several leaders.
+    shared_terms,
+    /// The node handles the request of a `node` for a vote or a PreVote, whose answer does not name that node.
+    vote_request,
+    /// The node votes for another `node`.
+    vote_granted,
+    /// The node refuses its vote to a `node`.
+    vote_refused,
+    /// A candidate receives the vote of a `node`.
+    vote_received,
+    /// The node grants a PreVote to a `node`.
+    pre_vote_granted,
+    /// The node refuses a PreVote to a `node`, because it has a leader.
+    pre_vote_refused,
+    /// The node refuses a PreVote to a `node`, because the log of that node is behind.
+    pre_vote_outdated,
+    /// The `index` of the last entry of a candidate.
+    last_index,
+    /// The node removes its entries from an `index` on.
+    truncation,
+    /// The node has taken a snapshot.
+    snapshot_taken,
+    /// The leader sends a snapshot to a `node`.
+    snapshot_sent,
+    /// The node has installed a snapshot of its leader.
+    snapshot_installed,
+    /// The leader hands over to a `node`, or this node is asked to take over.
+    transfer,
+    /// The list of voters in a new configuration.
+    voters,
+    /// One voter in this list. By default, each word is one.
+    voter,
+}
+
+/// What the terms of a system promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Terms {
+    /// As in Raft, a node stores its term. This is the default.
+    Durable,
+    /// Each term has one leader, but a restarted node may have a lower term.
+    Volatile,
+    /// The system has no terms.
+    None,
 }
 
 /// An output stream of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OutputStream {
-    /// Standard error. This is the default.
+    /// Standard error.
     Stderr,
     /// Standard output.
     Stdout,
+    /// Both streams.
+    Both,
 }
 
-/// The compiled patterns of the table `[leader]` in a description file.
-#[derive(Clone, Debug)]
-pub(crate) struct Patterns {
-    /// The patterns are applied to the responses of `status`, or else to this stream.
-    stream: Option<OutputStream>,
-    status: Option<StatusEndpoint>,
-    group: Option<Regex>,
-    /// The main group, which is the Raft group that was the first to elect a leader in this run. The main group is the
-    /// same for all nodes. Faults target the leader of the main group, and leadership is measured only in the main
-    /// group. In all other Raft groups, the checkers check only election safety.
-    main_group: Arc<OnceLock<String>>,
-    term: Regex,
-    reset: Option<Regex>,
-    /// The roles, each with its pattern. The first pattern that matches a line determines the role of the node.
-    roles: Vec<(Role, Regex)>,
-}
-
-/// The line that the harness appends to the log before each start of the node.
-const START_MARKER: &str = "--- started by the harness ---";
-
-/// Compiles a pattern. An error message begins with the name of the field.
-pub(crate) fn pattern(field: &str, text: &str) -> Result<Regex, String> {
-    Regex::new(text).map_err(|error| format!("{field}: {error}"))
-}
-
-/// Like [`pattern`], for a pattern that must capture `what`, as `example` does.
-pub(crate) fn capturing(field: &str, text: &str, what: &str, example: &str) -> Result<Regex, String> {
-    let problem =
-        format!("{field}: `{text}` has no capture group; put the {what} in parentheses, as in `{example}`");
-    Some(pattern(field, text)?).filter(|pattern| pattern.captures_len() > 1).ok_or(problem)
+/// The status endpoint of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table such as { port = 8080, path = \"/status\" }")]
+pub struct StatusEndpoint {
+    /// The HTTP port.
+    pub port: u16,
+    /// The path of the GET request.
+    pub path: String,
 }
 
 impl LeaderTable {
-    pub(crate) fn compile(&self) -> Result<Patterns, String> {
-        let term = capturing("leader.term", &self.term, "term", r"term=(\d+)")?;
-        let group =
-            self.group.as_ref().map(|text| capturing("leader.group", text, "name", r"region_id=(\d+)"));
-        let group = group.transpose()?;
-        if self.status.is_some() && self.log.is_some() {
-            return Err("leader: `log` and `status` exclude each other; remove one of them".to_owned());
-        }
-        let roles = [
-            ("leader.leader", Role::Leader, Some(&self.leader)),
-            ("leader.pre_candidate", Role::PreCandidate, self.pre_candidate.as_ref()),
-            ("leader.candidate", Role::Candidate, self.candidate.as_ref()),
-            ("leader.follower", Role::Follower, Some(&self.follower)),
-        ];
-        let roles = roles.into_iter().filter_map(|(field, role, text)| Some((field, role, text?)));
-        let roles = roles.map(|(field, role, text)| Ok((role, pattern(field, text)?)));
-        let roles = roles.collect::<Result<_, String>>()?;
-        let reset = self.reset.as_ref().map(|text| pattern("leader.reset", text)).transpose()?;
-        let (stream, status) = (self.log, self.status.clone());
-        Ok(Patterns { stream, status, group, main_group: Arc::default(), term, reset, roles })
-    }
-}
-
-impl Patterns {
-    /// Returns the file whose lines the patterns are applied to.
-    fn log(&self, node: &NodeSpec) -> PathBuf {
-        match self.stream {
-            _ if self.status.is_some() => node.trace.with_file_name("status.log"),
-            Some(OutputStream::Stdout) => node.stdout(),
-            Some(OutputStream::Stderr) | None => node.stderr(),
-        }
+    /// Returns the table of a library, if there is a preset for it.
+    pub(super) fn preset(library: &str) -> Option<Self> {
+        static PARSED: parking_lot::Mutex<BTreeMap<&str, LeaderTable>> =
+            parking_lot::Mutex::new(BTreeMap::new());
+        let (name, text) = PRESETS.iter().find(|(name, _)| *name == library)?;
+        Some(
+            PARSED
+                .lock()
+                .entry(name)
+                .or_insert_with(|| toml::from_str(text).expect("a preset is valid"))
+                .clone(),
+        )
     }
 
-    /// Returns the kinds of events that are reliable enough for checkers. Status responses are not reliable enough for
-    /// any checker; see [`super::status`].
     pub(crate) fn trace_coverage(&self) -> TraceCoverage {
-        if self.status.is_some() { TraceCoverage::Nothing } else { TraceCoverage::Leadership }
+        match self.terms {
+            _ if self.status.is_some() => TraceCoverage::Nothing,
+            Some(Terms::Durable) | None => TraceCoverage::Leadership,
+            Some(Terms::Volatile) if self.candidate.is_some() => TraceCoverage::Roles,
+            Some(Terms::Volatile) => TraceCoverage::Leaders,
+            Some(Terms::None) => TraceCoverage::LeadersWithoutTerms,
+        }
     }
+}
 
-    /// Appends the start marker to the log.
-    pub(crate) fn mark_start(&self, node: &NodeSpec) -> io::Result<()> {
-        let mut log = File::options().append(true).create(true).open(self.log(node))?;
-        // Begin with a line break, because the previous process of the node may have been killed while it wrote a line.
-        log.write_all(format!("\n{START_MARKER}\n").as_bytes())
-    }
-
-    pub(crate) fn observe(&self, node: &NodeSpec) -> Observe {
-        let log = self.log(node);
-        let start = |StatusEndpoint { port, path }| {
-            StatusPoller::start((node.address, port).into(), path, log.clone())
+impl Description {
+    /// Returns the table `[leader]`, completed by the preset of the library.
+    pub(crate) fn leader_table(&self) -> Option<LeaderTable> {
+        let Some(mut preset) = self.library.as_deref().and_then(LeaderTable::preset) else {
+            return self.leader.clone();
         };
-        let poller = self.status.clone().map(start);
-        Observe::Log { log, translator: Box::new(PatternReader { poller, ..self.reader() }) }
-    }
-
-    fn reader(&self) -> PatternReader {
-        PatternReader { patterns: self.clone(), groups: HashMap::new(), poller: None }
-    }
-}
-
-/// The translator for the log that a node writes over all of its restarts.
-struct PatternReader {
-    patterns: Patterns,
-    /// The state of the node in each Raft group, according to the log. The key is
-    /// `None` if the system has only one Raft group.
-    groups: HashMap<Option<String>, GroupState>,
-    /// The thread that polls the status endpoint until this reader is dropped.
-    #[expect(dead_code, reason = "dropping it stops the polling")]
-    poller: Option<StatusPoller>,
-}
-
-/// The state of a node in a Raft group.
-#[derive(Clone, Copy)]
-struct GroupState {
-    /// The term that the node is in. `None` until the node has logged a term since its start.
-    term: Option<Term>,
-    /// The last term that the node has been in, also before a restart.
-    last: Term,
-    /// The last term in the log, if it is lower than `last`, and no role has confirmed it yet.
-    older: Option<Term>,
-    /// The last role of the node, and the term in which the node took this role.
-    role: (Role, Term),
-}
-
-/// The state of a node that has started, but has not logged a term or a role yet.
-const UNKNOWN: GroupState = GroupState { term: None, last: 0, older: None, role: (Role::Follower, 0) };
-
-impl GroupState {
-    /// Follows a line with a term, a role, or both.
-    ///
-    /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a lower term counts
-    /// only if its line shows a role, or if the node campaigns or leads before it logs another term.
-    fn follow(&mut self, logged: Option<Term>, role: Option<Role>) -> Vec<TraceEvent> {
-        let is_acting = matches!(role, Some(Role::Candidate | Role::Leader));
-        let entered = match logged {
-            Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
-                let is_new = self.older.replace(term) != Some(term);
-                return Vec::from_iter(is_new.then_some(TraceEvent::OlderTerm { term }));
-            }
-            Some(term) => Some(term),
-            None => self.older.filter(|_| is_acting),
-        };
-        let mut events = Vec::new();
-        if let Some(term) = entered {
-            (self.older, self.last) = (None, term);
-            events.extend((self.term.replace(term) != Some(term)).then_some(TraceEvent::Term { term }));
+        let mut table = self.leader.clone().unwrap_or_default();
+        table.log = table.log.or(table.status.is_none().then_some(OutputStream::Both));
+        for (own, preset) in table.patterns_mut().zip(preset.patterns_mut()) {
+            *own = own.take().or(preset.take());
         }
-        match role.map(|role| (role, self.term.unwrap_or(0))) {
-            // Two leaders with unknown terms would appear to lead the same term.
-            Some((Role::Leader, 0)) => {
-                events.push(TraceEvent::LeaderWithoutTerm);
-            }
-            Some((role, term)) if (role, term) != self.role => {
-                self.role = (role, term);
-                events.push(TraceEvent::Role { role, term });
-            }
-            Some(_) | None => {}
-        }
-        events
-    }
-}
-
-impl Translator for PatternReader {
-    fn read(&mut self, line: &str) -> LogLine {
-        let patterns = &self.patterns;
-        let mut events = Vec::new();
-        let is_reset = patterns.reset.as_ref().is_some_and(|reset| reset.is_match(line));
-        if is_reset {
-            self.groups.clear();
-            events.push(TraceEvent::Reset);
-        }
-        if is_reset || line == START_MARKER {
-            self.groups.values_mut().for_each(|state| *state = GroupState { last: state.last, ..UNKNOWN });
-            // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
-            let (term, vote, snapshot_index, last_index, last_term, torn_bytes) = (0, None, 0, 0, 0, 0);
-            events.push(TraceEvent::Boot { term, vote, snapshot_index, last_index, last_term, torn_bytes });
-            events.push(TraceEvent::Role { role: Role::Follower, term });
-        }
-        let group = patterns.group.as_ref().map(|group| captured(group, line));
-        // Terms of different Raft groups are unrelated. So if the system has several Raft groups, a line that does not
-        // name its group is ignored.
-        let Some(group) = group.map_or(Some(None), |name| name.map(|name| Some(name.to_owned()))) else {
-            return LogLine { stamp_ns: None, events };
-        };
-        let term = captured(&patterns.term, line).and_then(|term| term.parse().ok());
-        let role = patterns.roles.iter().find(|(_, pattern)| pattern.is_match(line)).map(|&(role, _)| role);
-        let changes = self.groups.entry(group.clone()).or_insert(UNKNOWN).follow(term, role);
-
-        let other_group = group.filter(|group| {
-            let is_elected = matches!(changes.last(), Some(TraceEvent::Role { role: Role::Leader, .. }));
-            let main = if is_elected {
-                Some(patterns.main_group.get_or_init(|| group.clone()))
-            } else {
-                patterns.main_group.get()
-            };
-            main != Some(group)
-        });
-        events.extend(changes.into_iter().filter_map(|event| match (event, other_group.clone()) {
-            (TraceEvent::Role { role, term }, Some(group)) => {
-                Some(TraceEvent::GroupRole { group, role, term })
-            }
-            (event @ TraceEvent::LeaderWithoutTerm, _) | (event, None) => Some(event),
-            (_, Some(_)) => None,
-        }));
-        LogLine { stamp_ns: None, events }
-    }
-}
-
-/// Returns the text of the first capture group that matched.
-fn captured<'a>(pattern: &Regex, line: &'a str) -> Option<&'a str> {
-    Some(pattern.captures(line)?.iter().skip(1).flatten().next()?.as_str())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn leader() -> LeaderTable {
-        LeaderTable {
-            log: None,
-            status: None,
-            group: None,
-            term: r"term=(\d+)|T(\d+)".to_owned(),
-            leader: "I lead".to_owned(),
-            follower: "I follow".to_owned(),
-            candidate: Some("vote for me".to_owned()),
-            pre_candidate: None,
-            reset: Some("state deleted".to_owned()),
-        }
+        Some(table)
     }
 
-    fn events_of(lines: &[&str]) -> Vec<String> {
-        let mut reader = leader().compile().expect("the patterns are valid").reader();
-        lines.iter().flat_map(|line| reader.read(line).events).map(|event| format!("{event:?}")).collect()
-    }
-
-    #[test]
-    fn a_role_belongs_to_the_last_term_in_the_log() {
-        let lines = [
-            START_MARKER,
-            "I lead",
-            "term=1 hello",
-            "vote for me T2",
-            "I lead",
-            "an old message, T1",
-            "I lead still T2",
-            START_MARKER,
-            "I follow",
+    /// Returns what the log and the actions can show.
+    pub fn observables(&self) -> BTreeSet<Observable> {
+        let table = self.leader_table().filter(|table| table.status.is_none()).unwrap_or_default();
+        let mut status = self.actions.get(&Action::Status).into_iter().flat_map(|steps| &steps.0);
+        let shown = [
+            (Observable::Candidate, table.candidate.is_some()),
+            (Observable::PreCandidate, table.pre_candidate.is_some()),
+            (Observable::VoteReceived, table.vote_received.is_some()),
+            (Observable::PreVoteRefused, table.pre_vote_refused.is_some()),
+            (Observable::PreVoteOutdated, table.pre_vote_outdated.is_some()),
+            (Observable::Truncation, table.truncation.is_some()),
+            (Observable::SnapshotInstalled, table.snapshot_installed.is_some()),
+            (Observable::Transfer, table.transfer.is_some()),
+            (Observable::Voters, table.voters.is_some()),
+            (
+                Observable::LastIndex,
+                table.last_index.is_some() || status.any(|step| step.save.contains_key("last")),
+            ),
+            (Observable::Status, self.actions.contains_key(&Action::Status)),
+            (Observable::Digest, self.actions.contains_key(&Action::Digest)),
+            (Observable::Members, self.actions.contains_key(&Action::Members)),
+            (Observable::Log, self.log.is_some()),
         ];
-        let boot =
-            "Boot { term: 0, vote: None, snapshot_index: 0, last_index: 0, last_term: 0, torn_bytes: 0 }";
-        let expected = [
-            boot,
-            "Role { role: Follower, term: 0 }",
-            "LeaderWithoutTerm",
-            "Term { term: 1 }",
-            "Term { term: 2 }",
-            "Role { role: Candidate, term: 2 }",
-            "Role { role: Leader, term: 2 }",
-            "OlderTerm { term: 1 }",
-            boot,
-            "Role { role: Follower, term: 0 }",
-        ];
-        assert_eq!(events_of(&lines), expected);
-    }
-
-    /// In the log of NATS, each stream is a Raft group. Before the harness distinguished Raft groups, a checker
-    /// reported falsely that "n2 was elected 2 times in term 1".
-    #[test]
-    fn terms_of_different_groups_are_independent() {
-        let patterns = LeaderTable { group: Some(r"\[(\w+)\]".to_owned()), ..leader() };
-        let patterns = patterns.compile().expect("the patterns are valid");
-        let read = |reader: &mut PatternReader, lines: &[&str]| {
-            let events = lines.iter().flat_map(|line| reader.read(line).events);
-            events.map(|event| format!("{event:?}")).collect::<Vec<_>>()
-        };
-        let (mut n1, mut n2) = (patterns.reader(), patterns.reader());
-        let lines = ["[a] T1", "[a] I lead", "[b] T1", "[b] I lead", "T7 I lead", "[b] I follow", "[a] T2"];
-        let expected = [
-            "Role { role: Leader, term: 1 }",
-            r#"GroupRole { group: "b", role: Leader, term: 1 }"#,
-            r#"GroupRole { group: "b", role: Follower, term: 1 }"#,
-            "Term { term: 2 }",
-        ];
-        assert_eq!(read(&mut n1, &lines), expected);
-        // The main group `a`, which the first node has determined, is also the main group of the second node.
-        let expected = [
-            r#"GroupRole { group: "b", role: Leader, term: 2 }"#,
-            "Term { term: 3 }",
-            "Role { role: Leader, term: 3 }",
-        ];
-        assert_eq!(read(&mut n2, &["[b] T2 I lead", "[a] T3 I lead"]), expected);
-    }
-
-    #[test]
-    fn a_lower_term_counts_if_a_role_confirms_it() {
-        let last = |lines: &[&str]| events_of(lines).pop().expect("there are events");
-        assert_eq!(last(&["I lead T4", "I follow T2"]), "Role { role: Follower, term: 2 }");
-        assert_eq!(last(&["I lead T4", START_MARKER, "T1", "I lead"]), "Role { role: Leader, term: 1 }");
-        assert_eq!(
-            last(&["I lead T4", "an old message, T1", "I follow"]),
-            "Role { role: Follower, term: 4 }"
-        );
-    }
-
-    #[test]
-    fn terms_begin_again_after_a_reset() {
-        let events = events_of(&["I lead T3", "I follow", "state deleted", "I lead T2"]);
-        assert_eq!(events.last().expect("there are events"), "Role { role: Leader, term: 2 }");
-    }
-
-    #[test]
-    fn an_error_names_the_invalid_pattern() {
-        let problem = LeaderTable { leader: "(".to_owned(), ..leader() }
-            .compile()
-            .expect_err("the parenthesis is not closed");
-        assert!(problem.starts_with("leader.leader: "), "{problem}");
-        let problem = LeaderTable { term: "term".to_owned(), ..leader() }
-            .compile()
-            .expect_err("the pattern has no group");
-        assert!(problem.contains("put the term in parentheses"), "{problem}");
-        let problem = LeaderTable { group: Some("region".to_owned()), ..leader() }
-            .compile()
-            .expect_err("the pattern has no group");
-        assert!(
-            problem.starts_with("leader.group: ") && problem.contains("put the name in parentheses"),
-            "{problem}"
-        );
+        shown.into_iter().filter_map(|(observable, is_shown)| is_shown.then_some(observable)).collect()
     }
 }

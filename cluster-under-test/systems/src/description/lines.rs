@@ -10,16 +10,14 @@
 //!                                                            ←  {"type":"ok","reply":"write"}
 //! ```
 //!
-//! Each running client program is one logical process. If the outcome of an operation is unknown, the harness kills the
-//! client program and starts a new one for the next operation. So a late response is never mistaken for the response to
-//! another operation.
+//! A client program has one operation at a time. If it does not answer in time, it keeps running, and another instance takes
+//! the next operations. Its late response is discarded, and it is then used again. So a program that is slow to start is
+//! started only a few times, and a late response is never mistaken for that of another operation.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -58,22 +56,19 @@ pub struct LinesOptions {
     pub examples: Vec<String>,
 }
 
-/// How a client program is started for one node.
-#[derive(Clone, Debug)]
-pub(crate) struct Start {
-    pub(crate) program: PathBuf,
-    pub(crate) arguments: Vec<String>,
-    pub(crate) env: Vec<(String, String)>,
-    pub(crate) directory: PathBuf,
-    /// The file that receives the standard error of the program.
-    pub(crate) log: PathBuf,
-}
+/// Creates the command of a client program, with its standard error. An error is a message for the user.
+pub(crate) type Start = Box<dyn Fn() -> Result<Command, String> + Send + Sync>;
+
+/// The maximum number of instances that still owe a response. Each needs memory, and may never answer.
+const LATE_MAX: usize = 2;
 
 /// A client that runs the user's client program for one node.
 pub(crate) struct LinesClient {
     start: Start,
     options: ClientOptions,
     running: Option<Running>,
+    /// The instances that have not answered their last operation, beginning with the oldest.
+    late: Vec<Running>,
     second_responses: Vec<SecondResponse>,
 }
 
@@ -114,14 +109,17 @@ enum Notice {
 
 impl LinesClient {
     pub(crate) fn new(start: Start, options: ClientOptions) -> Self {
-        Self { start, options, running: None, second_responses: Vec::new() }
+        Self { start, options, running: None, late: Vec::new(), second_responses: Vec::new() }
     }
 
     /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
     async fn start_until_ready(&self) -> Result<Running, String> {
-        let program = self.start.program.display();
-        let mut running =
-            self.start().map_err(|error| format!("cannot start the client program {program}: {error}"))?;
+        let mut command = (self.start)()?;
+        // A program that gives up by itself a little earlier need not be replaced.
+        command.env("HARNESS_TIMEOUT_MS", (self.options.timeout.as_millis() * 9 / 10).to_string());
+        let program = command.get_program().display().to_string();
+        let mut running = Self::start(command)
+            .map_err(|error| format!("cannot start the client program {program}: {error}"))?;
         let first_line = timeout(START_LIMIT, running.output.next_line()).await.map_err(|_| {
             format!("the client program {program} did not write {READY} within {} s", START_LIMIT.as_secs())
         })?;
@@ -138,19 +136,32 @@ impl LinesClient {
         }
     }
 
-    fn start(&self) -> io::Result<Running> {
-        let log = File::options().append(true).create(true).open(&self.start.log)?;
-        let mut command = Command::new(&self.start.program);
-        command.args(&self.start.arguments).current_dir(&self.start.directory).process_group(0);
-        command.envs(self.start.env.iter().cloned());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).spawn()?;
+    fn start(mut command: Command) -> io::Result<Running> {
+        let mut child = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
         let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
         let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
         Ok(Running { child, input: Sender::from_owned_fd(input)?, output })
     }
 
+    /// Returns an instance that has meanwhile answered its last operation. The history already has that operation.
+    async fn take_late(&mut self) -> Option<Running> {
+        for at in 0..self.late.len() {
+            let response = timeout(Duration::ZERO, self.late[at].response(&mut self.second_responses)).await;
+            if let Ok(response) = response {
+                let running = self.late.remove(at);
+                return response
+                    .is_ok_and(|line| serde_json::from_str::<Completion>(&line).is_ok())
+                    .then_some(running);
+            }
+        }
+        None
+    }
+
     async fn perform(&mut self, op: &Op) -> Completion {
+        if self.running.is_none() {
+            self.running = self.take_late().await;
+        }
         let mut running = match self.running.take().and_then(Running::if_alive) {
             Some(running) => running,
             None => match self.start_until_ready().await {
@@ -158,16 +169,22 @@ impl LinesClient {
                 Err(reason) => return Completion::Fail { reason: reason.into() },
             },
         };
-        let asked = running.ask(self.options.object, op, &mut self.second_responses);
-        let completion = match timeout(self.options.timeout, asked).await {
-            Ok(Ok(completion)) => completion,
-            Ok(Err(reason)) => return uncertain(op, reason),
-            Err(_) => return uncertain(op, "timeout".into()),
-        };
-        if !matches!(completion, Completion::Info { .. }) {
-            self.running = Some(running);
+        // A lock or a session that an unknown outcome may have left behind ends with its program.
+        let may_continue = !matches!(self.options.object, Object::Lock | Object::Election);
+        let asked = running.ask(self.options, op, &mut self.second_responses);
+        match timeout(self.options.timeout, asked).await {
+            Ok(Ok(completion)) => {
+                self.running =
+                    (may_continue || !matches!(completion, Completion::Info { .. })).then_some(running);
+                completion
+            }
+            Ok(Err(reason)) => uncertain(op, reason),
+            Err(_) => {
+                self.late.extend(may_continue.then_some(running));
+                self.late.drain(..self.late.len().saturating_sub(LATE_MAX));
+                uncertain(op, "timeout".into())
+            }
         }
-        completion
     }
 }
 
@@ -182,33 +199,21 @@ impl Running {
     /// the error explains why.
     async fn ask(
         &mut self,
-        object: Object,
+        ClientOptions { object, timeout, .. }: ClientOptions,
         op: &Op,
         second_responses: &mut Vec<SecondResponse>,
     ) -> Result<Completion, FailureReason> {
         let request = RequestLine { object: object.name(), op };
         let line = serde_json::to_string(&request).expect("an operation has only string keys") + "\n";
-        let failed = |error: io::Error| format!("cannot exchange data with the client program: {error}");
-        self.input.write_all(line.as_bytes()).await.map_err(failed)?;
-        let response = loop {
-            let Some(line) = self.output.next_line().await.map_err(failed)? else {
-                return Err(
-                    "the client program exited without a response; see its standard error in client.log"
-                        .into(),
-                );
-            };
-            match serde_json::from_str(&line) {
-                Ok(Notice::SecondResponse(responses)) => second_responses.push(responses),
-                Err(_) => break line,
-            }
-        };
+        self.input.write_all(line.as_bytes()).await.map_err(|error| failed(&error))?;
+        let response = self.response(second_responses).await?;
         let completion = serde_json::from_str::<Completion>(&response).map_err(|error| {
             FailureReason::invalid_response(&format!(
                 "cannot parse the response `{response}` of the client program: {error}"
             ))
         })?;
         let reply = if let Completion::Ok(reply) = &completion { Some(reply) } else { None };
-        if !op.can_end(&completion) || !object.supports(op, reply) {
+        if !op.can_end(&completion) || !(matches!(op, Op::Txn { .. }) || object.supports(op, reply)) {
             return Err(FailureReason::invalid_response(&format!(
                 "the client program wrote `{response}`, which is not a valid response to `{}` on a {}",
                 op.kind(),
@@ -217,6 +222,24 @@ impl Running {
         }
         Ok(completion)
     }
+
+    /// Reads the line with the next completion. If the future is dropped, no input is lost.
+    async fn response(
+        &mut self,
+        second_responses: &mut Vec<SecondResponse>,
+    ) -> Result<String, FailureReason> {
+        while let Some(line) = self.output.next_line().await.map_err(|error| failed(&error))? {
+            match serde_json::from_str(&line) {
+                Ok(Notice::SecondResponse(responses)) => second_responses.push(responses),
+                Err(_) => return Ok(line),
+            }
+        }
+        Err("the client program exited without a response; see its standard error in client.log".into())
+    }
+}
+
+fn failed(error: &io::Error) -> String {
+    format!("cannot exchange data with the client program: {error}")
 }
 
 /// Returns the completion of an operation without a valid response. The completion is `fail` for a read, because a read
@@ -251,13 +274,12 @@ mod tests {
 
     /// Returns a client whose client program is this shell script.
     fn client(script: &str, timeout: Duration) -> LinesClient {
-        let start = Start {
-            env: Vec::new(),
-            program: "/bin/sh".into(),
-            arguments: vec!["-c".to_owned(), script.to_owned()],
-            directory: std::env::temp_dir(),
-            log: "/dev/null".into(),
-        };
+        let script = script.to_owned();
+        let start = Box::new(move || {
+            let mut command = Command::new("/bin/sh");
+            command.args(["-c", &script]).stderr(Stdio::null());
+            Ok(command)
+        });
         LinesClient::new(
             start,
             ClientOptions {
@@ -266,7 +288,6 @@ mod tests {
                 object: Object::Register,
                 guard: crate::Guard::Revision,
                 lease: None,
-                wait_replicas: 0,
             },
         )
     }
@@ -303,6 +324,7 @@ mod tests {
         let script = format!("sleep 60 & echo $! > {}; echo '{READY}'; wait", path.display());
         let mut client = client(&script, Duration::from_millis(10));
         assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
+        drop(client);
         let pid = std::fs::read_to_string(&path).expect("the script has written the file");
         let pid = Pid::from_raw(pid.trim().parse().expect("a pid"));
         let deadline = std::time::Instant::now() + MINUTE;
@@ -351,6 +373,28 @@ mod tests {
                 "{write:?}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_program_survives_timeouts_and_its_late_response_is_discarded() {
+        // Each instance answers its first operation only when it gets SIGUSR1, with the value 1. Then it answers with 2.
+        let script = format!(
+            r#"trap 'late=1' USR1; echo '{READY}'; read -r line; until [ "$late" ]; do sleep 0.01; done
+            echo '{{"type":"ok","reply":"read","value":1}}'
+            read -r line; echo '{{"type":"info","reason":"own timeout"}}'
+            read -r line; echo '{{"type":"ok","reply":"read","value":2}}'; sleep 60"#
+        );
+        let mut client = client(&script, Duration::from_millis(10));
+        assert!(matches!(client.invoke(&read()).await, Completion::Fail { .. }));
+        nix::sys::signal::kill(Pid::from_raw(client.late[0].child.id().cast_signed()), Signal::SIGUSR1)
+            .expect("it runs");
+        while client.running.is_none() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            client.running = client.take_late().await;
+        }
+        client.options.timeout = MINUTE;
+        assert!(matches!(client.invoke(&write()).await, Completion::Info { .. }));
+        assert_eq!(client.invoke(&read()).await, Completion::Ok(Reply::Read { value: Some(2) }));
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@
 use std::io;
 use std::process::Command;
 
+use checkers::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CommandArgument;
@@ -37,18 +38,21 @@ pub enum Nodes {
     Others,
 }
 
+impl Nodes {
+    pub(super) fn contain(self, node: NodeId) -> bool {
+        self == Self::All || (self == Self::First) == (node.0 == 1)
+    }
+}
+
 impl Placeholders<'_> {
     /// Returns a command that runs the necessary preparations, and then `start`.
     pub(crate) fn prepared(&self, start: Command) -> io::Result<Command> {
         let mut script = Vec::new();
         for Prepare { command, creates, nodes } in &self.file.description.node.prepare {
-            let applies = match nodes {
-                Nodes::All => true,
-                Nodes::First => self.node.id.0 == 1,
-                Nodes::Others => self.node.id.0 != 1,
-            };
             // After an error of a faulty disk, the data may still exist, and must not be replaced.
-            if applies && matches!(self.node.files().join(self.fill(creates)).try_exists(), Ok(false)) {
+            if nodes.contain(self.node.id)
+                && matches!(self.node.files().join(self.fill(creates)).try_exists(), Ok(false))
+            {
                 script.push(words(&self.command("node.prepare.command", command)?));
             }
         }

@@ -5,6 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use checkers::log_lines::printable;
+
+use super::pattern::{Pattern, Subject};
 use super::values::Placeholders;
 use super::{CommandArgument, DescriptionFile, words};
 use crate::error::{Error, Result};
@@ -21,19 +24,65 @@ impl DescriptionFile {
     ///
     /// Fails if the program does not exist or cannot be read.
     pub(crate) fn program(&self, given: Option<&Path>) -> Result<Program> {
-        let path = match given {
-            Some(path) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
-            None => self.find("node.command", &self.description.node.command, None)?,
+        let description = &self.description;
+        let named = |field, name: &str| self.find(field, &[CommandArgument::One(name.to_owned())], None);
+        let path = match (given, &description.program) {
+            (Some(path), _) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
+            (None, Some(name)) => named("program", name)?,
+            (None, None) => self.find("node.command", &description.node.command, None)?,
         };
         // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
-        let sha256 = sha256(&path)?;
-        let version = self.description.version.clone().unwrap_or_else(|| sha256[..8].to_owned());
-        Ok(Program { version, path, sha256, package: None })
+        let hash = sha256(&path).map_err(|error| Error::usage(error.message))?;
+        let mut program = Program { sha256: hash, path, ..Program::default() };
+
+        // A shell is not the program under test, but the program that replaces it is.
+        let script =
+            words(&description.node.command).flat_map(|text| text.split_whitespace()).collect::<Vec<_>>();
+        let executed =
+            script.windows(2).rfind(|pair| pair[0] == "exec").and_then(|pair| named("", pair[1]).ok());
+        let beside = description
+            .processes
+            .values()
+            .filter_map(|process| self.find("", &process.command, Some(&program)).ok());
+        let own = if self.path.is_relative() { Vec::new() } else { self.own_files() };
+        let others = beside.chain(own).chain(executed.clone()).filter(|path| *path != program.path);
+        program.others = others.filter_map(|path| Some((path.clone(), sha256(&path).ok()?))).collect();
+        let wrapped =
+            executed.filter(|_| description.program.is_none()).and_then(|path| program.others.get(&path));
+        let digits = wrapped.unwrap_or(&program.sha256)[..8].to_owned();
+        program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
+        Ok(program)
+    }
+
+    /// Returns the first version number that `version_command` prints; `None` if there is no such command.
+    pub(crate) fn version_of(&self, program: &Program) -> Result<Option<String>> {
+        let Some(command) = &self.description.version_command else { return Ok(None) };
+        let arguments =
+            words(command).skip(1).map(|text| super::fill(text, &|name| self.value(name, Some(program))));
+        let output =
+            Command::new(self.find("version_command", command, Some(program))?).args(arguments).output();
+        let output = output
+            .map_err(|error| Error::usage(format!("cannot run {}: {error}", program.path.display())))?;
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        let version = Pattern::known(r"(\d+(?:\.\d+)+)")
+            .extract(&Subject::new(&text))
+            .filter(|_| output.status.success());
+        let (path, name, text) =
+            (program.path.display(), &self.description.name, printable(text.trim(), 200));
+        version
+            .map(Some)
+            .ok_or_else(|| Error::usage(format!("{path} is not {name}: `version_command` prints `{text}`")))
     }
 
     /// Returns the program of the nodes as the description writes it.
     pub fn first_word(&self) -> PathBuf {
-        words(&self.description.node.command).next().map(PathBuf::from).unwrap_or_default()
+        self.description
+            .program
+            .iter()
+            .chain(words(&self.description.node.command))
+            .next()
+            .map(PathBuf::from)
+            .unwrap_or_default()
     }
 
     /// Returns the files beside the description that it names, such as the scripts of nodes and clients, and those that the
@@ -70,6 +119,11 @@ impl DescriptionFile {
     fn search_path(&self, program: Option<&Program>) -> OsString {
         let root = program.and_then(|program| self.root(program));
         let downloaded = root.into_iter().flat_map(|root| PROGRAM_DIRECTORIES.map(|name| root.join(name)));
+        // The tools of a system are beside its program.
+        let beside = program
+            .filter(|_| !self.description.download.is_empty())
+            .and_then(|program| program.path.parent());
+        let downloaded = downloaded.chain(beside.map(Path::to_owned));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let own = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
         std::env::join_paths(downloaded.chain(std::env::split_paths(&path)).chain(own)).unwrap_or(path)
@@ -90,7 +144,7 @@ impl DescriptionFile {
         let Some(CommandArgument::One(name)) = command.first() else {
             unreachable!("check() rejects a command without a program")
         };
-        let name = super::fill(name, |placeholder| self.value(placeholder, program));
+        let name = super::fill(name, &|placeholder| self.value(placeholder, program));
         let missing = format!("{}: {field}: program `{name}` not found", self.path.display());
         if name.contains('/') {
             let path = self.directory()?.join(name);
@@ -113,11 +167,21 @@ impl DescriptionFile {
 }
 
 impl Placeholders<'_> {
+    /// Finds the program of a command, whose name may contain any placeholder.
+    pub(crate) fn program(&self, field: &str, command: &[CommandArgument]) -> Result<PathBuf> {
+        let name = self.fill(&command[0].texts()[0]);
+        self.file.find(field, &[CommandArgument::One(name)], self.node.program.as_ref())
+    }
+
     /// Creates the command that starts the node.
     pub(crate) fn node_command(&self) -> io::Result<Command> {
         let description = &self.file.description;
         let mut command = description.node.command.clone();
-        if description.download.is_empty() {
+        if description
+            .program
+            .as_ref()
+            .map_or(description.download.is_empty(), |name| *name == command[0].texts()[0])
+        {
             // The plan contains the path of the first element, which `--binary` may have replaced.
             command[0] = CommandArgument::One("{program}".to_owned());
         }
@@ -127,8 +191,7 @@ impl Placeholders<'_> {
     /// Creates a command with the working directory and the environment of the node.
     pub(crate) fn command(&self, field: &str, arguments: &[CommandArgument]) -> io::Result<Command> {
         let program = self.node.program.as_ref();
-        let path =
-            self.file.find(field, arguments, program).map_err(|error| io::Error::other(error.message))?;
+        let path = self.program(field, arguments).map_err(|error| io::Error::other(error.message))?;
         let mut command = Command::new(path);
         command.args(self.arguments(&arguments[1..])).current_dir(self.node.files());
         // The nodes get only `PATH` and the environment variables in the description file. Other variables could be

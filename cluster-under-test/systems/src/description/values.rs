@@ -1,30 +1,93 @@
 //! The values of the placeholders in a description file, for one node.
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 
+use checkers::history::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::calculation::Condition;
 use super::text::{fill, names};
 use super::{CommandArgument, DescriptionFile};
-use crate::NodeSpec;
-use crate::node::settings::Settings;
+use crate::node::NodeSpec;
+use crate::node::settings::Reads;
 
-/// The placeholders that are valid in `[node]`.
-pub(crate) fn node_placeholders() -> Vec<&'static str> {
-    let settings = ["heartbeat_ms", "election_ms", "snapshot_entries", "pre_vote", "check_quorum"];
-    [CLIENT_PLACEHOLDERS, &["first", "data", "trace", "seed"], &settings].concat()
-}
-/// The placeholders that are valid in the command and the environment of a client program.
-pub(crate) const CLIENT_PLACEHOLDERS: &[&str] = &[
-    "id", "node", "address", "nodes", "members", "others", "earlier", "files", "here", "root", "program",
+/// The placeholders that a parameter or a value cannot replace.
+pub(super) const RESERVED: &[&str] = &[
+    "id",
+    "node",
+    "address",
+    "nodes",
+    "members",
+    "others",
+    "earlier",
+    "files",
+    "here",
+    "root",
+    "program",
     "version",
+    "first",
+    "data",
+    "trace",
+    "seed",
+    "heartbeat_ms",
+    "election_ms",
+    "snapshot_entries",
+    "pre_vote",
+    "check_quorum",
 ];
-/// The placeholders that are valid in `client.lines.examples`.
-pub(crate) const EXAMPLE_PLACEHOLDERS: &[&str] = &["address", "port", "here", "root", "program", "version"];
-/// The placeholders that are valid in `node.member`.
-pub(crate) const MEMBER_PLACEHOLDERS: &[&str] = &["id", "node", "address"];
+/// The other placeholders that are valid everywhere.
+pub(super) const FURTHER: &[&str] = &["shared", "joins", "unsafe_no_fsync", "lease_reads", "local_reads"];
+/// The placeholders that are valid in the examples of a client.
+pub(super) const OF_EXAMPLES: &[&str] = &["address", "port", "here", "root", "program", "version"];
 
-/// Returns the absolute form of a path. Nodes and client programs need absolute paths, because they run in a different
-/// working directory than the harness.
-fn absolute(path: &Path) -> String {
+/// A placeholder that the description defines.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(
+    untagged,
+    deny_unknown_fields,
+    expecting = "a value must be a text, { if = \"…\", then = \"…\" }, { each = \"…\", of = \"members|others|earlier|first\", separator = \"…\" }, or a list of these"
+)]
+pub enum Defined {
+    /// A text with placeholders.
+    Text(String),
+    /// A text if the condition holds, and otherwise nothing.
+    If { r#if: Condition, then: String },
+    /// A text for each node of a list, with the placeholders of that node.
+    Each { each: String, of: Option<NodeList>, separator: Option<String> },
+    /// The first of these values that is not empty.
+    First(Vec<Defined>),
+}
+
+/// A list of nodes, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NodeList {
+    Members,
+    Others,
+    Earlier,
+    First,
+}
+
+impl Defined {
+    /// The texts with placeholders, and the conditions.
+    pub(super) fn parts(&self) -> (Vec<&str>, Vec<&Condition>) {
+        match self {
+            Self::Text(text) => (vec![text], Vec::new()),
+            Self::Each { each, of, .. } => {
+                (vec![each, if *of == Some(NodeList::Earlier) { "{earlier}" } else { "" }], Vec::new())
+            }
+            Self::If { r#if, then } => (vec![then], vec![r#if]),
+            Self::First(all) => {
+                let (texts, conditions): (Vec<_>, Vec<_>) = all.iter().map(Self::parts).unzip();
+                (texts.concat(), conditions.concat())
+            }
+        }
+    }
+}
+
+/// Returns the absolute form of a path. Nodes and client programs run in a different working directory than the harness.
+pub(super) fn absolute(path: &Path) -> String {
     std::path::absolute(path).expect("the path is not empty").display().to_string()
 }
 
@@ -33,71 +96,111 @@ fn absolute(path: &Path) -> String {
 pub(crate) struct Placeholders<'a> {
     pub(crate) file: &'a DescriptionFile,
     pub(crate) node: &'a NodeSpec,
-    /// The settings of the nodes. `None` for a client program, whose command cannot contain placeholders for settings.
-    pub(crate) settings: Option<&'a Settings>,
+    /// The values that only one request or command has, such as `key`.
+    pub(crate) own: &'a [(String, String)],
 }
 
-impl Placeholders<'_> {
-    /// Replaces every placeholder in the text.
+impl<'a> Placeholders<'a> {
+    pub(crate) fn new(file: &'a DescriptionFile, node: &'a NodeSpec) -> Self {
+        Self { file, node, own: &[] }
+    }
+
+    /// Replaces every placeholder in the text. One without a value becomes empty.
     pub(crate) fn fill(&self, text: &str) -> String {
-        fill(text, |name| self.get(name))
+        fill(text, &|name| Some(self.get(name).unwrap_or_default()))
+    }
+
+    pub(crate) fn holds(&self, condition: &Condition) -> bool {
+        condition.holds(&|name| self.get(name))
+    }
+
+    /// Fails if the text contains a value that no step has saved yet.
+    pub(crate) fn require(&self, text: &str) -> Result<(), String> {
+        let missing = names(text).find(|name| self.get(name).is_none() && self.file.description.saves(name));
+        missing.map_or(Ok(()), |name| Err(format!("no step has saved {{{name}}} yet")))
     }
 
     /// Replaces the placeholders in the arguments of a command. A group of arguments is omitted if one of its
     /// placeholders is empty.
     pub(crate) fn arguments(&self, command: &[CommandArgument]) -> Vec<String> {
-        let mut filled = Vec::new();
-        for argument in command {
-            let is_empty = |name: &str| self.get(name).is_some_and(|value| value.is_empty());
-            let is_omitted = match argument {
-                CommandArgument::One(_) => false,
-                CommandArgument::Group(texts) => texts.iter().flat_map(|text| names(text)).any(is_empty),
-            };
-            if !is_omitted {
-                filled.extend(argument.texts().iter().map(|text| self.fill(text)));
-            }
-        }
-        filled
+        let is_empty = |name: &str| self.get(name).is_none_or(|value| value.is_empty());
+        let is_omitted = |argument: &CommandArgument| matches!(argument, CommandArgument::Group(texts) if texts.iter().flat_map(|text| names(text)).any(is_empty));
+        let kept = command.iter().filter(|argument| !is_omitted(argument));
+        kept.flat_map(CommandArgument::texts).map(|text| self.fill(text)).collect()
     }
 
     fn get(&self, name: &str) -> Option<String> {
-        let Self { file, node, settings } = *self;
+        let Self { file, node, own } = *self;
+        let (description, settings) = (&file.description, &node.settings);
+        if let Some((_, value)) = own.iter().rfind(|(known, _)| known == name) {
+            return Some(value.clone());
+        }
+        if description.parameters.contains_key(name) {
+            return settings.parameters.resolve(&description.parameters, name, node.members.len());
+        }
+        if let Some(defined) = description.values.get(name) {
+            return Some(self.define(defined));
+        }
+        let list = |list| self.list(list, &description.node.member, &description.node.separator);
         Some(match name {
+            _ if description.saves(name) => node.run.lock().saved.get(name)?.clone(),
             "id" => node.id.0.to_string(),
             "node" => node.id.to_string(),
             "address" => node.address.to_string(),
             "nodes" => node.members.len().to_string(),
-            "members" => self.list(|_| true),
-            "others" => self.list(|id| id != node.id.0),
-            "earlier" => self.list(|id| id < node.id.0),
-            "first" => self.list(|id| id == 1),
+            "members" => list(NodeList::Members),
+            "others" => list(NodeList::Others),
+            "earlier" => list(NodeList::Earlier),
+            "first" => list(NodeList::First),
             "data" => absolute(&node.data_dir),
             "files" => absolute(&node.files()),
+            "shared" => absolute(&node.shared()),
             "trace" => absolute(&node.trace),
             "seed" => node.seed.to_string(),
-            "heartbeat_ms" => settings?.heartbeat_ms.to_string(),
-            "election_ms" => settings?.election_ms.to_string(),
-            "snapshot_entries" => settings?.snapshot_entries.to_string(),
-            "pre_vote" => settings?.pre_vote?.to_string(),
-            "check_quorum" => settings?.check_quorum?.to_string(),
-            _ if file.description.parameters.contains_key(name) => {
-                settings?.parameters.resolve(&file.description.parameters, name, node.members.len())?
-            }
+            "joins" => node.joins.to_string(),
+            "heartbeat_ms" => settings.heartbeat_ms.to_string(),
+            "election_ms" => settings.election_ms.to_string(),
+            "snapshot_entries" => settings.snapshot_entries.to_string(),
+            "pre_vote" => settings.pre_vote?.to_string(),
+            "check_quorum" => settings.check_quorum?.to_string(),
+            "unsafe_no_fsync" => settings.unsafe_no_fsync.to_string(),
+            "local_reads" => (settings.reads == Reads::Serializable).to_string(),
+            "lease_reads" => (settings.reads == Reads::Lease).to_string(),
             _ => return file.value(name, node.program.as_ref()),
         })
     }
 
-    /// Returns the list of nodes whose numbers satisfy the condition, in the format that the description file
-    /// specifies.
-    fn list(&self, includes: impl Fn(u16) -> bool) -> String {
-        let entries = self.node.members.iter().filter(|(id, _)| includes(id.0)).map(|(id, address)| {
-            fill(&self.file.description.node.member, |name| match name {
-                "id" => Some(id.0.to_string()),
-                "node" => Some(id.to_string()),
-                "address" => Some(address.to_string()),
-                _ => None,
-            })
-        });
-        entries.collect::<Vec<_>>().join(&self.file.description.node.separator)
+    fn define(&self, defined: &Defined) -> String {
+        match defined {
+            Defined::Text(text) => self.fill(text),
+            Defined::If { r#if, then } if self.holds(r#if) => self.fill(then),
+            Defined::If { .. } => String::new(),
+            Defined::Each { each, of, separator } => {
+                self.list(of.unwrap_or(NodeList::Members), each, separator.as_deref().unwrap_or(","))
+            }
+            Defined::First(all) => {
+                all.iter().map(|one| self.define(one)).find(|text| !text.is_empty()).unwrap_or_default()
+            }
+        }
     }
+
+    /// Fills `each` for the nodes of a list, and joins the texts that are not empty.
+    fn list(&self, list: NodeList, each: &str, separator: &str) -> String {
+        let members = self.node.members.iter().filter(|(id, _)| match list {
+            NodeList::Members => true,
+            NodeList::Others => *id != self.node.id,
+            NodeList::Earlier => *id < self.node.id,
+            NodeList::First => id.0 == 1,
+        });
+        let texts = members.map(|&(id, address)| {
+            Placeholders { own: &[self.own, &of_node("", id, address)].concat(), ..*self }.fill(each)
+        });
+        texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(separator)
+    }
+}
+
+/// The placeholders `id`, `node` and `address` of a node, each with this prefix.
+pub(super) fn of_node(prefix: &str, id: NodeId, address: Ipv4Addr) -> Vec<(String, String)> {
+    let values = [("id", id.0.to_string()), ("node", id.to_string()), ("address", address.to_string())];
+    values.map(|(name, value)| (format!("{prefix}{name}"), value)).into()
 }

@@ -101,11 +101,13 @@ fn download(system: &dyn System, package: &Package, directory: &Path) -> Result<
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))
         .map_err(|error| Error::io("make executable", &path, &error))?;
     let version = package.version.clone();
-    if let Some(version_of) = system.facts().version_of {
-        let found = version_of(&path).map_err(Error::machine)?;
-        if found != version {
-            return Err(Error::machine(format!("the packages contain version {found}, not {version}")));
-        }
+    let program =
+        Program { version, sha256: sha256(&path)?, path, package: Some(exact), ..Program::default() };
+    if let Some(found) =
+        system.facts().described.and_then(|file| file.version_of(&program).transpose()).transpose()?
+        && found != program.version
+    {
+        return Err(Error::machine(format!("the packages contain version {found}, not {}", program.version)));
     }
     let hashed = |archive: &PathBuf| {
         let name = archive.file_name().expect("a file in a directory has a name");
@@ -114,7 +116,7 @@ fn download(system: &dyn System, package: &Package, directory: &Path) -> Result<
     let fetched = Fetched {
         source: package.clone(),
         packages: entries(&archives)?.iter().map(hashed).collect::<Result<_>>()?,
-        program: Program { version, sha256: sha256(&path)?, path, package: Some(exact) },
+        program,
     };
     let text = serde_json::to_string_pretty(&fetched).map_err(Error::machine)? + "\n";
     let record = directory.join(RECORD);

@@ -54,19 +54,20 @@ pub fn equivalent(system: &dyn System, wanted: &Program) -> Result<Option<Progra
 ///
 /// Fails if the program cannot be run or does not have the requested version.
 pub fn from_file(system: &dyn System, version: Option<&str>, option: &str, path: &Path) -> Result<Program> {
-    if let Some(file) = system.facts().described {
-        return file.program(Some(path));
-    }
-    let Some(version_of) = system.facts().version_of else {
+    let Some(file) = system.facts().described else {
         return Err(Error::usage(format!("{option}: {} is built into harness", system.name())));
     };
-    let found =
-        version_of(path).map_err(|reason| Error::usage(format!("{option} {}: {reason}", path.display())))?;
-    match version {
-        Some(version) if version != found => {
-            Err(Error::usage(format!("{} is {} {found}, not {version}", path.display(), system.name())))
-        }
-        Some(_) | None => Program::new(&found, path),
+    let program = file
+        .program(Some(path))
+        .map_err(|error| Error { message: format!("{option}: {}", error.message), ..error })?;
+    match version.filter(|_| file.description.version_command.is_some()) {
+        Some(version) if version != program.version => Err(Error::usage(format!(
+            "{} is {} {}, not {version}",
+            path.display(),
+            system.name(),
+            program.version
+        ))),
+        Some(_) | None => Ok(program),
     }
 }
 
@@ -97,7 +98,10 @@ fn choose(system: &dyn System, version: Option<&str>) -> Result<Option<Package>>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Etcd;
+
+    fn etcd() -> &'static dyn System {
+        crate::find("etcd").expect("it is bundled")
+    }
 
     #[test]
     fn the_default_version_of_every_system_is_its_newest() {
@@ -113,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_later_release_comes_from_the_source_of_the_newest_version() {
-        let suite = |version| Some(choose(&Etcd, Some(version)).ok()??.debian?.suite);
+        let suite = |version| Some(choose(etcd(), Some(version)).ok()??.debian?.suite);
         assert_eq!(suite("3.5.16").as_deref(), Some("trixie"));
         assert_eq!(suite("3.5.100").as_deref(), Some("sid"));
         assert_eq!([suite("3.5.4"), suite("9.0.0"), suite("3.6/..")], [None, None, None]);
@@ -122,6 +126,6 @@ mod tests {
     #[test]
     fn a_program_of_the_user_is_not_replaced_by_a_download() {
         let own = Program { version: "3.5.30".into(), path: "/usr/bin/etcd".into(), ..Program::default() };
-        assert_eq!(equivalent(&Etcd, &own).expect("nothing is downloaded"), None);
+        assert_eq!(equivalent(etcd(), &own).expect("nothing is downloaded"), None);
     }
 }

@@ -1,13 +1,17 @@
 //! The data that adapters need about a node: its place in the run, its program and its settings.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use checkers::history::NodeId;
+use parking_lot::Mutex;
 
 use crate::node::program::Program;
+use crate::node::settings::Settings;
 
 pub(crate) mod observe;
 pub(crate) mod package;
@@ -38,9 +42,78 @@ pub struct NodeSpec {
     pub program: Option<Program>,
     /// The seed of the node's random choices.
     pub seed: u64,
+    /// The settings, which are the same for all nodes.
+    pub settings: Settings,
+    /// What all nodes of the run have in common.
+    pub run: Arc<Mutex<RunState>>,
+}
+
+/// What the steps and the logs of a run have revealed so far.
+#[derive(Debug, Default)]
+pub struct RunState {
+    /// The values that the steps of the life cycle have saved.
+    pub(crate) saved: BTreeMap<String, String>,
+    /// The steps of the life cycle that have succeeded, by node and position.
+    pub(crate) done: BTreeSet<(NodeId, usize)>,
+    /// The last output of each request or command.
+    pub(crate) outputs: BTreeMap<(NodeId, String), String>,
+    /// The node of each ID that a node has logged as its own.
+    pub(crate) ids: BTreeMap<String, NodeId>,
+    /// The Raft group that was the first to elect a leader. Faults and measures use only this group.
+    pub(crate) main_group: Option<String>,
+    /// The number of leaders so far, in a system without terms.
+    pub(crate) leaders: u64,
 }
 
 impl NodeSpec {
+    /// Creates the specification of a founding member with default settings, whose files are in `directory`.
+    pub fn new(id: NodeId, members: Vec<(NodeId, Ipv4Addr)>, directory: &Path) -> Self {
+        Self {
+            id,
+            address: members
+                .iter()
+                .find(|(member, _)| *member == id)
+                .map_or(Ipv4Addr::LOCALHOST, |(_, address)| *address),
+            members,
+            data_dir: directory.join("data"),
+            trace: directory.join("trace.jsonl"),
+            failpoints: None,
+            joins: false,
+            program: None,
+            seed: 0,
+            settings: Settings::default(),
+            run: Arc::default(),
+        }
+    }
+
+    /// Returns the member that a text identifies: by the first address in it, by a name such as `n2`, by an ID that a node
+    /// has logged as its own, or by its number.
+    pub(crate) fn member_in(&self, text: &str) -> Option<(NodeId, Ipv4Addr)> {
+        let member = |is_meant: &dyn Fn(NodeId, Ipv4Addr) -> bool| {
+            self.members.iter().copied().find(|&(id, address)| is_meant(id, address))
+        };
+        let mut addresses = text
+            .split(|c: char| !c.is_ascii_digit() && c != '.')
+            .filter_map(|word| word.parse::<Ipv4Addr>().ok());
+        let mut words = text.split(|c: char| !c.is_ascii_alphanumeric());
+        let logged = self.run.lock().ids.get(text).copied();
+        addresses
+            .find_map(|named| member(&|_, address| address == named))
+            .or_else(|| words.find_map(|word| member(&|id, _| id.to_string() == word)))
+            .or_else(|| member(&|id, _| logged.map_or(id.0.to_string() == text, |logged| logged == id)))
+    }
+
+    /// Returns the directory that all nodes of the run share. No fault affects it.
+    pub fn shared(&self) -> PathBuf {
+        let node = self.trace.parent().unwrap_or(&self.trace);
+        node.with_file_name("shared")
+    }
+
+    /// Returns the path of the file with the output of the steps and actions for this node.
+    pub fn steps_log(&self) -> PathBuf {
+        self.trace.with_file_name("steps.log")
+    }
+
     /// Returns the directory for files of the node that are neither data nor logs.
     pub fn files(&self) -> PathBuf {
         self.trace.with_file_name("files")

@@ -23,8 +23,8 @@ pub enum Observe {
     /// A log in the format of the system under test. While the node writes its log, the harness translates each line
     /// and stores the resulting events as the trace of the node.
     Log {
-        /// The path of the log, which covers all restarts of the node.
-        log: PathBuf,
+        /// The paths of the logs, which cover all restarts of the node.
+        logs: Vec<PathBuf>,
         /// The translator for the lines of the log.
         translator: Box<dyn Translator>,
     },
@@ -32,6 +32,9 @@ pub enum Observe {
 
 /// Translates the log of one node, including its restarts, into trace events.
 pub trait Translator: Send {
+    /// Returns the events of a start of the node. With `is_empty`, its data was deleted.
+    fn start(&mut self, is_empty: bool) -> Vec<TraceEvent>;
+
     /// Translates the next line of the log. The result contains no events if the line reports no event or cannot be
     /// parsed.
     fn read(&mut self, line: &str) -> LogLine;

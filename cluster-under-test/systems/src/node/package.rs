@@ -47,25 +47,6 @@ fn with_dependencies() -> bool {
 }
 
 impl Package {
-    /// Creates a version that consists of these Debian packages and their dependencies.
-    pub(crate) fn debian(version: &str, program: &str, suite: &str, packages: &[&str]) -> Self {
-        let packages = packages.iter().map(|&name| name.to_owned()).collect();
-        let debian =
-            Some(Debian { suite: suite.to_owned(), packages, dependencies: true, script_paths: Vec::new() });
-        Self { version: version.to_owned(), program: program.to_owned(), debian, ..Self::default() }
-    }
-
-    /// Creates a version that consists of the PyPI package with this name and this version.
-    pub(crate) fn pypi(version: &str, program: &str, name: &str) -> Self {
-        let pypi = vec![format!("{name}=={{version}}")];
-        Self { version: version.to_owned(), program: program.to_owned(), pypi, ..Self::default() }
-    }
-
-    /// Omits the dependencies of the Debian packages.
-    pub(crate) fn without_dependencies(self) -> Self {
-        Self { debian: self.debian.map(|debian| Debian { dependencies: false, ..debian }), ..self }
-    }
-
     /// Returns the root that contains this program, if the path ends with [`Self::program`].
     pub(crate) fn root_of<'a>(&self, program: &'a Path) -> Option<&'a Path> {
         let depth = Path::new(&self.program).components().count();
@@ -137,7 +118,7 @@ impl Package {
 }
 
 /// Returns the numbers of a version such as `3.5.30`, by which versions are ordered.
-pub(crate) fn numbers(version: &str) -> Option<Vec<u32>> {
+pub(crate) fn numbers(version: &str) -> Option<Vec<u64>> {
     version.split('.').map(|number| number.parse().ok()).collect()
 }
 
@@ -165,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_root_follows_from_the_path_of_the_program() {
-        let package = Package::debian("1", "usr/bin/a", "sid", &["a"]);
+        let package = Package { program: "usr/bin/a".to_owned(), ..Package::default() };
         assert_eq!(package.root_of(Path::new("/opt/usr/bin/a")), Some(Path::new("/opt")));
         assert_eq!(package.root_of(Path::new("/home/me/build/a")), None);
     }

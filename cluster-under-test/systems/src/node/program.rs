@@ -1,5 +1,6 @@
 //! The program of a system under test: its path, its version, and a check that the file has not changed.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,32 +25,29 @@ pub struct Program {
     /// provided the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,
+    /// The SHA-256 of the further programs and scripts that a user's description starts, by their paths.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub others: BTreeMap<PathBuf, String>,
 }
 
 impl Program {
-    /// Creates a `Program` with this version, this path, and the current SHA-256 of the file.
+    /// Updates the SHA-256 of each file that has changed. Returns whether a file has changed.
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read.
-    pub fn new(version: &str, path: &Path) -> Result<Self> {
-        // The path of a program must be absolute, because nodes run in other working directories.
-        let path = path.canonicalize().map_err(|error| Error::io("find", path, &error))?;
-        Ok(Self { version: version.to_owned(), sha256: sha256(&path)?, path, package: None })
-    }
-
-    /// Updates the SHA-256 if the file has changed. Returns whether the file has changed.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file cannot be read.
+    /// Fails if a file cannot be read.
     pub fn renew(&mut self) -> Result<bool> {
-        let found = sha256(&self.path)?;
-        let has_changed = found != self.sha256;
-        if has_changed && self.sha256.starts_with(&self.version) {
-            found[..self.version.len()].clone_into(&mut self.version);
+        let mut has_changed = false;
+        // A description that was copied from another machine may have its scripts elsewhere.
+        let others = self.others.iter_mut().filter(|(path, _)| path.exists());
+        for (path, known) in others.chain([(&self.path, &mut self.sha256)]) {
+            let found = sha256(path)?;
+            has_changed |= found != *known;
+            if known.starts_with(&self.version) {
+                self.version = found[..self.version.len()].to_owned();
+            }
+            *known = found;
         }
-        self.sha256 = found;
         Ok(has_changed)
     }
 
@@ -98,7 +96,12 @@ mod tests {
     fn a_changed_program_is_detected() {
         let path = std::env::temp_dir().join(format!("program-{}", std::process::id()));
         std::fs::write(&path, "abc").expect("a temporary file");
-        let program = Program::new("1.0", &path).expect("the file exists");
+        let program = Program {
+            sha256: sha256(&path).expect("the file exists"),
+            path: path.clone(),
+            version: "1.0".to_owned(),
+            ..Program::default()
+        };
         // The standard that defines SHA-256 gives this hash for the text `abc`.
         assert_eq!(program.sha256, "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
         program.verify().expect("the file has not changed");

@@ -1,18 +1,22 @@
 //! Compares the versions of programs, and decides which changes of version a system supports.
 
+use serde::{Deserialize, Serialize};
+
 /// The major, minor and patch number of a version.
-pub(crate) type Release = [u64; 3];
+type Release = [u64; 3];
 
 /// Parses a version such as `3.5.16`, `3.6.0-rc.1` or `4.0`. Returns `None` for other texts, such as a checksum.
-pub(crate) fn release(version: &str) -> Option<Release> {
+fn release(version: &str) -> Option<Release> {
     let mut numbers = version.split(['.', '-', '+']).map(|number| number.parse().ok());
     Some([numbers.next()??, numbers.next()??, numbers.next().flatten().unwrap_or(0)])
 }
 
 /// The changes of version that a running cluster supports. Changes within a minor version are always supported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum VersionChanges {
     /// A node can change to any newer version.
+    #[default]
     Upgrades,
     /// A node can change to the next minor version.
     NextMinor,

@@ -1,14 +1,13 @@
 //! An HTTP/1 connection to a node. Each request is sent at most once and has a deadline, and redirects are not
 //! followed. If a request fails, the error states whether the request may have taken effect.
 
-use std::io::{self, Read, Write};
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
+use hyper::http::response::Parts;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
@@ -49,12 +48,12 @@ impl Connection {
         timeout_at(deadline, exchange).await.map_err(|_| "timeout")?
     }
 
-    /// Sends the request and returns the status and the body of the response, even if the status reports an error.
+    /// Sends the request and returns the head and the body of the response, even if the status reports an error.
     pub(crate) async fn ask(
         &mut self,
         request: Request<Full<Bytes>>,
         deadline: Instant,
-    ) -> Result<(u16, Bytes), RequestError> {
+    ) -> Result<(Parts, Bytes), RequestError> {
         // Reuse the connection only after a complete response. On a reused connection, a response that arrives after
         // its deadline would be mistaken for the response to the next request.
         let unsent = |reason: String| RequestError { may_have_effect: false, reason };
@@ -72,7 +71,7 @@ impl Connection {
             connection.ready().await.map_err(|error| unsent(error.to_string()))?;
             // If hyper returns the request together with the error, hyper has written no part of the request. After any
             // other error, the request may have been sent.
-            let mut response = match connection.try_send_request(request).await {
+            let response = match connection.try_send_request(request).await {
                 Ok(response) => response,
                 Err(mut error) => {
                     let never_written = error.take_message().is_some();
@@ -80,9 +79,9 @@ impl Connection {
                     return Err(if never_written { unsent(reason) } else { sent(reason) });
                 }
             };
-            let status = response.status().as_u16();
-            let body = response.body_mut().collect().await.map_err(|error| sent(error.to_string()))?;
-            Ok((status, body.to_bytes()))
+            let (head, body) = response.into_parts();
+            let body = body.collect().await.map_err(|error| sent(error.to_string()))?;
+            Ok((head, body.to_bytes()))
         };
         let response = timeout_at(deadline, exchange).await.map_err(|_| sent("timeout".into()))??;
         self.open = Some(connection);
@@ -98,27 +97,4 @@ async fn connect(address: SocketAddr) -> Result<SendRequest<Full<Bytes>>, String
     // Ignore the result of this task, because hyper also returns connection errors to the pending request.
     tokio::spawn(connection);
     Ok(sender)
-}
-
-/// Sends one request on a new connection and blocks the calling thread. `request` contains the method and the path.
-/// Returns the status and the body of the response, of which at most 1 MiB is read.
-pub(crate) fn ask_blocking(
-    address: SocketAddr,
-    request: &str,
-    body: &str,
-    timeout: Duration,
-) -> io::Result<(u16, String)> {
-    let mut stream = std::net::TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
-    // With HTTP/1.0, the server sends no chunks, and closes the connection after the response.
-    let head = format!("{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n\r\n", body.len());
-    stream.write_all((head + body).as_bytes())?;
-    let mut response = Vec::new();
-    stream.take(1 << 20).read_to_end(&mut response)?;
-    let response = String::from_utf8_lossy(&response);
-    let parts = response
-        .split_once("\r\n\r\n")
-        .and_then(|(head, body)| Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned())));
-    parts.ok_or_else(|| io::Error::other("the response is incomplete"))
 }

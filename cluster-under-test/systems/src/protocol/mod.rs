@@ -63,9 +63,6 @@ pub struct ClientOptions {
     pub guard: Guard,
     /// How updates depend on a lease. `None` if the client uses no leases.
     pub lease: Option<Lease>,
-    /// The number of replicas that must have received a write before the client reports success. Only the client for
-    /// Redis uses this option.
-    pub wait_replicas: u16,
 }
 
 /// The condition under which an update takes effect.
@@ -93,13 +90,13 @@ pub enum Lease {
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The reply of a successful operation, or the completion of a failed operation.
-type OpResult<T> = Result<T, Completion>;
+pub(crate) type OpResult<T> = Result<T, Completion>;
 
-fn fail<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
+pub(crate) fn fail<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
     Err(Completion::Fail { reason: reason.into() })
 }
 
-fn info<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
+pub(crate) fn info<T>(reason: impl Into<FailureReason>) -> OpResult<T> {
     Err(Completion::Info { reason: reason.into() })
 }
 

@@ -11,7 +11,6 @@ use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
-use systems::Observe;
 
 use super::RunningCluster;
 use super::errors::Errors;
@@ -52,8 +51,10 @@ impl RunningCluster {
         let due = self.states().restarts.extract_if(.., |_, at| *at <= Instant::now()).collect::<Vec<_>>();
         due.into_iter().for_each(|(node, _)| self.restart(node));
         let deaths = std::mem::take(&mut self.states().unreported);
-        let report =
-            |(death, log_bytes): (Death, u64)| Death { log: self.last_lines(death.node, log_bytes), ..death };
+        let report = |(death, path, bytes): (Death, PathBuf, u64)| {
+            let unreadable = |error| vec![format!("failed to read {}: {error}", path.display())];
+            Death { log: logs::last_lines(&path, bytes, LOG_LINES).unwrap_or_else(unreadable), ..death }
+        };
         deaths.into_iter().map(report).collect()
     }
 
@@ -118,8 +119,8 @@ impl RunningCluster {
             let death =
                 Death { node, status: status_seen, crash, after_disk_error: may_abort, log: Vec::new() };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
-            let log_bytes = std::fs::metadata(self.log_path(node)).map_or(0, |log| log.len());
-            self.states().unreported.push((death, log_bytes));
+            let (path, bytes) = self.log(node);
+            self.states().unreported.push((death, path, bytes));
         }
     }
 
@@ -157,20 +158,13 @@ impl RunningCluster {
         errors
     }
 
-    /// Returns the last lines of the node's log. Ignores text after the first `log_bytes` bytes.
-    fn last_lines(&self, node: NodeId, log_bytes: u64) -> Vec<String> {
-        let path = self.log_path(node);
-        logs::last_lines(&path, log_bytes, LOG_LINES)
-            .unwrap_or_else(|error| vec![format!("failed to read {}: {error}", path.display())])
-    }
-
-    /// The path of the log in which the cause of a node's death is expected.
-    fn log_path(&self, node: NodeId) -> PathBuf {
-        let spec = &self.shared.specs[&node];
-        match self.shared.system.observe(spec) {
-            Observe::Trace(_) => spec.stderr(),
-            Observe::Log { log, .. } => log,
-        }
+    /// The path and the length of the log in which the cause of a node's death is expected: the one that was written last.
+    fn log(&self, node: NodeId) -> (PathBuf, u64) {
+        let logs = [self.spec(node).stdout(), self.spec(node).stderr()].into_iter();
+        let written =
+            logs.filter_map(|path| Some((std::fs::metadata(&path).ok().filter(|log| log.len() > 0)?, path)));
+        let last = written.max_by_key(|(log, _)| log.modified().ok());
+        last.map_or((self.spec(node).stderr(), 0), |(log, path)| (path, log.len()))
     }
 }
 

@@ -13,6 +13,7 @@
 //! For example, the main process may be a supervisor. If the supervisor restarts a worker process that ended, the node
 //! has not died. If the supervisor itself crashes, the node has died.
 
+use std::collections::BTreeSet;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,8 @@ use std::{io, thread};
 use nemesis::clock::Child;
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::os::NodeProcesses;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid};
+use parking_lot::Mutex;
 
 /// Time between two checks whether a killed process has ended. The harness polls only if the process may be blocked on
 /// a disk with injected faults.
@@ -29,9 +31,12 @@ const REAP_POLL_PERIOD: Duration = Duration::from_millis(1);
 
 /// The processes of a node that is up.
 pub(super) struct RunningNode {
-    main: Child,
-    /// Other processes that the harness started for the node.
-    pub(super) auxiliary: Vec<Child>,
+    /// The processes that the harness has started, by name, beginning with the main process.
+    started: Vec<(String, Child)>,
+    /// The names of those that a fault has killed. The node is up without them.
+    pub(super) killed: BTreeSet<String>,
+    /// Why the steps that follow the start are not done yet. The thread that performs them ends when this value is dropped.
+    pub(super) steps: Arc<Mutex<Option<String>>>,
     pub(super) all: NodeProcesses,
     /// The disk of the node, if the plan contains disk faults. A killed process that waits for this disk ends only when
     /// the disk responds.
@@ -51,15 +56,53 @@ pub(super) struct NodeEnd {
 }
 
 impl RunningNode {
-    pub(super) fn new(main: Child, all: NodeProcesses, disk: Option<Arc<Disk>>) -> Self {
-        Self { main, auxiliary: Vec::new(), all, disk, in_background: false }
+    pub(super) fn new(all: NodeProcesses, disk: Option<Arc<Disk>>) -> Self {
+        Self {
+            started: Vec::new(),
+            killed: BTreeSet::new(),
+            steps: Arc::default(),
+            all,
+            disk,
+            in_background: false,
+        }
+    }
+
+    /// Adds a process, or replaces the one with this name.
+    pub(super) fn add(&mut self, name: String, process: Child) {
+        self.killed.remove(&name);
+        match self.started.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, old)) => *old = process,
+            None => self.started.push((name, process)),
+        }
+    }
+
+    /// The processes that the harness has started and no fault has killed. The first one counts as the main process.
+    fn expected(&mut self) -> impl Iterator<Item = &mut Child> {
+        self.started.iter_mut().filter(|(name, _)| !self.killed.contains(name)).map(|(_, process)| process)
+    }
+
+    /// The pids of the process with this name and of its descendants, which are in its process group.
+    pub(super) fn group(&self, name: &str) -> io::Result<Vec<Pid>> {
+        let leader = self.started.iter().find(|(known, _)| known == name).map(|(_, process)| process.pid());
+        let pids = self.all.list()?.into_iter().map(|process| process.pid);
+        Ok(pids
+            .filter(|&pid| Some(pid) == leader || leader.is_some() && getpgid(Some(pid)).ok() == leader)
+            .collect())
+    }
+
+    /// Waits for the process with this name, which a fault has killed.
+    pub(super) fn reap(&mut self, name: &str) -> io::Result<()> {
+        self.killed.insert(name.to_owned());
+        let mut named = self.started.iter_mut().filter(|(known, _)| known == name);
+        named.try_for_each(|(_, process)| reap(process, self.disk.as_deref()).map(drop))
     }
 
     /// The pid of the main process. If the node runs in the background after its main process has ended, the pid of its
     /// first remaining process. `None` if the node has ended.
     pub(super) fn pid(&mut self) -> io::Result<Option<Pid>> {
-        match self.main.try_wait()? {
-            None => Ok(Some(self.main.pid())),
+        let Some(main) = self.expected().next() else { return Ok(None) };
+        match main.try_wait()? {
+            None => Ok(Some(main.pid())),
             Some(status) if status.success() => self.left_behind(),
             Some(_) => Ok(None),
         }
@@ -75,13 +118,12 @@ impl RunningNode {
     /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its
     /// remaining processes.
     pub(super) fn try_wait(&mut self) -> io::Result<Option<NodeEnd>> {
-        for process in &mut self.auxiliary {
-            if let Some(status) = process.try_wait()? {
-                self.end()?;
-                return Ok(Some(NodeEnd { status, in_background: false }));
-            }
+        let statuses = self.expected().map(Child::try_wait).collect::<io::Result<Vec<_>>>()?;
+        if let Some(&status) = statuses.iter().skip(1).flatten().next() {
+            self.end()?;
+            return Ok(Some(NodeEnd { status, in_background: false }));
         }
-        let Some(status) = self.main.try_wait()? else { return Ok(None) };
+        let Some(&Some(status)) = statuses.first() else { return Ok(None) };
         if status.success() && self.left_behind()?.is_some() {
             self.in_background = true;
             return Ok(None);
@@ -93,22 +135,28 @@ impl RunningNode {
     pub(super) fn end(&mut self) -> io::Result<NodeEnd> {
         // `self.all` does not find a process whose main thread has ended. So first kill the processes that the harness
         // itself started.
-        self.main.kill()?;
-        self.auxiliary.iter_mut().try_for_each(Child::kill)?;
+        self.started.iter_mut().try_for_each(|(_, process)| process.kill())?;
         self.all.kill(|| {
             if let Some(disk) = &self.disk {
                 disk.abandon();
             }
         })?;
         let disk = self.disk.as_deref();
-        self.auxiliary.iter_mut().try_for_each(|process| reap(process, disk).map(drop))?;
-        Ok(NodeEnd { status: reap(&mut self.main, disk)?, in_background: self.in_background })
+        let statuses = self
+            .started
+            .iter_mut()
+            .map(|(_, process)| reap(process, disk))
+            .collect::<io::Result<Vec<_>>>()?;
+        Ok(NodeEnd {
+            status: statuses.first().copied().unwrap_or_default(),
+            in_background: self.in_background,
+        })
     }
 
     /// The first process of the node that still runs after the main process has ended, except auxiliary processes.
     fn left_behind(&self) -> io::Result<Option<Pid>> {
         let pids = self.all.list()?.into_iter().map(|process| process.pid);
-        Ok(pids.into_iter().find(|&pid| self.auxiliary.iter().all(|process| process.pid() != pid)))
+        Ok(pids.into_iter().find(|&pid| self.started.iter().all(|(_, process)| process.pid() != pid)))
     }
 }
 

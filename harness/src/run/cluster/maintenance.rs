@@ -1,16 +1,15 @@
-//! Implements [`Maintenance`] for the nemesis, with the procedures of the system's adapter. Also records the members and
+//! Implements [`Maintenance`] for the nemesis, with the actions of the system's description. Also records the members and
 //! settings that the nodes report after these procedures.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Backup, NodeId, Revision};
+use checkers::history::{Backup, NodeId};
 use checkers::trace::{Members, ReportedSettings, TraceEvent};
-use nemesis::cluster::{Answer, ClusterError, Maintenance, Processes, Suffrage, VersionChange};
+use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, Suffrage, VersionChange};
 use systems::program::Program;
-use systems::{Compaction, NodeSpec};
+use systems::{Action, DescriptionFile, NodeSpec};
 
 use super::RunningCluster;
 use crate::os::clock::monotonic_ns;
@@ -19,14 +18,17 @@ use crate::os::clock::monotonic_ns;
 const COMPARE_PERIOD: Duration = Duration::from_millis(200);
 
 impl Maintenance for RunningCluster {
-    fn compact(&mut self, asked: NodeId) -> Answer<Revision> {
-        self.request("compact through", asked, self.system().facts().compaction, Compaction::compact)
+    fn compact(&mut self, asked: NodeId) -> Answer<Compacted> {
+        self.request("compact through", asked, DescriptionFile::compact)
     }
 
-    fn is_compacted(&mut self, asked: NodeId, revision: Revision) -> Answer<bool> {
-        self.request("read from", asked, self.system().facts().compaction, move |api, spec| {
-            api.is_compacted(spec, revision)
-        })
+    fn prepare_version(&mut self, node: NodeId) -> Answer<()> {
+        match self.system().facts().action(Action::ChangeVersion) {
+            Some(_) => {
+                self.request("prepare", node, |api, spec| api.maintain(Action::ChangeVersion, spec, None))
+            }
+            None => Answer::known(Ok(())),
+        }
     }
 
     fn change_version(&mut self, node: NodeId) -> Result<VersionChange, ClusterError> {
@@ -53,8 +55,9 @@ impl Maintenance for RunningCluster {
     fn back_up(&mut self, asked: NodeId) -> Answer<Backup> {
         let began_ns = monotonic_ns();
         let file = self.backup_file(began_ns);
-        self.request("take a backup through", asked, self.system().facts().backups, move |api, spec| {
-            api.save(spec, &file).map(|()| Backup { began_ns, ended_ns: monotonic_ns() })
+        self.request("take a backup through", asked, move |api, spec| {
+            api.maintain(Action::Backup, spec, Some(&file))
+                .map(|()| Backup { began_ns, ended_ns: monotonic_ns() })
         })
     }
 
@@ -71,8 +74,8 @@ impl Maintenance for RunningCluster {
     fn restore(&mut self, node: NodeId, backup: Backup) -> Answer<()> {
         self.observer().forget_terms();
         let (cluster, file) = (self.clone(), self.backup_file(backup.began_ns));
-        self.request("restore", node, self.system().facts().backups, move |api, spec| {
-            api.restore(spec, &file)?;
+        self.request("restore", node, move |api, spec| {
+            api.maintain(Action::Restore, spec, Some(&file))?;
             cluster.states().destroyed.remove(&node);
             Ok(())
         })
@@ -81,25 +84,23 @@ impl Maintenance for RunningCluster {
 
 impl RunningCluster {
     /// Appends the members and settings that each node reports to its trace. Waits until all nodes agree, but at most for
-    /// the recovery limit. Does nothing if the system cannot list its members.
+    /// the recovery limit.
     ///
     /// # Errors
     ///
     /// Fails if a trace cannot be written. A node that does not respond causes no error, and its trace contains no report.
     pub fn record_configurations(&self) -> crate::error::Result<()> {
-        let facts = self.system().facts();
-        let Some(api) = facts.members else { return Ok(()) };
-        let report = |spec: &NodeSpec| {
-            let all = api.list(spec).ok()?;
-            let (voters, learners) = all.keys().partition(|node| all[*node] == Suffrage::Voter);
-            let settings =
-                facts.reported_settings.map_or_else(|| Ok(BTreeMap::new()), |ask| ask(spec)).ok()?;
-            Some(Box::new(ReportedSettings { members: Members { voters, learners }, settings }))
-        };
         let deadline = Instant::now() + Duration::from_millis(self.shared.plan.recovery_limit_ms);
         let reports = loop {
-            let reports = self.shared.specs.values().map(report).collect::<Vec<_>>();
-            if reports.iter().all(|report| report.is_some() && *report == reports[0])
+            let reports = self
+                .node_ids()
+                .into_iter()
+                .map(|node| self.configuration(node).ok().map(Box::new))
+                .collect::<Vec<_>>();
+            let is_complete = |report: &ReportedSettings| report.members.voters == self.node_ids();
+            if reports
+                .iter()
+                .all(|report| report.as_deref().is_some_and(is_complete) && *report == reports[0])
                 || Instant::now() >= deadline
             {
                 break reports;
@@ -112,6 +113,17 @@ impl RunningCluster {
         Ok(())
     }
 
+    /// Returns the members and the settings that a node reports. An error is a message for the user.
+    pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, String> {
+        let api = self.system().facts().operator.ok_or("the system cannot list its members")?;
+        let all = api.members(self.spec(node))?;
+        let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
+        Ok(ReportedSettings {
+            members: Members { voters, learners },
+            settings: api.settings(self.spec(node))?,
+        })
+    }
+
     /// Returns the program that the node runs, and the program that it does not run.
     pub(super) fn programs(&self, node: NodeId) -> [Option<&Program>; 2] {
         let (first, other) = (self.shared.plan.program.as_ref(), self.shared.plan.other_program.as_ref());
@@ -122,15 +134,15 @@ impl RunningCluster {
         self.shared.run.path().join(format!("backup-{began_ns}"))
     }
 
-    /// Runs a procedure of the adapter in its own thread. It always uses the tools of the first version, so that all nodes
-    /// are restored in the same way.
-    fn request<A: Send + 'static, T: Send + 'static>(
+    /// Performs an action in its own thread. It always uses the tools of the first version, so that all nodes are restored
+    /// in the same way.
+    fn request<T: Send + 'static>(
         &self,
         action: &'static str,
         node: NodeId,
-        api: Option<A>,
-        procedure: impl FnOnce(A, &NodeSpec) -> Result<T, String> + Send + 'static,
+        procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, String> + Send + 'static,
     ) -> Answer<T> {
+        let api = self.system().facts().operator;
         let spec = self.spec(node).clone();
         Answer::of(move || {
             let api = api.ok_or_else(|| "the system has no such procedure".to_owned());

@@ -1,5 +1,5 @@
 //! Implements [`Membership`] for the nemesis: membership changes and leadership transfers. This module selects the node
-//! that receives a request. The adapter of the system sends the request.
+//! that receives a request. The description of the system has the request.
 //!
 //! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the response. Changes
 //! are sent one after the other: a request waits until the cluster has answered all earlier changes.
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use checkers::history::NodeId;
 use nemesis::cluster::{Answer, ClusterError, Membership, Processes, Suffrage};
 use parking_lot::{Condvar, Mutex};
-use systems::{MemberAdmin, OperatorChange, Removed};
+use systems::{Action, DescriptionFile};
 
 use super::RunningCluster;
 
@@ -82,47 +82,60 @@ impl Membership for RunningCluster {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
-            api.list(&spec).map_err(refused)
+            Ok(api
+                .members(&spec)
+                .map_err(refused)?
+                .into_iter()
+                .map(|(node, (suffrage, _))| (node, suffrage))
+                .collect())
         })
     }
 
     fn add(&mut self, node: NodeId) -> Answer<()> {
-        self.change(OperatorChange::Add, "add", node)
+        self.states().added.insert(node);
+        match self.api().has(Action::Add) {
+            true => self.change(Action::Add, "add", node),
+            // A node of such a system joins by itself.
+            false => Answer::known(self.rejoin(node, &self.node_ids().into_iter().collect())),
+        }
     }
 
-    fn promote(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Answer<()> {
-        if self.states().removed.contains(&node)
-            && let Err(error) = self.start_as_new_member(node, members)
-        {
-            return Answer::known(Err(error));
+    fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
+        let is_removed = self.states().removed.contains(&node);
+        let is_due = is_removed && self.states().added.contains(&node);
+        if is_due { self.start_as_new_member(node, members) } else { Ok(()) }
+    }
+
+    fn promote(&mut self, node: NodeId) -> Answer<()> {
+        // Without this action, the system promotes a learner by itself.
+        if self.api().has(Action::Promote) {
+            self.change(Action::Promote, "promote", node)
+        } else {
+            Answer::known(Ok(()))
         }
-        self.change(OperatorChange::Promote, "promote", node)
     }
 
     fn remove(&mut self, node: NodeId) -> Answer<()> {
-        if self.api().removed() != Removed::GoesOn {
+        self.states().added.remove(&node);
+        if self.api().description.node.rejoins_empty || !self.api().has(Action::Add) {
             // Insert the node before the request is sent, because the node may end before the response arrives.
             self.states().removed.insert(node);
         }
-        self.change(OperatorChange::Remove, "remove", node)
+        self.change(Action::Remove, "remove", node)
     }
 
     fn transfer(&mut self, to: NodeId) -> Answer<()> {
-        self.change(OperatorChange::Transfer, "transfer leadership to", to)
+        self.change(Action::Transfer, "transfer leadership to", to)
     }
 }
 
 impl RunningCluster {
-    fn api(&self) -> &'static dyn MemberAdmin {
-        self.shared
-            .system
-            .facts()
-            .members
-            .expect("`membership` returns `None` for systems without a membership API")
+    fn api(&self) -> &'static DescriptionFile {
+        self.system().facts().operator.expect("`membership` returns `None` for systems without actions")
     }
 
     /// Sends the request to the leader, because every other node would forward it to the leader.
-    fn change(&self, change: OperatorChange, action: &'static str, node: NodeId) -> Answer<()> {
+    fn change(&self, change: Action, action: &'static str, node: NodeId) -> Answer<()> {
         let refused = move |reason| ClusterError::Refused { action, node, reason };
         let Some(leader) = nemesis::cluster::Cluster::leader(self) else {
             return Answer::known(Err(refused("no leader is known".to_owned())));
@@ -131,17 +144,14 @@ impl RunningCluster {
         let position = ChangeOrder::new(&self.shared.changes, Some(leader));
         Answer::of(move || {
             position.wait();
-            api.change(&leader_spec, change, &spec).map_err(refused)
+            api.change(change, &leader_spec, &spec).map_err(refused)
         })
     }
 
     /// Whether a node ended by itself because it was removed from the cluster.
     pub(super) fn exited_because_removed(&self, node: NodeId, status: ExitStatus) -> bool {
-        let Some(Removed::Ends { statuses }) = self.shared.system.facts().members.map(MemberAdmin::removed)
-        else {
-            return false;
-        };
-        status.code().is_some_and(|code| statuses.contains(&code)) && self.states().removed.contains(&node)
+        let is_orderly = status.code().is_some_and(|code| code != self.system().facts().panic_status);
+        is_orderly && self.states().removed.contains(&node)
     }
 
     /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.

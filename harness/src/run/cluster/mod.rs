@@ -5,6 +5,7 @@
 //! the harness, including the nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,7 +25,7 @@ use nemesis::net::Network;
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use systems::{NodeSpec, StateDigest, System};
+use systems::{Action, NodeSpec, StateDigest, System};
 
 use crate::error::{Error, Result};
 use crate::plan::Plan;
@@ -76,9 +77,8 @@ struct ClusterParts {
 /// What has happened to the nodes so far.
 #[derive(Default)]
 struct NodeStates {
-    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`], each with the length of the log at
-    /// that time, in bytes. The restarted node appends to the same log.
-    unreported: Vec<(Death, u64)>,
+    /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`], each with its log and the length of the log at that time, in bytes. The restarted node appends to the same log.
+    unreported: Vec<(Death, PathBuf, u64)>,
     /// Crashes during the boot, which the history does not contain yet.
     boot_crashes: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
@@ -91,6 +91,10 @@ struct NodeStates {
     wiped: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The nodes that were removed from the cluster and have not been started as a new member yet.
     removed: BTreeSet<NodeId>,
+    /// The removed nodes whose addition was requested.
+    added: BTreeSet<NodeId>,
+    /// The nodes whose data was deleted after their last start.
+    emptied: BTreeSet<NodeId>,
     /// The nodes that run the other program of the plan.
     changed: BTreeSet<NodeId>,
     /// The nodes that cannot start before they are restored.
@@ -109,19 +113,19 @@ impl RunningCluster {
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
         // Nodes read a failpoint file only if a fault of the plan needs failpoints.
         let has_failpoints = plan.schedule.needs(Needs::Failpoints);
+        let shared = Arc::default();
         let specs = members
             .iter()
-            .map(|&(id, address)| {
+            .map(|&(id, _)| {
+                let usual = NodeSpec::new(id, members.clone(), &run.node(id));
                 let spec = NodeSpec {
-                    id,
-                    address,
-                    members: members.clone(),
                     data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
-                    trace: run.trace(id),
                     failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
-                    joins: false,
                     program: plan.program.clone(),
                     seed: seeds.next_u64(),
+                    settings: plan.settings.clone(),
+                    run: Arc::clone(&shared),
+                    ..usual
                 };
                 (id, spec)
             })
@@ -133,6 +137,13 @@ impl RunningCluster {
             logs: run.logs(spec.id).into(),
         };
         let observer = Observer::start(specs.values().map(observed).collect())?;
+        if let Some(file) = system.facts().described {
+            for (period, ask, spec) in specs.values().flat_map(|spec| {
+                file.polls().into_iter().map(move |(period, ask)| (period, ask, spec.clone()))
+            }) {
+                observer.poll(spec.id, period, Box::new(move || ask(file, &spec)))?;
+            }
+        }
         let clocks = environment::clocks(plan, &nodes)?;
         let errors =
             specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
@@ -215,10 +226,11 @@ impl RunningCluster {
     /// its trace contains no state.
     pub fn record_states(&self) -> Result<()> {
         let specs = self.shared.specs.values().collect::<Vec<_>>();
-        let Some(read_states) = self.shared.system.facts().states.filter(|_| specs.len() > 1) else {
+        let Some(file) = self.system().facts().action(Action::Digest).filter(|_| specs.len() > 1) else {
             return Ok(());
         };
-        let states = read_states(&specs)
+        let states = file
+            .digests(&specs)
             .inspect_err(|reason| tracing::warn!(reason, "failed to read the states of the nodes"));
         for StateDigest { node, index, digest } in states.unwrap_or_default() {
             self.append_to_trace(node, [TraceEvent::State { index, state: digest }])?;
@@ -264,7 +276,7 @@ impl nemesis::cluster::Cluster for RunningCluster {
     }
 
     fn membership(&mut self) -> Option<&mut dyn Membership> {
-        self.shared.system.facts().members.is_some().then_some(self as &mut dyn Membership)
+        self.shared.system.facts().operator.is_some().then_some(self as &mut dyn Membership)
     }
 
     fn maintenance(&mut self) -> Option<&mut dyn Maintenance> {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use checkers::history::NodeId;
 use nemesis::clock::Child;
@@ -11,7 +12,8 @@ use nemesis::cluster::{ClusterError, Processes};
 use nemesis::os::ListPids;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
-use systems::NodeSpec;
+use parking_lot::Mutex;
+use systems::{MAIN_PROCESS, NodeSpec};
 
 use super::deaths::describe_status;
 use super::{RunningCluster, RunningNode};
@@ -96,6 +98,28 @@ impl Processes for RunningCluster {
         self.signal(node, Signal::SIGCONT, "resume")
     }
 
+    fn control(&mut self, node: NodeId, name: &str, signal: Signal) -> Result<Vec<Pid>, ClusterError> {
+        let mut machines = self.shared.machines.lock();
+        let machine = machines.get_mut(&node).ok_or(ClusterError::Down(node))?;
+        let mut control = || {
+            if machine.killed.contains(name) {
+                let started = (signal == Signal::SIGCONT).then(|| self.launch(node, machine, Some(name)));
+                return started.into_iter().collect();
+            }
+            let pids = machine.group(name)?;
+            // A process may have ended meanwhile. The nemesis verifies the effect.
+            pids.iter().for_each(|&pid| nix::sys::signal::kill(pid, signal).unwrap_or_default());
+            if signal == Signal::SIGKILL && !pids.is_empty() {
+                machine.reap(name)?;
+                if name == MAIN_PROCESS {
+                    self.shared.observer.down(node);
+                }
+            }
+            Ok(pids)
+        };
+        control().map_err(|source| ClusterError::Os { action: "signal a process of", node, source })
+    }
+
     fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {
         // Hold the lock, so that the node is not started meanwhile.
         let machines = self.shared.machines.lock();
@@ -111,6 +135,7 @@ impl Processes for RunningCluster {
                 Ok(()) | Err(_) => (),
             },
         }
+        self.states().emptied.insert(node);
         self.states().wiped.insert(node, self.shared.specs.keys().copied().collect());
         Ok(())
     }
@@ -125,34 +150,56 @@ impl RunningCluster {
         machine.all.signal(signal).map_err(|source| ClusterError::Os { action, node, source })
     }
 
-    fn spawn(&self, node: NodeId) -> std::io::Result<(RunningNode, Pid)> {
-        let mut spec = self.shared.specs[&node].clone();
-        spec.program = self.programs(node)[0].cloned();
+    /// The specification with which the node starts now.
+    fn current_spec(&self, node: NodeId) -> NodeSpec {
+        let mut spec = NodeSpec { program: self.programs(node)[0].cloned(), ..self.spec(node).clone() };
         if let Some(others) = self.states().wiped.get(&node) {
             spec.joins = true;
             spec.members.retain(|(member, _)| others.contains(member));
         }
-        let (system, settings) = (self.shared.system, &self.shared.plan.settings);
-        let mut commands = system.launch(&spec, settings)?.into_iter();
-        let main = commands.next().expect("a node has a main process");
-        let clock = self.shared.clocks.get(&node);
-        let process = match (clock, self.placed(&spec, main)?) {
-            (Some(clock), command) => clock.spawn(command)?,
-            (None, mut command) => Child::plain(&mut command)?,
-        };
-        let pid = process.pid();
-        let all = self.shared.network.processes_of(node)?;
-        let mut machine = RunningNode::new(process, all, self.shared.disks.get(&node).cloned());
-        for command in commands {
-            let process = self.placed(&spec, command).and_then(|mut command| match clock {
-                Some(clock) => clock.spawn_with_same_clocks(command),
-                None => Child::plain(&mut command),
-            });
-            // After an error, kill the processes of the node that have already been started.
-            let process = process.inspect_err(|_| drop(machine.end()))?;
-            machine.auxiliary.push(process);
-        }
+        spec
+    }
+
+    fn spawn(&self, node: NodeId) -> std::io::Result<(RunningNode, Pid)> {
+        let mut machine =
+            RunningNode::new(self.shared.network.processes_of(node)?, self.shared.disks.get(&node).cloned());
+        // After an error, kill the processes of the node that have already been started.
+        let pid = self.launch(node, &mut machine, None).inspect_err(|_| drop(machine.end()))?;
         Ok((machine, pid))
+    }
+
+    /// Starts all processes of a node, or only the named one, and then the steps that follow a start. Returns the first pid.
+    fn launch(&self, node: NodeId, machine: &mut RunningNode, only: Option<&str>) -> std::io::Result<Pid> {
+        let (spec, mut first) = (self.current_spec(node), None);
+        let commands = self.system().launch(&spec)?;
+        if only.is_none_or(|name| name == MAIN_PROCESS) {
+            let is_empty = self.states().emptied.remove(&node);
+            self.shared.observer.up(node, is_empty);
+        }
+        for (name, command) in commands.into_iter().filter(|(name, _)| only.is_none_or(|only| only == name)) {
+            let process = match (self.shared.clocks.get(&node), self.placed(&spec, command)?) {
+                (Some(clock), command) if first.is_none() && only.is_none() => clock.spawn(command)?,
+                (Some(clock), command) => clock.spawn_with_same_clocks(command)?,
+                (None, mut command) => Child::plain(&mut command)?,
+            };
+            first.get_or_insert(process.pid());
+            machine.add(name, process);
+        }
+        if let Some(file) = self.system().facts().described.filter(|file| !file.description.steps.is_empty())
+        {
+            machine.steps = Arc::new(Mutex::new(Some("step 1 has not ended".to_owned())));
+            let steps = Arc::downgrade(&machine.steps);
+            let report = move |state| steps.upgrade().map(|steps| *steps.lock() = state).is_some();
+            std::thread::spawn(move || {
+                file.follow_start(&spec, &|failure| report(Some(failure))) && report(None)
+            });
+        }
+        Ok(first.expect("a plan names only processes that the nodes have"))
+    }
+
+    /// Why the steps that follow the start of a node are not done yet; `None` if they are, or if the node is down.
+    pub fn pending_step(&self, node: NodeId) -> Option<String> {
+        self.shared.machines.lock().get(&node)?.steps.lock().clone()
     }
 
     /// Makes the command run in the node's network namespace and write to the node's logs.

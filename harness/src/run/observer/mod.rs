@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
+use checkers::trace::{Progress, TraceEvent};
 use nemesis::cluster::{NodeSignals, Signals};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -32,13 +33,56 @@ mod source;
 /// Time between two reads of the traces.
 const READ_PERIOD: Duration = Duration::from_millis(10);
 
+/// An unchanged status is recorded again after this time.
+const STATUS_REPEAT: Duration = Duration::from_secs(1);
+
 /// Reads the growing traces of all nodes until this value is dropped.
 pub struct Observer {
-    view: Arc<Mutex<ObservedCluster>>,
-    sources: Arc<BTreeMap<NodeId, Mutex<TraceSource>>>,
+    traces: Arc<Traces>,
+    threads: Mutex<Vec<Periodic>>,
+}
+
+struct Traces {
+    view: Mutex<ObservedCluster>,
+    sources: BTreeMap<NodeId, Mutex<TraceSource>>,
     /// The first error that occurred when a log was read or a trace was written.
-    error: Arc<Mutex<Option<io::Error>>>,
-    thread: Mutex<Option<Periodic>>,
+    error: Mutex<Option<io::Error>>,
+}
+
+impl Traces {
+    /// Updates the view with the trace lines that `read` returns. The source stays locked, so that they arrive in order.
+    fn follow(&self, node: NodeId, read: impl FnOnce(&mut TraceSource) -> io::Result<Vec<u8>>) {
+        let mut source = self.sources[&node].lock();
+        match read(&mut source) {
+            Ok(lines) => update_view(node, &lines, &self.view),
+            Err(failed) => drop(self.error.lock().get_or_insert(failed)),
+        }
+    }
+
+    fn read_all(&self) {
+        self.sources.keys().for_each(|&node| self.follow(node, TraceSource::read));
+    }
+
+    /// Records the status of a node, unless the node has reported an event during the request. So a status belongs to the
+    /// process and the role that precede it in the trace, and follows every line that any node had logged before it.
+    fn poll(&self, node: NodeId, ask: &dyn Fn() -> Option<Progress>) {
+        let seen = || self.view.lock().nodes.get(&node).map_or((0, None), |seen| (seen.lines, seen.status));
+        self.follow(node, TraceSource::read);
+        let (lines, last) = seen();
+        let is_new = |status: &Progress| {
+            last.is_none_or(|(last, at)| last != *status || at.elapsed() >= STATUS_REPEAT)
+        };
+        let Some(status) = ask().filter(is_new) else { return };
+        self.read_all();
+        self.follow(node, |source| {
+            let mut read = source.read()?;
+            if read.is_empty() && seen().0 == lines {
+                read = source.add(vec![TraceEvent::Progress(status)])?;
+                self.view.lock().nodes.entry(node).or_default().status = Some((status, Instant::now()));
+            }
+            Ok(read)
+        });
+    }
 }
 
 /// The files of one node that the observer reads.
@@ -73,6 +117,10 @@ struct NodeView {
     role: Option<String>,
     term: u64,
     signals: NodeSignals,
+    /// The number of lines in the trace.
+    lines: u64,
+    /// The last response to a status request, with its time.
+    status: Option<(Progress, Instant)>,
 }
 
 impl Observer {
@@ -84,27 +132,44 @@ impl Observer {
             let source = TraceSource::new(node, observe, trace.clone());
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
-        let shared =
-            (Arc::<Mutex<ObservedCluster>>::default(), Arc::new(sources), Arc::<Mutex<Option<_>>>::default());
-        let (view, sources, error) = shared.clone();
+        let traces = Arc::new(Traces { view: Mutex::default(), sources, error: Mutex::default() });
+        let shared = Arc::clone(&traces);
         let read = move |is_last| {
-            for (&node, source) in sources.iter() {
-                // The lock is held during the update, so that the view gets the lines of a node in order.
-                let mut source = source.lock();
-                match source.read() {
-                    Ok(lines) => update_view(node, &lines, &view),
-                    Err(failed) => drop(error.lock().get_or_insert(failed)),
-                }
-            }
+            shared.read_all();
             if is_last {
                 logs.drain(..).for_each(BoundedLog::finish);
             } else {
                 logs.iter_mut().for_each(BoundedLog::trim);
             }
         };
-        let (view, sources, error) = shared;
-        let thread = Mutex::new(Some(Periodic::start("observer", READ_PERIOD, Box::new(read))?));
-        Ok(Self { view, sources, error, thread })
+        Ok(Self {
+            traces,
+            threads: Mutex::new(vec![Periodic::start("observer", READ_PERIOD, Box::new(read))?]),
+        })
+    }
+
+    /// Starts a thread that asks a node for its status after each period.
+    pub fn poll(
+        &self,
+        node: NodeId,
+        period: Duration,
+        ask: Box<dyn Fn() -> Option<Progress> + Send>,
+    ) -> Result<()> {
+        let traces = Arc::clone(&self.traces);
+        let poll = move |is_last: bool| {
+            if !is_last {
+                traces.poll(node, &ask);
+            }
+        };
+        // The thread that reads the logs must end last.
+        self.threads.lock().insert(0, Periodic::start("status requests", period, Box::new(poll))?);
+        Ok(())
+    }
+
+    /// The index that the node has last reported as its status, with the time of the report.
+    pub fn reached(&self, node: NodeId) -> Option<(u64, Instant)> {
+        let (status, at) = self.traces.view.lock().nodes.get(&node)?.status?;
+        Some((status.reached()?, at))
     }
 
     /// Reads the traces and logs for the last time and stops the observer thread. Call this function after the nodes
@@ -114,38 +179,38 @@ impl Observer {
     ///
     /// Fails if the log of a node cannot be read, or if its trace cannot be written.
     pub fn finish(&self) -> io::Result<()> {
-        drop(self.thread.lock().take());
-        self.error.lock().take().map_or(Ok(()), Err)
+        self.threads.lock().clear();
+        self.traces.error.lock().take().map_or(Ok(()), Err)
     }
 
     /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
     pub fn leader(&self) -> Option<(NodeId, u64)> {
-        self.view.lock().leader()
+        self.traces.view.lock().leader()
     }
 
     /// Number of leader changes since the first leader. A new election of the same leader in a later term also counts
     /// as a change.
     pub fn leader_changes(&self) -> u64 {
-        self.view.lock().changes
+        self.traces.view.lock().changes
     }
 
     /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
     pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
-        let view = self.view.lock();
+        let view = self.traces.view.lock();
         let seen = view.nodes.get(&node)?;
         Some((seen.role.clone()?, seen.term))
     }
 
     /// Forgets the observed terms, because a restored cluster counts its terms from the beginning. All nodes must be down.
     pub fn forget_terms(&self) {
-        let mut view = self.view.lock();
+        let mut view = self.traces.view.lock();
         view.newest = view.newest.map(|(_, leader)| (0, leader));
         view.nodes.values_mut().for_each(|seen| seen.term = 0);
     }
 
     /// Counts an operation that a client completed through this node.
     pub fn acknowledged(&self, node: NodeId, is_write: bool) {
-        let mut view = self.view.lock();
+        let mut view = self.traces.view.lock();
         if is_write {
             view.written_term = view.newest.map_or(0, |(term, _)| term);
         }
@@ -155,7 +220,7 @@ impl Observer {
     /// The observed state of all nodes. The reported leader may be down, because the observer cannot determine whether
     /// a node is up.
     pub fn signals(&self) -> Signals {
-        let view = self.view.lock();
+        let view = self.traces.view.lock();
         Signals {
             leader: view.leader().map(|(node, _)| node),
             elections: view.newest.map_or(0, |_| view.changes + 1),
@@ -164,16 +229,17 @@ impl Observer {
         }
     }
 
+    /// Records that a node is about to start; with `is_empty`, after its data was deleted.
+    pub fn up(&self, node: NodeId, is_empty: bool) {
+        self.traces.follow(node, |source| source.start(is_empty));
+    }
+
     /// Records that the processes of a node have ended. The node no longer counts as leader, and an exit event is added
     /// to its trace after all events that the node reported. The caller must not restart the node before this function
     /// returns.
     pub fn down(&self, node: NodeId) {
-        let mut source = self.sources[&node].lock();
-        match source.exit() {
-            Ok(lines) => update_view(node, &lines, &self.view),
-            Err(error) => drop(self.error.lock().get_or_insert(error)),
-        }
-        let mut view = self.view.lock();
+        self.traces.follow(node, TraceSource::exit);
+        let mut view = self.traces.view.lock();
         let seen = view.nodes.entry(node).or_default();
         (seen.leads, seen.role) = (None, None);
     }
@@ -190,6 +256,8 @@ struct TraceEventFields<'a> {
     first_index: u64,
     from_index: u64,
     last_index: u64,
+    last: Option<u64>,
+    commit: Option<u64>,
     entries: Vec<IgnoredAny>,
 }
 
@@ -211,6 +279,7 @@ impl ObservedCluster {
 
     fn update_view(&mut self, node: NodeId, line: &TraceEventFields<'_>) {
         let seen = self.nodes.entry(node).or_default();
+        seen.lines += 1;
         count(&mut seen.signals, line);
         match &*line.event {
             "role" => seen.role = line.role.as_deref().map(ToOwned::to_owned),
@@ -245,6 +314,10 @@ fn count(signals: &mut NodeSignals, line: &TraceEventFields<'_>) {
         "append" => signals.last_index = (line.first_index + line.entries.len() as u64).saturating_sub(1),
         "truncate" => signals.last_index = line.from_index.saturating_sub(1),
         "commit" => signals.commit_index = signals.commit_index.max(line.index),
+        "progress" => {
+            signals.commit_index = signals.commit_index.max(line.commit.unwrap_or(0));
+            signals.last_index = line.last.unwrap_or(signals.commit_index);
+        }
         // A snapshot contains only committed entries.
         "restore" => {
             signals.commit_index = signals.commit_index.max(line.index);

@@ -27,7 +27,8 @@ use crate::os::clock::monotonic_ns;
 /// The source of the trace events of one node.
 pub(super) struct TraceSource {
     node: NodeId,
-    tail: Tail,
+    /// The trace, or the logs.
+    tails: Vec<Tail>,
     translation: Option<Translation>,
 }
 
@@ -35,10 +36,14 @@ impl TraceSource {
     /// `trace` is the file to which the translation of a log is written.
     pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf) -> io::Result<Self> {
         Ok(match observe {
-            Observe::Trace(path) => Self { node, tail: Tail::new(path), translation: None },
-            Observe::Log { log, translator } => {
+            Observe::Trace(path) => Self { node, tails: vec![Tail::new(path)], translation: None },
+            Observe::Log { logs, translator } => {
                 let translation = Translation::new(node, translator, trace)?;
-                Self { node, tail: Tail::new(log), translation: Some(translation) }
+                Self {
+                    node,
+                    tails: logs.into_iter().map(Tail::new).collect(),
+                    translation: Some(translation),
+                }
             }
         })
     }
@@ -52,10 +57,32 @@ impl TraceSource {
     pub(super) fn read(&mut self) -> io::Result<Vec<u8>> {
         let read_ns = monotonic_ns();
         let Some(translation) = &mut self.translation else {
-            return Ok(self.tail.read().unwrap_or_default());
+            return Ok(self.tails[0].read().unwrap_or_default());
         };
-        let lines = self.tail.read()?;
+        let lines = self.tails.iter_mut().map(Tail::read).collect::<io::Result<Vec<_>>>()?.concat();
         translation.translate(&lines, read_ns)
+    }
+
+    /// Records a start of a node that writes no trace, and returns the new trace lines.
+    pub(super) fn start(&mut self, is_empty: bool) -> io::Result<Vec<u8>> {
+        let events = self.translation.as_mut().map(|translation| translation.translator.start(is_empty));
+        events.map_or(Ok(Vec::new()), |events| self.add(events))
+    }
+
+    /// Adds events that the harness has observed to the trace, and returns the trace lines that were added since the last
+    /// read.
+    pub(super) fn add(&mut self, events: Vec<TraceEvent>) -> io::Result<Vec<u8>> {
+        let at_ns = monotonic_ns();
+        let lines = events
+            .into_iter()
+            .flat_map(|event| TraceLine { at_ns, event }.to_json(self.node).into_bytes())
+            .collect::<Vec<_>>();
+        let Some(translation) = &mut self.translation else {
+            File::options().create(true).append(true).open(&self.tails[0].path)?.write_all(&lines)?;
+            return self.read();
+        };
+        translation.last_ns = at_ns;
+        translation.trace.write_all(&lines).map(|()| lines)
     }
 
     /// Records the end of the node's processes as an event in the trace. Returns the trace lines that were added since
@@ -64,7 +91,7 @@ impl TraceSource {
         let mut lines = self.read()?;
         let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
-            None => self.tail.append_line(&exit(monotonic_ns()))?,
+            None => self.tails[0].append_line(&exit(monotonic_ns()))?,
             Some(translation) if translation.trace.metadata()?.len() > 0 => {
                 let line = exit(translation.stamp(None, monotonic_ns()));
                 translation.trace.write_all(&line)?;
@@ -74,7 +101,7 @@ impl TraceSource {
         }
         // Discard an incomplete line of the ended process, because the first line after a restart does not continue
         // this line.
-        self.tail.partial_line.clear();
+        self.tails.iter_mut().for_each(|tail| tail.partial_line.clear());
         Ok(lines)
     }
 }
@@ -185,6 +212,10 @@ mod tests {
     struct LeaderTerms;
 
     impl Translator for LeaderTerms {
+        fn start(&mut self, _is_empty: bool) -> Vec<TraceEvent> {
+            Vec::new()
+        }
+
         fn read(&mut self, line: &str) -> LogLine {
             let Some((stamp, term)) = line.split_once(' ') else { return LogLine::default() };
             let role = TraceEvent::Role { role: Role::Leader, term: term.parse().expect("a term") };
@@ -197,7 +228,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("source-{}", std::process::id()));
         std::fs::create_dir_all(&dir).expect("a temporary directory");
         let (log, trace) = (dir.join("stderr.log"), dir.join("trace.jsonl"));
-        let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
+        let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
         let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
         assert!(source.read().expect("no log yet").is_empty());
         let before_ns = monotonic_ns();
@@ -244,7 +275,7 @@ mod tests {
         let expected = [leads(1), exit.clone(), leads(23), exit.clone()];
 
         // If the node has written no line, its end is not recorded.
-        let observe = Observe::Log { log: log.clone(), translator: Box::new(LeaderTerms) };
+        let observe = Observe::Log { logs: vec![log.clone()], translator: Box::new(LeaderTerms) };
         let mut source = TraceSource::new(NodeId(2), observe, trace.clone()).expect("a trace");
         source.exit().expect("no log yet");
         assert_eq!(events(), []);

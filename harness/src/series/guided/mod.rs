@@ -65,8 +65,9 @@ impl GuidedPlanner {
         let try_plan = |workload: &String| plan(&with_workload(&base, workload), 0);
         let first = try_plan(&workloads[0]);
         workloads.retain(|workload| try_plan(workload).is_ok());
-        let traced = workloads.first().map_or(first, try_plan)?.expectations.trace_coverage;
-        let situations = SITUATIONS.iter().filter(|known| traced.covers(known.needs)).map(|known| known.name);
+        let traced = workloads.first().map_or(first, try_plan)?.expectations;
+        let situations =
+            SITUATIONS.iter().filter(|known| known.lacks(&traced).is_none()).map(|known| known.name);
         Ok(Self { admitted, given: RunSpec::clone(given), base, workloads, situations: situations.collect() })
     }
 
@@ -102,7 +103,12 @@ impl GuidedPlanner {
                 self.given.operation_timeout.map_or(config.operation_timeout_ms, |time| time.0);
             config.settings.snapshot_entries =
                 self.given.cluster.snapshot_entries.unwrap_or(config.settings.snapshot_entries);
-            systems::of(&config.system, config.described.as_ref())?.adapt(&mut config.settings);
+            let base = &mut config.base;
+            systems::of(&base.system, base.described.as_ref())?.adapt(
+                base.nodes,
+                base.program.as_ref(),
+                &mut base.settings,
+            );
             config.tcp = self.given.tcp.over(config.tcp.clone());
             if let Some(drawn) = config.scenario.as_mut().filter(|drawn| drawn.name.is_empty()) {
                 name.clone_into(&mut drawn.name);

@@ -149,7 +149,7 @@ impl GuidedPlanner {
 /// Gives a run many clients with a short timeout. Each client of a described system may be an OS process.
 fn busy(mut config: RunConfig, rng: &mut Pcg64Mcg) -> RunConfig {
     let (per_node, operation_timeout_ms) =
-        if config.described.is_some() { (4, 2000) } else { (10, rng.random_range(1200..=2000)) };
+        if config.is_dense() { (10, rng.random_range(1200..=2000)) } else { (4, 2000) };
     (config.concurrency, config.operation_timeout_ms) =
         (u32::from(config.nodes) * per_node, operation_timeout_ms);
     config

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use checkers::history::NodeId;
 use checkers::history::Source::MemberList;
+use checkers::history::{NodeId, Observation};
 
 use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
 use crate::faults::Needs;
@@ -37,7 +37,7 @@ pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Memb
 /// Collects the configurations that the nodes report. All nodes are asked independently, so a node that is paused or
 /// cut off does not delay the others.
 #[derive(Default)]
-struct MemberSurvey {
+pub(in crate::faults) struct MemberSurvey {
     asked: BTreeMap<NodeId, Answer<Members>>,
     asked_at: BTreeMap<NodeId, Duration>,
     reported: BTreeMap<NodeId, Members>,
@@ -125,59 +125,83 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
     let mut survey = MemberSurvey::default();
     let seen = cx.wait_for(APPLIED_WITHIN, POLL, |cluster| {
         survey.poll(cluster)?;
-        let is_voter = survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter)).is_some();
+        let is_voter = is_voter_for_majority(&survey, node).is_some();
         Ok((is_voter || survey.completed.len() == cluster.nodes().len()).then_some(is_voter))
     })?;
     Ok(seen.unwrap_or(false))
 }
 
-/// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration
-/// without this node.
-pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
+/// Removes the node from the cluster, and verifies that a majority of the remaining members report a configuration without
+/// this node. With `is_abandoned`, verifies that this does not happen.
+pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool) -> FaultResult {
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
-    until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.remove(node))
+    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.remove(node))?;
+    cx.proof.require(members.is_some() != is_abandoned, seen);
+    Ok(())
 }
 
 /// Adds a removed node as a learner, and verifies that a majority of the members report this.
 pub(super) fn add_learner(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     let applied: Applied =
         |survey, node| survey.majority(|members| members.get(&node) == Some(&Suffrage::Learner));
-    until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.add(node))
+    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.add(node))?;
+    cx.proof.require(members.is_some(), seen);
+    members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
 }
 
-/// Makes the node a voter again. Verifies that a majority of the members report the node as a voter, and that no member
-/// reports otherwise. A member that reports otherwise could be a former leader whose log still contains the removal of
-/// the node.
+/// Makes the node a voter again, and verifies this with `applied`.
 pub(in crate::faults) fn make_voter(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     deadline: Duration,
+    applied: Applied,
 ) -> FaultResult {
-    let applied: Applied = |survey, node| {
-        let is_voter = |members: &Members| members.get(&node) == Some(&Suffrage::Voter);
-        let (by, members) = survey.majority(is_voter)?;
-        let mut others = survey.by_members().filter(|(by, _)| members.contains_key(by));
-        others.all(|(_, members)| is_voter(members)).then_some((by, members))
-    };
     let limit = deadline.saturating_sub(cx.cluster.now());
-    until(cx, node, limit, applied, &|membership, members| match members.get(&node) {
+    let (members, seen) = until(cx, node, limit, applied, &|membership, members| match members.get(&node) {
         None => membership.add(node),
         // The system refuses the promotion until the node has caught up with the log.
-        Some(_) => membership.promote(node, &members.keys().copied().collect()),
-    })
+        Some(_) => match rejoin(membership, node, members) {
+            Ok(()) => membership.promote(node),
+            Err(error) => Answer::known(Err(error)),
+        },
+    })?;
+    cx.proof.require(members.is_some(), seen);
+    // A system without learners has made the node a voter at once.
+    members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
+}
+
+fn rejoin(membership: &mut dyn Membership, node: NodeId, members: &Members) -> Result<(), ClusterError> {
+    membership.rejoin(node, &members.keys().copied().collect())
+}
+
+/// A majority of the members report the node as a voter.
+pub(super) fn is_voter_for_majority(survey: &MemberSurvey, node: NodeId) -> Option<(Vec<NodeId>, &Members)> {
+    survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter))
+}
+
+/// In addition, no member reports otherwise. Such a member could be a former leader whose log still contains the removal of
+/// the node.
+pub(in crate::faults) fn is_voter_everywhere(
+    survey: &MemberSurvey,
+    node: NodeId,
+) -> Option<(Vec<NodeId>, &Members)> {
+    let (by, members) = is_voter_for_majority(survey, node)?;
+    let mut others = survey.by_members().filter(|(by, _)| members.contains_key(by));
+    others.all(|(_, members)| members.get(&node) == Some(&Suffrage::Voter)).then_some((by, members))
 }
 
 /// Finds the voters that report a change of this node as applied, and their configuration.
 type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
-/// Repeats a request until the change is applied, or until the time limit.
+/// Repeats a request until the change is applied, or until the time limit. Returns the new members, if it was applied, and
+/// the evidence.
 fn until(
     cx: &mut FaultContext<'_>,
     node: NodeId,
     limit: Duration,
     applied: Applied,
     request: &dyn Fn(&mut dyn Membership, &Members) -> Answer<()>,
-) -> FaultResult {
+) -> FaultResult<(Option<Members>, Observation)> {
     let began = cx.cluster.now();
     let (mut survey, mut requested, mut refusal) = (MemberSurvey::default(), None::<Answer<()>>, None);
     let mut asked = None;
@@ -185,7 +209,7 @@ fn until(
     let seen = cx.wait_for(limit, POLL, |cluster| {
         survey.poll(cluster)?;
         if let Some((by, members)) = applied(&survey, node) {
-            return Ok(Some((by, in_words(members))));
+            return Ok(Some((by, members.clone())));
         }
         match requested.as_mut().and_then(Answer::take) {
             Some(Ok(())) => requested = None,
@@ -211,17 +235,17 @@ fn until(
         }
         Ok(None)
     })?;
-    match seen {
+    Ok(match seen {
         Some((by, members)) => {
             let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-            cx.proof.note(MemberList.saw(members).of(format!("reported by {by}")).on(node));
+            let seen = MemberList.saw(in_words(&members)).of(format!("reported by {by}")).on(node);
+            (Some(members), seen)
         }
         None => {
             let waited_ms = cx.cluster.now().saturating_sub(began).as_millis();
             let refusal = refusal.map(|refusal| format!("; last error: {refusal}")).unwrap_or_default();
             let seen = format!("not applied within {waited_ms} ms; {}{refusal}", survey.in_words());
-            cx.proof.require(false, MemberList.saw(seen).on(node));
+            (None, MemberList.saw(seen).on(node))
         }
-    }
-    Ok(())
+    })
 }

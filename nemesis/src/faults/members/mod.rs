@@ -1,5 +1,7 @@
 //! The faults that remove nodes from the cluster and add them again.
 
+use std::time::Duration;
+
 use checkers::history::NodeId;
 use checkers::history::Source::{MemberList, Nemesis, Processes};
 
@@ -7,14 +9,22 @@ use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
 use super::process::kill::send_sigkill;
 use super::process::running_target;
-use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
+use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param, Range};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError};
 use crate::target::Target;
-use changes::{APPLIED_WITHIN, add_learner, is_voter, make_voter, remove};
+use changes::{add_learner, is_voter, is_voter_for_majority, make_voter, remove};
 
 pub(super) mod changes;
 pub(super) mod transfer;
+
+const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
+    .about("removed: the nodes are no members until the heal; learner: they are added as learners at once");
+const EXPECT: Param = Param::new("expect", Range::OptionalWord(&["abandoned"]))
+    .about("the step counts as installed only if its request has no effect until the end of the step");
+
+/// The time for which a heal tries to make a node a voter again. Other faults may prevent this while they last.
+const RESTORED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Removes nodes from the cluster, and adds them again.
 ///
@@ -29,7 +39,7 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
     name: "remove-member",
     about: "remove the target nodes from the cluster, then add them again",
     targets: &[Target::Leader, Target::One],
-    params: &[STAY],
+    params: &[STAY, EXPECT],
     nodes_min: 3,
     mechanism: Mechanism::Custom(remove_all, Some(model)),
     ..Fault::on(Needs::Membership)
@@ -44,8 +54,6 @@ pub(crate) const REMOVE_MEMBER: Fault = Fault {
 /// second vote impossible. So this fault is opt-in, and a violation in a run with this fault does not prove a bug in
 /// the system. The checkers do not report the loss of the deleted data itself, but they report a node that votes twice
 /// in a term.
-const STAY: Param = Param::choice("stay", &["removed", "learner"], &["removed"])
-    .about("removed: the nodes are no members until the heal; learner: they are added as learners at once");
 pub(crate) const WIPE: Fault = Fault {
     name: "wipe",
     about: "remove the target nodes from the cluster, delete their data, then add them as new members",
@@ -58,7 +66,15 @@ pub(crate) const WIPE: Fault = Fault {
 };
 
 fn model(_: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
-    if injection.params.has_word(STAY.name, "learner") { FaultModel::Demote } else { FaultModel::Remove }
+    match injection.params.has_word(STAY.name, "learner") {
+        _ if is_abandoned(injection) => FaultModel::Abandoned(Box::new(FaultModel::Remove)),
+        true => FaultModel::Demote,
+        false => FaultModel::Remove,
+    }
+}
+
+fn is_abandoned(injection: &InjectionParams<'_>) -> bool {
+    injection.params.has_word(EXPECT.name, "abandoned")
 }
 
 fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
@@ -73,8 +89,11 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
         }
         cx.acts_now();
         cx.active.removed.insert(node);
-        remove(cx, node)?;
-        if injection.params.has_word(STAY.name, "learner") && !cx.proof.is_missing() {
+        remove(cx, node, is_abandoned(injection))?;
+        if injection.params.has_word(STAY.name, "learner")
+            && !is_abandoned(injection)
+            && !cx.proof.is_missing()
+        {
             add_learner(cx, node)?;
         }
     }
@@ -85,7 +104,7 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
     for &node in injection.targets {
         let Some((identity, _)) = running_target(cx, node)? else { continue };
         cx.active.removed.insert(node);
-        remove(cx, node)?;
+        remove(cx, node, false)?;
         if cx.proof.is_missing() {
             // The node may still be a member of the cluster. The data of a member must not be deleted, because a
             // member must not lose its votes.
@@ -107,16 +126,13 @@ fn wipe(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut R
 
 /// Makes the removed nodes voters again.
 pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
-    let deadline = cx.cluster.now() + APPLIED_WITHIN;
+    let deadline = cx.cluster.now() + RESTORED_WITHIN;
     for node in cx.active.removed.clone() {
         if others.removed.contains(&node) {
             cx.proof.note(Nemesis.saw("stays removed because of another fault").on(node));
-        } else if !others.is_empty() && !cx.active.wiped.contains(&node) {
-            // The node must catch up with the log before it becomes a voter, and other faults may prevent this.
-            let seen = "becomes a voter again in the final heal, because other faults are in force";
-            cx.proof.note(Nemesis.saw(seen).on(node));
         } else {
-            make_voter(cx, node, deadline)?;
+            // A member that another fault cuts off still reports the old configuration. The final heal asks all members.
+            make_voter(cx, node, deadline, is_voter_for_majority)?;
         }
         cx.active.removed.remove(&node);
     }

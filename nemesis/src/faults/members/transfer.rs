@@ -11,23 +11,28 @@
 
 use std::time::Duration;
 
+use checkers::history::NodeId;
 use checkers::history::Source::{Nemesis, Response, Traces};
 use rand::seq::SliceRandom;
 
 use super::changes::membership;
+use super::{EXPECT, is_abandoned};
 use crate::Rng;
 use crate::cluster::{Answer, Cluster, ClusterError};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::{Fault, FaultModel, InjectionParams, Mechanism, Needs};
+use crate::net::Endpoint;
 use crate::target::Target;
 
 pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
     name: "transfer-leadership",
-    about: "transfer leadership from the leader to another node",
+    about: "transfer leadership from the leader to another node; a target such as `leader->n2` names the successor",
+    takes_links: true,
+    params: &[EXPECT],
     targets: &[Target::Leader],
     nodes_min: 2,
-    mechanism: Mechanism::Custom(transfer, Some(|_, _, _| FaultModel::Transfer)),
+    mechanism: Mechanism::Custom(transfer, Some(model)),
     ..Fault::on(Needs::Membership)
 };
 
@@ -35,14 +40,29 @@ pub(crate) const TRANSFER_LEADERSHIP: Fault = Fault {
 /// within an election timeout, but several nodes may have to be tried.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The time limit within which the traces must show the new leader.
-const TRACED_WITHIN: Duration = Duration::from_secs(1);
+/// The time limit within which the traces must show the new leader. Some systems answer before the transfer begins.
+const TRACED_WITHIN: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(10);
 
+/// Returns the nodes that may give up the leadership, and those that may get it.
+fn ends(nodes: &[NodeId], injection: &InjectionParams<'_>) -> (Vec<NodeId>, Vec<NodeId>) {
+    let is_successor = |node: &NodeId| match injection.links {
+        Some(links) => links.iter().any(|link| link.to == Endpoint::Node(*node)),
+        None => !injection.targets.contains(node),
+    };
+    let (to, others) = nodes.iter().copied().partition::<Vec<_>, _>(is_successor);
+    (others.into_iter().filter(|node| injection.targets.contains(node)).collect(), to)
+}
+
+fn model(nodes: &[NodeId], injection: &InjectionParams<'_>, _: &mut Rng) -> FaultModel {
+    let (from, to) = ends(nodes, injection);
+    let model = FaultModel::Transfer { from, to };
+    if is_abandoned(injection) { FaultModel::Abandoned(Box::new(model)) } else { model }
+}
+
 fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
-    let mut others =
-        cx.cluster.nodes().into_iter().filter(|node| !injection.targets.contains(node)).collect::<Vec<_>>();
+    let (from, mut others) = ends(&cx.cluster.nodes(), injection);
     others.shuffle(rng);
     let mut successors = others.iter().copied().cycle();
     let Some(mut to) = successors.next() else {
@@ -55,6 +75,9 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
             Some(Ok(())) => return Ok(Some(true)),
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
                 (requested, refusal) = (None, Some((to, error.to_string())));
+                if is_abandoned(injection) {
+                    return Ok(Some(false));
+                }
                 to = successors.next().expect("the iterator is cyclic");
             }
             Some(Err(error)) => return Err(error.into()),
@@ -63,7 +86,7 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
         match cluster.leader() {
             // Another leader was elected and no request is pending, so the target can no longer transfer
             // leadership.
-            Some(leader) if !injection.targets.contains(&leader) && requested.is_none() => {
+            Some(leader) if !from.contains(&leader) && requested.is_none() => {
                 return Ok(Some(false));
             }
             Some(_) if requested.is_none() => {
@@ -81,13 +104,13 @@ fn transfer(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     cx.active.acts_from.get_or_insert(sent_at);
     if confirmed != Some(true) {
         let (to, seen) = refusal.unwrap_or_else(|| (to, "no answer".to_owned()));
-        cx.proof.require(false, Response.saw(seen).of("of the former leader").on(to));
+        cx.proof.require(is_abandoned(injection), Response.saw(seen).of("of the former leader").on(to));
         return Ok(());
     }
     let leads = |cluster: &mut dyn Cluster| Ok(cluster.leader().filter(|leader| *leader == to));
     cx.wait_for(TRACED_WITHIN, POLL, leads)?;
     let leader = cx.cluster.leader();
     let seen = leader.map_or("no node leads".to_owned(), |leader| format!("{leader} leads"));
-    cx.proof.require(leader == Some(to), Traces.saw(seen).on(to));
+    cx.proof.require((leader == Some(to)) != is_abandoned(injection), Traces.saw(seen).on(to));
     Ok(())
 }

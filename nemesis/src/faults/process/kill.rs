@@ -4,7 +4,9 @@ use std::mem::take;
 
 use checkers::history::NodeId;
 use checkers::history::Source::{Processes, Waitid};
+use nix::sys::signal::Signal;
 
+use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, require_ended, running, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Storm};
@@ -23,6 +25,7 @@ pub(crate) const KILL: Fault = Fault {
     name: "kill",
     about: "kill the target nodes with SIGKILL, then restart them",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority, Target::All],
+    params: &[NAMED_PROCESS],
     takes_down: true,
     mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| FaultModel::Kill)),
     ..PROCESS
@@ -48,6 +51,9 @@ fn kill_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &
     if crate::mutant::is("nemesis-only-reports-success") {
         cx.acts_now();
         return Ok(());
+    }
+    if let Some(name) = injection.params.optional_word(NAMED_PROCESS.name) {
+        return named::inject(cx, injection.targets, name, Signal::SIGKILL);
     }
     injection.targets.iter().try_for_each(|&node| kill(cx, node))
 }

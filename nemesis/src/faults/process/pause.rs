@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use checkers::history::Source::{File, Processes};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
+use super::named::{self, NAMED_PROCESS};
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster, Paused};
@@ -25,6 +27,7 @@ pub(crate) const PAUSE: Fault = Fault {
     name: "pause",
     about: "pause the target nodes with SIGSTOP, then resume them with SIGCONT",
     targets: &[Target::Leader, Target::One, Target::Minority, Target::Majority],
+    params: &[NAMED_PROCESS],
     mechanism: Mechanism::Custom(pause, Some(|_, _, _| FaultModel::Pause)),
     ..PROCESS
 };
@@ -34,6 +37,9 @@ pub(crate) const PAUSE: Fault = Fault {
 const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
 
 fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
+    if let Some(name) = injection.params.optional_word(NAMED_PROCESS.name) {
+        return named::inject(cx, injection.targets, name, Signal::SIGSTOP);
+    }
     for &node in injection.targets {
         let Some((identity, stat)) = running_target(cx, node)? else { continue };
         if stat.is_stopped() && stays_stopped(cx.cluster, node)? {
@@ -114,7 +120,7 @@ fn threads(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<(Vec<Pid>, Ve
 }
 
 /// Calls `holds` repeatedly until it returns true, but at most for [`SIGNAL_EFFECT_MAX`]. Returns the last result.
-fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultResult<bool> {
+pub(super) fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultResult<bool> {
     let deadline = Instant::now() + SIGNAL_EFFECT_MAX;
     loop {
         let answer = holds()?;

@@ -205,19 +205,21 @@ fn a_block_drops_packets_in_flight(sandbox: &Sandbox) {
 
 fn nothing_is_delivered_once_a_block_is_set(sandbox: &Sandbox) {
     let network = network(sandbox);
-    for _ in 0..5 {
+    // A round counts only if the block has interrupted the flow. On a busy machine, the flow can end first.
+    let mut rounds = 0;
+    eventually("five flows were interrupted", || {
         network.clear();
-        let mut then = LinkCounters::default();
+        let (before, mut then) = (network.counters(N1, N2).delivered, LinkCounters::default());
         flow_while(&network, 1000, Duration::from_micros(50), 32, || {
-            let before = network.counters(N1, N2).delivered;
             eventually("packets flow", || network.counters(N1, N2).delivered > before + 200);
             network.set(N1, N2, Rule::BLOCK);
             then = network.counters(N1, N2);
         });
         let now = network.counters(N1, N2);
         assert_eq!(now.delivered, then.delivered);
-        assert!(now.blocked > then.blocked, "the rest was blocked");
-    }
+        rounds += u32::from(now.blocked > then.blocked);
+        rounds == 5
+    });
 }
 
 fn the_harness_can_be_cut_from_a_node(sandbox: &Sandbox) {

@@ -61,9 +61,9 @@ pub(super) async fn post(
     let (status, body) = match connection {
         GatewayConnection::Http(connection) => {
             let request = request(connection, path, &body);
-            let (status, bytes) = connection.ask(request, deadline).await?;
+            let (head, bytes) = connection.ask(request, deadline).await?;
             let as_message = |_| json!({ "message": String::from_utf8_lossy(&bytes).trim() });
-            (status, serde_json::from_slice(&bytes).unwrap_or_else(as_message))
+            (head.status.as_u16(), serde_json::from_slice(&bytes).unwrap_or_else(as_message))
         }
         GatewayConnection::Simulated { requests, .. } => {
             let (respond, response) = oneshot::channel();

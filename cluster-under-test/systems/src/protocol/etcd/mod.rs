@@ -49,7 +49,6 @@ pub use connection::Posted;
 use connection::{GatewayConnection, post};
 use lease::HeldLock;
 use wire::StoredValue;
-pub(crate) use wire::revision;
 
 mod connection;
 mod lease;

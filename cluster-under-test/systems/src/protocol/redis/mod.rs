@@ -44,24 +44,13 @@ use connection::{RedisConnection, RedisReply};
 
 mod connection;
 
-/// The name under which the sentinels monitor the master.
-pub(crate) const MASTER_NAME: &str = "mymaster";
-/// The port of the Redis servers.
-pub(crate) const SERVER_PORT: u16 = 6379;
-/// The port of the sentinels.
-pub(crate) const SENTINEL_PORT: u16 = 26379;
-
 /// The time within which all replicas of a new cluster must have synchronized with the master.
 const COPY_MAX: Duration = Duration::from_secs(20);
 
-/// The command-line client of Redis.
-pub(crate) const COMMAND_LINE: &str = "redis-cli";
-
-/// Returns commands with which a user can try out the server at this address. `client` is the command that starts
-/// `redis-cli`.
-pub(crate) fn examples(address: SocketAddr, client: &str) -> Vec<String> {
+/// Returns commands with which a user can try out the server at this address.
+pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
     let (host, port) = (address.ip(), address.port());
-    ["role", "set hi there", "get hi"].map(|words| format!("{client} -h {host} -p {port} {words}")).to_vec()
+    ["role", "set hi there", "get hi"].map(|words| format!("redis-cli -h {host} -p {port} {words}")).to_vec()
 }
 
 /// The operations that the Redis client supports.
@@ -97,7 +86,7 @@ const REJECTIONS: &[&str] = &[
 const SWAP: &str = "local held = redis.call('GET', KEYS[1]) \
     if held == ARGV[1] then redis.call('SET', KEYS[1], ARGV[2]) return {'swapped'} end return {'holds', held}";
 
-/// Options for a server without sentinels.
+/// How clients reach a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "the table [client.redis]")]
 pub struct RedisOptions {
@@ -106,20 +95,31 @@ pub struct RedisOptions {
     /// The operations that the server supports. By default, the server must support all operations of the Redis client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operations: Option<Vec<OpKind>>,
+    /// The sentinel of each node, which reports the master. Without it, a client uses the server of its node.
+    pub sentinel: Option<Sentinel>,
+    /// The number of replicas that must have received a write before the client reports success, or a placeholder for it.
+    pub wait_replicas: Option<String>,
+    /// The shell commands that `harness up` suggests.
+    #[serde(default)]
+    pub examples: Vec<String>,
 }
 
-/// The server that a client connects to.
-pub(crate) enum Server {
-    /// The master that the sentinel of the client's node reports.
-    Master,
-    /// The server at this port of the client's node.
-    Own(u16),
+/// The sentinel of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table such as { port = 26379, master = \"mymaster\" }")]
+pub struct Sentinel {
+    /// Its port.
+    pub port: u16,
+    /// The name under which it monitors the master.
+    pub master: String,
 }
 
 /// A Redis client that belongs to one node.
 pub(crate) struct RedisClient {
     node: Ipv4Addr,
-    server: Server,
+    port: u16,
+    sentinel: Option<Sentinel>,
+    wait_replicas: u16,
     options: ClientOptions,
     deadline: Instant,
     /// The connection to the server that was the master when the client last checked.
@@ -131,10 +131,17 @@ pub(crate) struct RedisClient {
 }
 
 impl RedisClient {
-    pub(crate) fn new(node: Ipv4Addr, server: Server, options: ClientOptions) -> Self {
+    pub(crate) fn new(
+        node: Ipv4Addr,
+        server: &RedisOptions,
+        wait_replicas: u16,
+        options: ClientOptions,
+    ) -> Self {
         Self {
             node,
-            server,
+            port: server.port,
+            sentinel: server.sentinel.clone(),
+            wait_replicas,
             options,
             deadline: Instant::now(),
             master: None,
@@ -204,7 +211,7 @@ impl RedisClient {
         let mut connection = match self.options.reads {
             Reads::Serializable => match self.local.take().filter(RedisConnection::is_quiet) {
                 Some(local) => local,
-                None => self.connect(SERVER_PORT).await?,
+                None => self.connect(self.port).await?,
             },
             Reads::ReadIndex | Reads::Lease => self.master().await?,
         };
@@ -244,8 +251,8 @@ impl RedisClient {
             Err(error) => return fail(error.reason),
         };
         let had_effect = !matches!(reply, Reply::NotSwapped { .. } | Reply::Dequeue { value: None });
-        if had_effect && self.options.wait_replicas > 0 {
-            wait(&mut connection, self.options.wait_replicas.into(), self.deadline).await?;
+        if had_effect && self.wait_replicas > 0 {
+            wait(&mut connection, self.wait_replicas.into(), self.deadline).await?;
         }
         self.master = Some(connection);
         Ok(reply)
@@ -256,12 +263,12 @@ impl RedisClient {
     /// caller stores the connection in the client again.
     async fn master(&mut self) -> OpResult<RedisConnection> {
         let known = self.master.take().filter(RedisConnection::is_quiet);
-        if let Server::Own(port) = self.server {
+        let Some(Sentinel { port, master: name }) = self.sentinel.clone() else {
             return match known {
                 Some(server) => Ok(server),
-                None => self.connect(port).await,
+                None => self.connect(self.port).await,
             };
-        }
+        };
         if let Some(master) =
             known.filter(|_| self.master_changes.as_ref().is_some_and(RedisConnection::is_quiet))
         {
@@ -269,13 +276,13 @@ impl RedisClient {
         }
         // Subscribe to changes of the master before requesting the address of the master. In the opposite order, the
         // client could miss a change between the two requests.
-        let mut master_changes = self.connect(SENTINEL_PORT).await?;
+        let mut master_changes = self.connect(port).await?;
         if let Err(error) = master_changes.ask(&["SUBSCRIBE", "+switch-master"], self.deadline).await {
             return fail(format!("request to the sentinel failed: {}", error.reason));
         }
         self.master_changes = Some(master_changes);
-        let mut sentinel = self.connect(SENTINEL_PORT).await?;
-        let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", MASTER_NAME];
+        let mut sentinel = self.connect(port).await?;
+        let words = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &name];
         let address = match sentinel.ask(&words, self.deadline).await {
             Ok(answer) => address(&answer),
             Err(error) => return fail(format!("request to the sentinel failed: {}", error.reason)),
@@ -293,8 +300,9 @@ impl RedisClient {
 
     /// Gets the replicas from the sentinel, and waits until all of them have synchronized with the master.
     async fn wait_for_all_replicas(&mut self) -> OpResult<()> {
-        let mut sentinel = self.connect(SENTINEL_PORT).await?;
-        let replicas = match sentinel.ask(&["SENTINEL", "REPLICAS", MASTER_NAME], self.deadline).await {
+        let Some(Sentinel { port, master: name }) = self.sentinel.clone() else { return Ok(()) };
+        let mut sentinel = self.connect(port).await?;
+        let replicas = match sentinel.ask(&["SENTINEL", "REPLICAS", &name], self.deadline).await {
             Ok(RedisReply::List(replicas)) => replicas.len(),
             other => return fail(format!("request to the sentinel failed: {other:?}")),
         };
@@ -356,9 +364,6 @@ impl Client for RedisClient {
     /// ready for operations.
     fn prepare(&mut self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async move {
-            if matches!(self.server, Server::Own(_)) {
-                return Ok(());
-            }
             self.deadline = Instant::now() + COPY_MAX;
             self.wait_for_all_replicas().await.map_err(|completion| {
                 format!("the replicas have not synchronised with the master: {completion:?}")
@@ -397,9 +402,19 @@ mod tests {
             object,
             guard: crate::Guard::Revision,
             lease: None,
-            wait_replicas: 0,
         };
-        let mut client = RedisClient::new(Ipv4Addr::LOCALHOST, Server::Own(port), options);
+        let mut client = RedisClient::new(
+            Ipv4Addr::LOCALHOST,
+            &RedisOptions {
+                port,
+                operations: None,
+                sentinel: None,
+                wait_replicas: None,
+                examples: Vec::new(),
+            },
+            0,
+            options,
+        );
         client.prepare().await.expect("there are no replicas to wait for");
         let completion = client.invoke(&op).await;
         let command = server.await.expect("the server has replied");

@@ -54,19 +54,14 @@ mod election;
 mod session;
 mod wire;
 
-pub(crate) use session::SESSION_MS;
-
-/// The command-line client of ZooKeeper.
-pub(crate) const COMMAND_LINE: &str = "zkCli.sh";
-
 /// Returns commands with which a user can try out the server at this address. The first command shows the status of the
-/// server. `client` is the command that starts `zkCli.sh`.
-pub(crate) fn examples(address: SocketAddr, client: &str) -> Vec<String> {
+/// server.
+pub(crate) fn examples(address: SocketAddr) -> Vec<String> {
     let (host, port) = (address.ip(), address.port());
     vec![
         format!("bash -c 'exec 3<>/dev/tcp/{host}/{port}; echo srvr >&3; cat <&3'"),
-        format!("{client} -server {address} create /hi there"),
-        format!("{client} -server {address} get /hi"),
+        format!("zkCli.sh -server {address} create /hi there"),
+        format!("zkCli.sh -server {address} get /hi"),
     ]
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::session::SESSION_MS;
 use super::*;
 
 /// The numbers of the request types in ZooKeeper's protocol.
@@ -115,7 +116,6 @@ fn client_with_timeout(address: SocketAddr, reads: Reads, timeout: Duration) -> 
             object: Object::Register,
             guard: crate::Guard::Revision,
             lease: None,
-            wait_replicas: 0,
         },
     )
 }
@@ -207,7 +207,6 @@ fn candidate(address: SocketAddr) -> ZooKeeperClient {
         object,
         guard: crate::Guard::Revision,
         lease: None,
-        wait_replicas: 0,
     };
     ZooKeeperClient::new(address, options)
 }

@@ -1,0 +1,299 @@
+//! What an operator does to a running cluster: the table `[actions]` of a description.
+//!
+//! An action is a sequence of [steps](super::step) for one node, which are tried once. All functions block, and an error is a
+//! message for the user. Even after an error, the cluster may have made the change.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use checkers::history::{NodeId, Op};
+use checkers::log_lines::printable;
+use checkers::trace::{Digest, LogIndex, Progress};
+use nemesis::cluster::{Compacted, Suffrage};
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{self, Deserializer};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::DescriptionFile;
+use super::pattern::Subject;
+use super::step::{QUOTED_CHARS, Step, StepOutput};
+use super::values::{Placeholders, absolute, of_node};
+use crate::node::NodeSpec;
+use crate::node::observe::StateDigest;
+use crate::node::program::sha256_of;
+
+/// The time within which the nodes must report comparable digests. A node may reject requests for a while after a fault.
+const DIGESTS_WITHIN: Duration = Duration::from_secs(10);
+const DIGEST_PERIOD: Duration = Duration::from_millis(100);
+
+/// The name of an action. The manual describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the manual describes each action")]
+pub enum Action {
+    Members,
+    Add,
+    Promote,
+    Remove,
+    Transfer,
+    Compact,
+    Compacted,
+    Backup,
+    Restore,
+    ChangeVersion,
+    Status,
+    Digest,
+    Settings,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "actions.{}", serde_json::json!(self).as_str().unwrap_or_default())
+    }
+}
+
+impl Action {
+    /// The placeholders that only this action has.
+    pub(super) fn placeholders(self) -> &'static [&'static str] {
+        match self {
+            Self::Add => &["target_id", "target_node", "target_address"],
+            Self::Promote | Self::Remove | Self::Transfer => {
+                &["target_id", "target_node", "target_address", "target_member"]
+            }
+            Self::Backup | Self::Restore => &["backup"],
+            Self::Digest => &["index"],
+            _ => &[],
+        }
+    }
+}
+
+/// The steps of an action, which a description writes as a request, a step, or a list of steps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Steps(pub(crate) Vec<Step>);
+
+// An untagged enum would hide the error of a step, such as an unknown field.
+impl<'de> Deserialize<'de> for Steps {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Forms;
+        impl<'de> de::Visitor<'de> for Forms {
+            type Value = Vec<Step>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a request such as \"POST /snapshot\", a table with `request` or `command`, or a list of tables")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Vec<Step>, E> {
+                Ok(vec![Step {
+                    request: Some(text.to_owned().try_into().map_err(E::custom)?),
+                    ..Step::default()
+                }])
+            }
+
+            fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Vec<Step>, A::Error> {
+                Ok(vec![Step::deserialize(MapAccessDeserializer::new(map))?])
+            }
+
+            fn visit_seq<A: de::SeqAccess<'de>>(self, steps: A) -> Result<Vec<Step>, A::Error> {
+                Vec::deserialize(SeqAccessDeserializer::new(steps))
+            }
+        }
+        deserializer.deserialize_any(Forms).map(Self)
+    }
+}
+
+impl StepOutput {
+    fn number(&self, name: &str) -> Result<Option<u64>, String> {
+        let value = self.saved.iter().rfind(|(known, _)| known == name);
+        value
+            .map(|(_, text)| text.parse().map_err(|_| format!("`save.{name}` is `{text}`, not a number")))
+            .transpose()
+    }
+}
+
+impl DescriptionFile {
+    /// Whether the description has this action.
+    pub fn has(&self, action: Action) -> bool {
+        self.description.actions.contains_key(&action)
+    }
+
+    /// Returns the output of the last step, and `own` with the values of all steps. An action that the description lacks
+    /// has no steps.
+    fn perform(
+        &self,
+        action: Action,
+        node: &NodeSpec,
+        own: Vec<(String, String)>,
+    ) -> Result<StepOutput, String> {
+        let mut all = StepOutput { text: String::new(), saved: own };
+        for step in self.description.actions.get(&action).iter().flat_map(|steps| &steps.0) {
+            let values = Placeholders { file: self, node, own: &all.saved };
+            if step.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
+                let limit_s = match action {
+                    Action::Backup | Action::Restore | Action::ChangeVersion => 60,
+                    _ if step.command.is_some() => 10,
+                    _ => 3,
+                };
+                let StepOutput { text, saved } = step.perform(&action.to_string(), values, limit_s)?;
+                all.text = text;
+                all.saved.extend(saved);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the members that the node reports, each with its suffrage and its ID in the system.
+    pub fn members(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, (Suffrage, String)>, String> {
+        let text = self.perform(Action::Members, asked, Vec::new())?.text;
+        let step = self.description.actions.get(&Action::Members).and_then(|steps| steps.0.last());
+        let Step { list, id, learner, .. } = step.ok_or("the description has no `actions.members`")?;
+        let subject = Subject::new(&text);
+        let shown = |item: &Json| item.as_str().map_or_else(|| item.to_string(), str::to_owned);
+        let items: Vec<String> =
+            match subject.json().and_then(|json| json.pointer(list.as_deref().unwrap_or_default())) {
+                Some(Json::Array(items)) => items.iter().map(shown).collect(),
+                Some(Json::Object(items)) if list.is_some() => {
+                    items.iter().map(|(key, item)| format!("{key} {item}")).collect()
+                }
+                _ if list.is_some() => Vec::new(),
+                // Lines that name no node are headings.
+                _ => text.lines().filter(|line| asked.member_in(line).is_some()).map(str::to_owned).collect(),
+            };
+        if items.is_empty() {
+            return Err(format!("no member is listed in {}", printable(&text, QUOTED_CHARS)));
+        }
+        let member = |item: &String| {
+            let subject = Subject::new(item);
+            let own = id
+                .as_ref()
+                .map(|pattern| pattern.extract(&subject).ok_or(format!("`id` does not match {item}")))
+                .transpose()?;
+            let (node, _) = asked
+                .member_in(item)
+                .or_else(|| asked.member_in(own.as_ref()?))
+                .ok_or(format!("the member {item} has neither the address nor the name of a node"))?;
+            let is_learner = learner.as_ref().is_some_and(|pattern| pattern.is_match(&subject));
+            Ok((
+                node,
+                (
+                    if is_learner { Suffrage::Learner } else { Suffrage::Voter },
+                    own.unwrap_or(node.0.to_string()),
+                ),
+            ))
+        };
+        items.iter().map(member).collect()
+    }
+
+    /// Asks a node to add, promote or remove `target`, or to transfer its leadership to it.
+    pub fn change(&self, action: Action, asked: &NodeSpec, target: &NodeSpec) -> Result<(), String> {
+        let mut own = of_node("target_", target.id, target.address);
+        let steps =
+            self.description.actions.get(&action).ok_or(format!("the description has no `{action}`"))?;
+        if steps
+            .0
+            .iter()
+            .flat_map(Step::texts)
+            .flat_map(|text| super::text::names(text))
+            .any(|name| name == "target_member")
+        {
+            let (_, id) =
+                self.members(asked)?.remove(&target.id).ok_or(format!("{} is not a member", target.id))?;
+            own.push(("target_member".to_owned(), id));
+        }
+        self.perform(action, asked, own).map(drop)
+    }
+
+    /// Asks the node to take a snapshot or to discard old revisions, and then verifies that it has.
+    pub fn compact(&self, asked: &NodeSpec) -> Result<Compacted, String> {
+        let output = self.perform(Action::Compact, asked, Vec::new())?;
+        let last = if self.has(Action::Compacted) {
+            self.perform(Action::Compacted, asked, output.saved)
+        } else {
+            Ok(output)
+        };
+        Ok(last.map(|output| printable(output.text.trim(), QUOTED_CHARS)))
+    }
+
+    /// Performs an action that has no result: a backup to `file`, a restoration from it, or what precedes a change of version.
+    pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), String> {
+        self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
+            .map(drop)
+    }
+
+    /// Returns the indexes that the node reports.
+    pub(super) fn status(&self, node: &NodeSpec) -> Result<Progress, String> {
+        let output = self.perform(Action::Status, node, Vec::new())?;
+        Ok(Progress {
+            last: output.number("last")?,
+            commit: output.number("commit")?,
+            applied: output.number("applied")?,
+        })
+    }
+
+    /// Returns the settings that must be equal on all nodes, whatever their versions.
+    pub fn settings(&self, node: &NodeSpec) -> Result<BTreeMap<String, String>, String> {
+        Ok(self.perform(Action::Settings, node, Vec::new())?.saved.into_iter().collect())
+    }
+
+    /// Returns a digest of the state of each node at the same index.
+    ///
+    /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
+    /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
+    /// if all further saved values are equal.
+    pub fn digests(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, String> {
+        let steps = self.description.actions.get(&Action::Digest).into_iter().flat_map(|steps| &steps.0);
+        let takes_index =
+            steps.flat_map(Step::texts).flat_map(|text| super::text::names(text)).any(|name| name == "index");
+        let ask = |index: LogIndex| {
+            let ask = |node: &&NodeSpec| {
+                let output =
+                    self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
+                let output = output.map_err(|reason| format!("{}: {reason}", node.id))?;
+                let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
+                let mut further =
+                    output.saved.into_iter().filter(|(name, _)| name != "index").collect::<BTreeMap<_, _>>();
+                let hash = sha256_of(further.remove("digest").unwrap_or_default().as_bytes());
+                let digest =
+                    Digest(u64::from_str_radix(&hash[..16], 16).expect("a hash has hexadecimal digits"));
+                Ok((StateDigest { node: node.id, index, digest }, further))
+            };
+            nodes.iter().map(ask).collect::<Result<Vec<_>, String>>()
+        };
+        let attempt = || {
+            let mut all = ask(0)?;
+            if takes_index {
+                all = ask(all.iter().map(|(state, _)| state.index).min().unwrap_or(0))?;
+            }
+            match all.iter().all(|(state, further)| (state.index, further) == (all[0].0.index, &all[0].1)) {
+                true => Ok(all.into_iter().map(|(state, _)| state).collect()),
+                false => Err(format!("the states are not comparable: {all:?}")),
+            }
+        };
+        let deadline = Instant::now() + DIGESTS_WITHIN;
+        loop {
+            match attempt() {
+                Err(_) if Instant::now() < deadline => std::thread::sleep(DIGEST_PERIOD),
+                result => return result,
+            }
+        }
+    }
+
+    /// Returns the committed operations in the system's own log on this node, with their positions.
+    pub fn logged(&self, node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, String> {
+        #[derive(Deserialize)]
+        struct LoggedOperation {
+            index: LogIndex,
+            op: Op,
+        }
+        let Some(step) = &self.description.log else { return Ok(Vec::new()) };
+        let text = step.perform("log.command", Placeholders::new(self, node), 60)?.text;
+        let entries = serde_json::Deserializer::from_str(&text).into_iter();
+        entries
+            .map(|entry| {
+                entry.map(|LoggedOperation { index, op }| (index, op)).map_err(|error| error.to_string())
+            })
+            .collect()
+    }
+}

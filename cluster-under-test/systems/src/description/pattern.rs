@@ -1,0 +1,280 @@
+//! Patterns for the lines of a log and for responses. A pattern is written in one of these forms:
+//!
+//! ```toml
+//! value = '^200 (\d+)'                                  # a regular expression
+//! value = "/data/value"                                 # a JSON pointer (RFC 6901)
+//! leader = { "/msg" = "^won", "/term" = '(?<term>\d+)' }  # regular expressions for fields, which must all match
+//! absent = ["^404 ", { "/value" = "^null$" }]           # alternatives
+//! ```
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use regex::Regex;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::calculation::{self, Condition};
+
+/// A compiled pattern.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(try_from = "WrittenPattern", into = "WrittenPattern")]
+pub struct Pattern {
+    written: WrittenPattern,
+    alternatives: Vec<Alternative>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(
+    untagged,
+    expecting = "a pattern must be a regular expression, a JSON pointer, a table of both, or a list of these"
+)]
+enum WrittenPattern {
+    Text(String),
+    Fields(BTreeMap<String, Expressions>),
+    Any(Vec<WrittenPattern>),
+}
+
+/// One regular expression, or several that must all match.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Expressions {
+    One(String),
+    All(Vec<String>),
+}
+
+#[derive(Clone, Debug, Default)]
+struct Alternative {
+    /// The condition `if`, on the settings of the run.
+    condition: Option<Condition>,
+    /// The condition `where`, on the named groups and on `own_id`.
+    filter: Option<Condition>,
+    /// A pointer whose field must have a value other than `null` and `false`, if the text contains JSON.
+    pointer: Option<String>,
+    /// Expressions that must all match, each with the pointer to its field; `None` for the whole text.
+    parts: Vec<(Option<String>, Regex)>,
+}
+
+/// A line or a response. Its JSON, which may follow a prefix such as a status, is parsed only if a pattern needs it.
+pub(crate) struct Subject<'a> {
+    pub(crate) text: &'a str,
+    /// The ID of the node that has logged the line, if it is known.
+    pub(crate) own_id: Option<String>,
+    json: OnceCell<Option<Json>>,
+}
+
+/// The groups that have matched, in order, each with its name or an empty one.
+#[derive(Debug, Default)]
+pub(crate) struct Groups(Vec<(String, String)>);
+
+impl<'a> Subject<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self { text, own_id: None, json: OnceCell::new() }
+    }
+
+    pub(crate) fn json(&self) -> Option<&Json> {
+        let parse = |(at, _)| serde_json::Deserializer::from_str(&self.text[at..]).into_iter().next()?.ok();
+        // A prefix may contain brackets, as in `[INFO]`.
+        self.json.get_or_init(|| self.text.match_indices(['{', '[']).take(3).find_map(parse)).as_ref()
+    }
+
+    fn field(&self, pointer: &str) -> Option<String> {
+        let value = self.json()?.pointer(pointer)?;
+        Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+    }
+}
+
+impl Groups {
+    pub(crate) fn named(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, text)| text.as_str())
+    }
+
+    /// The group with this name, or else the first one without a name.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.named(name).or(self.named(""))
+    }
+
+    /// The group with the name `value`, or else the first one.
+    pub(crate) fn first(&self) -> Option<&str> {
+        self.named("value").or(self.0.first().map(|(_, text)| text.as_str()))
+    }
+}
+
+impl Pattern {
+    /// Compiles an expression that is part of the harness.
+    pub(crate) fn known(text: &str) -> Self {
+        WrittenPattern::Text(text.to_owned()).try_into().expect("the expression is valid")
+    }
+
+    /// Returns the groups of the first alternative that matches.
+    pub(crate) fn find(&self, subject: &Subject<'_>) -> Option<Groups> {
+        self.alternatives.iter().find_map(|alternative| alternative.find(subject))
+    }
+
+    pub(crate) fn is_match(&self, subject: &Subject<'_>) -> bool {
+        self.find(subject).is_some()
+    }
+
+    /// Returns the first group; an empty text if the pattern matches without one.
+    pub(crate) fn extract(&self, subject: &Subject<'_>) -> Option<String> {
+        Some(self.find(subject)?.first().unwrap_or_default().to_owned())
+    }
+
+    /// Returns how often the first expression matches in a text.
+    pub(crate) fn count(&self, text: &str) -> usize {
+        self.alternatives.first().map_or(0, |first| first.parts[0].1.find_iter(text).count())
+    }
+
+    /// Whether each alternative has a group.
+    pub(crate) fn captures(&self) -> bool {
+        let has_group = |(_, regex): &(_, Regex)| regex.captures_len() > 1;
+        self.alternatives.iter().all(|one| one.pointer.is_some() || one.parts.iter().any(has_group))
+    }
+
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        self.alternatives.iter().any(|alternative| alternative.has_group(name))
+    }
+
+    pub(crate) fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        self.alternatives.iter().filter_map(|alternative| alternative.condition.as_ref())
+    }
+
+    /// Removes the alternatives whose condition does not hold.
+    pub(crate) fn retain(&mut self, holds: &dyn Fn(&Condition) -> bool) {
+        self.alternatives.retain(|alternative| alternative.condition.as_ref().is_none_or(holds));
+    }
+}
+
+impl Alternative {
+    fn has_group(&self, name: &str) -> bool {
+        self.parts.iter().any(|(_, regex)| regex.capture_names().any(|known| known == Some(name)))
+    }
+
+    fn find(&self, subject: &Subject<'_>) -> Option<Groups> {
+        if let Some(pointer) = self.pointer.as_ref().filter(|_| subject.json().is_some()) {
+            let value = subject.field(pointer).filter(|value| value != "null" && value != "false")?;
+            return Some(Groups(vec![(String::new(), value)]));
+        }
+        let mut groups = Groups::default();
+        for (pointer, regex) in &self.parts {
+            let field = match pointer {
+                Some(pointer) => Some(subject.field(pointer)?),
+                None => None,
+            };
+            let text = field.as_deref().unwrap_or(subject.text);
+            // Most lines do not match, and a search without groups is much faster.
+            let found = regex.is_match(text).then(|| regex.captures(text))??;
+            let all = regex.capture_names().zip(found.iter()).skip(1);
+            groups.0.extend(all.filter_map(|(name, text)| {
+                Some((name.unwrap_or_default().to_owned(), text?.as_str().to_owned()))
+            }));
+        }
+        let value = |name: &str| {
+            groups.named(name).or(subject.own_id.as_deref().filter(|_| name == "own_id")).map(str::to_owned)
+        };
+        self.filter.as_ref().is_none_or(|filter| filter.holds(&value)).then_some(groups)
+    }
+}
+
+fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
+    let compile = |text: &str| Regex::new(text).map_err(|error| error.to_string());
+    let mut alternative = Alternative::default();
+    match written {
+        WrittenPattern::Any(all) => {
+            return Ok(all.iter().map(alternatives).collect::<Result<Vec<_>, _>>()?.concat());
+        }
+        WrittenPattern::Text(text) => {
+            let is_pointer =
+                text.starts_with('/') && text.chars().all(|c| c.is_alphanumeric() || "/_-~@.".contains(c));
+            alternative.pointer = is_pointer.then(|| text.clone());
+            alternative.parts.push((None, compile(text)?));
+        }
+        WrittenPattern::Fields(fields) => {
+            let texts = fields.iter().flat_map(|(key, texts)| match texts {
+                Expressions::One(text) => vec![(key, text)],
+                Expressions::All(all) => all.iter().map(|text| (key, text)).collect(),
+            });
+            for (key, text) in texts {
+                match key.as_str() {
+                    "if" => alternative.condition = Some(text.clone().try_into()?),
+                    "where" => alternative.filter = Some(text.clone().try_into()?),
+                    "text" => alternative.parts.push((None, compile(text)?)),
+                    _ if key.starts_with('/') => alternative.parts.push((Some(key.clone()), compile(text)?)),
+                    _ => {
+                        return Err(format!(
+                            "`{key}` is not `text`, `if`, `where`, or a JSON pointer such as \"/{key}\""
+                        ));
+                    }
+                }
+            }
+        }
+    }
+    let is_group = |name: &&str| *name == "own_id" || alternative.has_group(name);
+    if let Some(name) = alternative
+        .filter
+        .iter()
+        .flat_map(|filter| calculation::names(&filter.0))
+        .find(|name| !is_group(name))
+    {
+        return Err(format!("where: `{name}` is neither `own_id` nor a group such as (?<{name}>…)"));
+    }
+    if alternative.parts.is_empty() {
+        return Err("the table needs `text`, or a JSON pointer such as \"/msg\"".to_owned());
+    }
+    Ok(vec![alternative])
+}
+
+impl TryFrom<WrittenPattern> for Pattern {
+    type Error = String;
+
+    fn try_from(written: WrittenPattern) -> Result<Self, String> {
+        Ok(Self { alternatives: alternatives(&written)?, written })
+    }
+}
+
+impl From<Pattern> for WrittenPattern {
+    fn from(pattern: Pattern) -> Self {
+        pattern.written
+    }
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.written == other.written
+    }
+}
+
+impl Eq for Pattern {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extract(pattern: &str, text: &str) -> Option<String> {
+        let table: BTreeMap<String, Pattern> = toml::from_str(&format!("p = {pattern}")).expect(pattern);
+        table["p"].extract(&Subject::new(text))
+    }
+
+    #[test]
+    fn every_form_finds_its_value() {
+        let response = r#"200 {"data": {"value": 7, "old": null}, "msg": "done"}"#;
+        let forms = [
+            r#"'"value": (\d+)'"#,
+            "'/data/value'",
+            r"{ '/msg' = 'done', '/data/value' = '(.*)' }",
+            "['/no', '/data/value']",
+        ];
+        assert!(forms.iter().all(|form| extract(form, response).as_deref() == Some("7")));
+        assert!(
+            ["'/data/old'", "'/none'", "{ '/msg' = 'done', text = '^404' }"]
+                .iter()
+                .all(|form| extract(form, response).is_none())
+        );
+        assert_eq!(extract("'/term'", r#"[INFO] raft {"term": 3}"#).as_deref(), Some("3"));
+        assert_eq!(
+            extract("'/raft.go'", "src/raft.go: elected").as_deref(),
+            Some(""),
+            "without JSON, it is an expression"
+        );
+    }
+}

@@ -1,0 +1,419 @@
+//! Translates the log of a node into trace events, with the [patterns](super::leader) of a description.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use checkers::trace::{
+    Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase,
+};
+use regex::Regex;
+
+use super::DescriptionFile;
+use super::actions::Action;
+use super::leader::{LeaderTable, OutputStream, PRESETS, StatusEndpoint, Terms};
+use super::pattern::{Groups, Pattern, Subject};
+use super::request::RequestLine;
+use super::step::Step;
+use super::values::Placeholders;
+use crate::node::NodeSpec;
+use crate::node::observe::{LogLine, Observe, Translator};
+
+type Poll = fn(&DescriptionFile, &NodeSpec) -> Option<Progress>;
+
+/// The lines of the logs that a pattern matches.
+#[derive(Clone, Debug)]
+pub struct PatternMatches {
+    /// The field of the pattern, such as `leader.term`.
+    pub field: String,
+    /// The number of lines.
+    pub lines: usize,
+    /// The first line.
+    pub example: Option<String>,
+}
+
+impl DescriptionFile {
+    /// The tables with patterns: `[leader]`, and each further election with its name.
+    fn tables(&self) -> impl Iterator<Item = (Option<String>, LeaderTable)> {
+        let further =
+            self.description.elections.iter().map(|(name, table)| (Some(name.clone()), table.clone()));
+        self.description.leader_table().map(|table| (None, table)).into_iter().chain(further)
+    }
+
+    pub(crate) fn observe(&self, node: &NodeSpec) -> Observe {
+        let (values, mut tables) = (Placeholders::new(self, node), self.tables().collect::<Vec<_>>());
+        // If the node does not write a trace file, the harness observes no events.
+        let Some((_, main)) = tables.first() else { return Observe::Trace(node.trace.clone()) };
+        let logs = match main.log {
+            _ if main.status.is_some() => vec![status_log(node)],
+            Some(OutputStream::Stderr) | None => vec![node.stderr()],
+            Some(OutputStream::Stdout) => vec![node.stdout()],
+            Some(OutputStream::Both) => vec![node.stderr(), node.stdout()],
+        };
+        for pattern in tables.iter_mut().flat_map(|(_, table)| table.patterns_mut().flatten()) {
+            pattern.retain(&|condition| values.holds(condition));
+        }
+        let translator = LogReader {
+            node: node.clone(),
+            tables,
+            groups: HashMap::new(),
+            own_id: None,
+            requester: None,
+            shares_terms: false,
+        };
+        Observe::Log { logs, translator: Box::new(translator) }
+    }
+
+    /// Returns what the harness must ask each node repeatedly, each with its period.
+    pub fn polls(&self) -> Vec<(Duration, Poll)> {
+        let description = &self.description;
+        let mut polls = Vec::<(_, Poll)>::new();
+        if description.leader.as_ref().is_some_and(|table| table.status.is_some()) {
+            polls.push((Duration::from_millis(100), |file, node| {
+                file.poll_leader(node);
+                None
+            }));
+        }
+        if let Some(steps) = description.actions.get(&Action::Status) {
+            // The start of a program costs more than a request.
+            let period_ms = if steps.0.iter().any(|step| step.command.is_some()) { 1000 } else { 250 };
+            polls.push((Duration::from_millis(period_ms), |file, node| file.status(node).ok()));
+        }
+        polls
+    }
+
+    /// Appends a response of `leader.status` to the file that takes the place of the log. A node that is down has none.
+    fn poll_leader(&self, node: &NodeSpec) {
+        let Some(StatusEndpoint { port, path }) =
+            self.description.leader.as_ref().and_then(|table| table.status.as_ref())
+        else {
+            return;
+        };
+        let step = Step {
+            request: Some(RequestLine(format!("GET :{port}{path}"))),
+            expect: Some(Pattern::known("")),
+            ..Step::default()
+        };
+        let Ok(response) = step.perform("leader.status", Placeholders::new(self, node), 1) else { return };
+        let line = response.text.split_whitespace().skip(1).collect::<Vec<_>>().join(" ") + "\n";
+        let file = File::options().append(true).create(true).open(status_log(node));
+        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+            tracing::warn!(node = %node.id, %error, "cannot save the status of a node; faults cannot target the leader");
+        }
+    }
+
+    /// Returns what each pattern matches in the logs of a node.
+    pub fn matches(&self, node: &NodeSpec, log: &str) -> Vec<PatternMatches> {
+        let mut all = Vec::new();
+        for (name, mut table) in self.tables() {
+            table.patterns_mut().flatten().for_each(|pattern| {
+                pattern.retain(&|condition| Placeholders::new(self, node).holds(condition));
+            });
+            let prefix = name.map_or("leader".to_owned(), |name| format!("elections.{name}"));
+            all.extend(table.matches(log).map(|(field, lines)| PatternMatches {
+                field: format!("{prefix}.{field}"),
+                lines: lines.len(),
+                example: lines.first().map(|line| (*line).to_owned()),
+            }));
+        }
+        all
+    }
+}
+
+impl LeaderTable {
+    /// Returns the field of each pattern, with the lines that it matches in the log of one node.
+    fn matches<'a>(&'a self, log: &'a str) -> impl Iterator<Item = (&'static str, Vec<&'a str>)> {
+        let own_id = self
+            .own_id
+            .as_ref()
+            .and_then(|pattern| log.lines().find_map(|line| pattern.extract(&Subject::new(line))));
+        self.patterns().into_iter().filter(|(field, _)| *field != "voter").map(move |(field, pattern)| {
+            let is_match = |line: &&str| {
+                let mut subject = Subject::new(line);
+                subject.own_id.clone_from(&own_id);
+                pattern.is_match(&subject)
+            };
+            (field, log.lines().filter(is_match).collect())
+        })
+    }
+}
+
+/// Returns the library whose preset finds a leader in one of these logs, and has the most patterns that match.
+pub fn recognize_library(logs: &[String]) -> Option<&'static str> {
+    let scores = PRESETS.iter().flat_map(|&(name, _)| logs.iter().map(move |log| (name, log))).filter_map(
+        |(name, log)| {
+            let table = LeaderTable::preset(name)?;
+            let fields = table
+                .matches(log)
+                .filter(|(_, lines)| !lines.is_empty())
+                .map(|(field, _)| field)
+                .collect::<Vec<_>>();
+            fields.contains(&"leader").then_some((fields.len(), name))
+        },
+    );
+    scores.max().map(|(_, name)| name)
+}
+
+fn status_log(node: &NodeSpec) -> PathBuf {
+    node.trace.with_file_name("status.log")
+}
+
+/// The translator for the log that a node writes over all of its restarts.
+struct LogReader {
+    node: NodeSpec,
+    tables: Vec<(Option<String>, LeaderTable)>,
+    /// The state of the node in each Raft group. The key is `None` if `[leader]` has only one.
+    groups: HashMap<Option<String>, GroupState>,
+    own_id: Option<String>,
+    /// The last node that has requested a vote or a PreVote.
+    requester: Option<String>,
+    shares_terms: bool,
+}
+
+/// The state of a node in a Raft group.
+#[derive(Clone, Copy, Default)]
+struct GroupState {
+    /// The term that the node is in. `None` until the node has logged a term since its start.
+    term: Option<Term>,
+    /// The last term that the node has been in, also before a restart.
+    last: Term,
+    /// The last term in the log, if it is lower than `last`, and no role has confirmed it yet.
+    older: Option<Term>,
+    /// The term that `next_term` has announced.
+    next: Option<Term>,
+    /// The last role of the node since its start, and the term in which the node took this role.
+    role: Option<(Role, Term)>,
+    /// Whether the last role was that of the leader, also before a restart.
+    led: bool,
+}
+
+impl GroupState {
+    /// Follows a line with a term, a role, or both.
+    ///
+    /// A term that decreases is a violation, but a pattern may also match an old term in a message. So a lower term counts
+    /// only if its line shows a role, or if the node campaigns or leads before it logs another term.
+    fn follow(&mut self, logged: Option<Term>, role: Option<Role>) -> Vec<TraceEvent> {
+        let is_acting = matches!(role, Some(Role::Candidate | Role::Leader));
+        let has_won = role == Some(Role::Leader) && matches!(self.role, Some((Role::Candidate, _)));
+        let announced = self.next.take_if(|_| role.is_some_and(|role| role != Role::PreCandidate));
+        let entered = match logged {
+            Some(term) if term < self.last && role.is_none() && self.term != Some(term) => {
+                let is_new = self.older.replace(term) != Some(term);
+                return Vec::from_iter(is_new.then_some(TraceEvent::OlderTerm { term }));
+            }
+            Some(term) => Some(term),
+            None => announced.filter(|_| !has_won).or(self.older).filter(|_| is_acting),
+        };
+        let mut events = Vec::new();
+        if let Some(term) = entered {
+            (self.older, self.last) = (None, term);
+            events.extend((self.term.replace(term) != Some(term)).then_some(TraceEvent::Term { term }));
+        }
+        let Some(role) = role else { return events };
+        let term = self.term.unwrap_or(0);
+        self.led = role == Role::Leader;
+        if self.led && self.term.is_none() {
+            // Two leaders with unknown terms would appear to lead the same term.
+            events.push(TraceEvent::LeaderWithoutTerm);
+        } else if self.role.replace((role, term)).unwrap_or((Role::Follower, 0)) != (role, term) {
+            events.push(TraceEvent::Role { role, term });
+        }
+        events
+    }
+}
+
+fn number(groups: &Groups, name: &str) -> Option<u64> {
+    groups.get(name)?.parse().ok()
+}
+
+/// The term in a line: the group `hex`, or else the group `term`, or else the first group if `is_first`.
+fn term_in(groups: &Groups, is_first: bool) -> Option<Term> {
+    let hexadecimal = groups.named("hex").and_then(|digits| Term::from_str_radix(digits, 16).ok());
+    hexadecimal.or_else(|| groups.named("term").or(groups.first().filter(|_| is_first))?.parse().ok())
+}
+
+impl LogReader {
+    /// Returns the events about terms and roles in a line, and the Raft group if it is not the main one.
+    fn roles(&mut self, table: usize, line: &Subject<'_>) -> Option<(Vec<TraceEvent>, Option<String>)> {
+        let (name, table) = &self.tables[table];
+        let find = |pattern: &Option<Pattern>| pattern.as_ref()?.find(line);
+        // Terms of different Raft groups are unrelated. So a line that does not name its group is ignored.
+        let group = match &table.group {
+            Some(pattern) => Some(name.clone().unwrap_or_default() + &pattern.extract(line)?),
+            None => name.clone(),
+        };
+        let state = self.groups.entry(group.clone()).or_default();
+        let roles = [
+            (Role::Leader, &table.leader),
+            (Role::PreCandidate, &table.pre_candidate),
+            (Role::Candidate, &table.candidate),
+            (Role::Follower, &table.follower),
+        ];
+        let (role, groups) =
+            roles.into_iter().find_map(|(role, pattern)| Some((role, find(pattern)?))).unzip();
+        let mut term =
+            groups.and_then(|groups| term_in(&groups, false)).or_else(|| term_in(&find(&table.term)?, true));
+        state.next = find(&table.next_term).and_then(|groups| term_in(&groups, true)).or(state.next);
+        if table.terms == Some(Terms::None) && role == Some(Role::Leader) {
+            // A leader that restarts as leader keeps its number, because a successor may have replaced it.
+            let leaders = &mut self.node.run.lock().leaders;
+            *leaders += u64::from(!state.led);
+            term = Some(if state.led { state.last } else { *leaders });
+        }
+        let mut events = state.follow(term, role);
+        let term = state.term.unwrap_or(0);
+        events.extend((role == Some(Role::PreCandidate)).then_some(TraceEvent::PreVote { term: term + 1 }));
+        if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
+            events.push(TraceEvent::Vote { term, candidate: self.node.id });
+        }
+        let is_elected =
+            name.is_none() && matches!(events.last(), Some(TraceEvent::Role { role: Role::Leader, .. }));
+        let further = group.filter(|group| {
+            let main = &mut self.node.run.lock().main_group;
+            *main = main.take().or(is_elected.then(|| group.clone()));
+            main.as_ref() != Some(group)
+        });
+        if further.is_none() {
+            events.extend(self.details(line, term));
+        }
+        Some((events, further))
+    }
+
+    /// Returns the other events of the main group in a line. `term` is the term of the node.
+    fn details(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
+        let (table, this) = (&self.tables[0].1, &self.node);
+        self.requester =
+            table.vote_request.as_ref().and_then(|pattern| pattern.extract(line)).or(self.requester.take());
+        let mut events = Vec::new();
+        let mut add = |pattern: &Option<Pattern>, event: &dyn Fn(&Groups) -> Option<TraceEvent>| {
+            events.extend(pattern.as_ref().and_then(|pattern| event(&pattern.find(line)?)));
+        };
+        let node = |groups: &Groups| Some(this.member_in(groups.get("node")?)?.0);
+        let requester =
+            |groups: &Groups| node(groups).or_else(|| Some(this.member_in(self.requester.as_ref()?)?.0));
+        let term_of = |groups: &Groups| term_in(groups, false).unwrap_or(term);
+        let end = |groups: &Groups, names: [&str; 2]| {
+            let [term, index] = names.map(|name| groups.named(name)?.parse::<u64>().ok());
+            term.zip(index)
+        };
+        let ends = |groups: &Groups| {
+            end(groups, ["own_term", "own_index"]).zip(end(groups, ["log_term", "log_index"]))
+        };
+        // The log rarely has the term of a PreVote. Assume that the candidate is in the same term as this node.
+        let answer = |groups: &Groups, answer| {
+            Some(TraceEvent::PreVoteAnswer { term: term + 1, candidate: requester(groups)?, answer })
+        };
+        let snapshot = |groups: &Groups, origin| {
+            let index = number(groups, "index").unwrap_or(0);
+            Some(TraceEvent::Snapshot { index, entry_term: 0, origin, data: Digest(0), members: None })
+        };
+
+        // The line of a campaign already stands for the node's own vote.
+        add(&table.vote_granted, &|groups| {
+            Some(TraceEvent::Vote {
+                term: term_of(groups),
+                candidate: requester(groups).filter(|node| *node != this.id)?,
+            })
+        });
+        add(&table.vote_granted, &|groups| {
+            ends(groups).map(|(own, candidate)| TraceEvent::LogsCompared { own, candidate })
+        });
+        add(&table.vote_refused, &|groups| Some(TraceEvent::VoteRefused { candidate: requester(groups)? }));
+        add(&table.vote_received, &|groups| {
+            let voter = groups.get("node")?.to_owned();
+            let own = self.own_id.as_ref().map_or(node(groups) == Some(this.id), |id| *id == voter);
+            Some(TraceEvent::VoteReceived { term: term_of(groups), voter, own })
+        });
+        add(&table.pre_vote_granted, &|groups| answer(groups, PreVoteAnswer::Granted));
+        add(&table.pre_vote_refused, &|groups| answer(groups, PreVoteAnswer::LeaderAlive));
+        add(&table.pre_vote_outdated, &|groups| match ends(groups) {
+            Some((own, candidate)) if candidate >= own => answer(groups, PreVoteAnswer::TermPassed),
+            _ => answer(groups, PreVoteAnswer::LogBehind),
+        });
+        add(&table.last_index, &|groups| {
+            Some(TraceEvent::Progress(Progress {
+                last: Some(number(groups, "index")?),
+                ..Progress::default()
+            }))
+        });
+        add(&table.truncation, &|groups| Some(TraceEvent::Truncate { from_index: number(groups, "index")? }));
+        add(&table.snapshot_taken, &|groups| snapshot(groups, SnapshotOrigin::Taken));
+        add(&table.snapshot_installed, &|groups| snapshot(groups, SnapshotOrigin::Installed));
+        add(&table.snapshot_sent, &|groups| {
+            let index = groups.named("index").and_then(|index| index.parse().ok()).unwrap_or(0);
+            Some(TraceEvent::SnapshotSent { index, to: node(groups)? })
+        });
+        add(&table.transfer, &|groups| {
+            Some(TraceEvent::Transfer {
+                term,
+                to: node(groups).unwrap_or(this.id),
+                phase: TransferPhase::Sent,
+            })
+        });
+        add(&table.voters, &|groups| {
+            let list = groups.first().unwrap_or_default();
+            let words = || list.split([' ', ',']).filter(|word| !word.is_empty()).count();
+            Some(TraceEvent::Voters {
+                count: table.voter.as_ref().map_or_else(words, |voter| voter.count(list)) as u64,
+            })
+        });
+        add(&table.shared_terms, &|_| (!self.shares_terms).then_some(TraceEvent::SharedTerms));
+        self.shares_terms |= events.contains(&TraceEvent::SharedTerms);
+        events
+    }
+}
+
+impl Translator for LogReader {
+    fn start(&mut self, is_empty: bool) -> Vec<TraceEvent> {
+        self.groups.retain(|_, _| !is_empty);
+        self.groups.values_mut().for_each(|state| {
+            *state = GroupState { last: state.last, led: state.led, ..GroupState::default() }
+        });
+        // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
+        let boot = TraceEvent::Boot {
+            term: 0,
+            vote: None,
+            snapshot_index: 0,
+            last_index: 0,
+            last_term: 0,
+            torn_bytes: 0,
+        };
+        is_empty
+            .then_some(TraceEvent::Reset)
+            .into_iter()
+            .chain([boot, TraceEvent::Role { role: Role::Follower, term: 0 }])
+            .collect()
+    }
+
+    fn read(&mut self, line: &str) -> LogLine {
+        let mut subject = Subject::new(line);
+        if let Some(id) = self.tables[0].1.own_id.as_ref().and_then(|pattern| pattern.extract(&subject)) {
+            self.node.run.lock().ids.insert(id.clone(), self.node.id);
+            self.own_id = Some(id);
+        }
+        subject.own_id.clone_from(&self.own_id);
+        let is_reset = self.tables[0].1.reset.as_ref().is_some_and(|reset| reset.is_match(&subject));
+        let mut events = if is_reset { self.start(true) } else { Vec::new() };
+        for (changes, further) in (0..self.tables.len()).filter_map(|table| self.roles(table, &subject)) {
+            events.extend(changes.into_iter().filter_map(|event| match (event, further.clone()) {
+                (TraceEvent::Role { role, term }, Some(group)) => {
+                    Some(TraceEvent::GroupRole { group, role, term })
+                }
+                (event @ TraceEvent::LeaderWithoutTerm, _) | (event, None) => Some(event),
+                (_, Some(_)) => None,
+            }));
+        }
+        LogLine { stamp_ns: events.first().and_then(|_| stamp_ns(line)), events }
+    }
+}
+
+/// Returns the first timestamp such as `2026-11-24T18:43:27.899Z` in a line, in nanoseconds since 1970.
+fn stamp_ns(line: &str) -> Option<u64> {
+    static STAMP: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new("[0-9-]{10}T[0-9:]{8}[.][0-9]{3,9}Z").expect("the pattern is valid"));
+    let time = humantime::parse_rfc3339(STAMP.find(line)?.as_str()).ok()?;
+    time.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
+}

@@ -1,0 +1,214 @@
+//! A step: one command or HTTP request that the harness performs for a node, from outside the node and within a time limit.
+//! The life cycle of a node and the actions of an operator consist of steps. `steps.log` of the node has their output.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use checkers::log_lines::printable;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::calculation::Condition;
+use super::pattern::{Pattern, Subject};
+use super::prepare::Nodes;
+use super::request::{RequestLine, Session};
+use super::values::Placeholders;
+use super::{CommandArgument, DescriptionFile, words};
+use crate::node::NodeSpec;
+
+/// The time between two attempts of a step in the life cycle.
+const RETRY_PERIOD: Duration = Duration::from_millis(200);
+const POLL_PERIOD: Duration = Duration::from_millis(5);
+/// The number of characters of an output that `steps.log` and messages contain.
+const LOGGED_CHARS: usize = 2000;
+pub(super) const QUOTED_CHARS: usize = 300;
+
+/// A command or a request, with what it must return.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a step: a table with `command` or `request`")]
+pub struct Step {
+    /// The program and its arguments.
+    pub command: Option<Vec<CommandArgument>>,
+    /// The method, the port if it is not that of the clients, and the path.
+    pub request: Option<RequestLine>,
+    /// The body of the request.
+    pub body: String,
+    /// The headers of the request, in addition to those of the clients.
+    pub headers: BTreeMap<String, String>,
+    /// The output of a success. By default, a command must exit with status 0, and a request must have a status 2xx.
+    pub expect: Option<Pattern>,
+    /// The values that later steps get as placeholders. The step fails if its output lacks one.
+    pub save: BTreeMap<String, Pattern>,
+    /// The step is omitted unless this condition holds.
+    pub r#if: Option<Condition>,
+    /// The time limit of one attempt, in seconds.
+    pub limit_s: Option<u64>,
+    /// In the life cycle: the nodes that perform the step. By default, n1, or all nodes with `each_start`.
+    pub nodes: Option<Nodes>,
+    /// In the life cycle: whether the step follows each start of a node, and not only the first one.
+    pub each_start: bool,
+    /// In `actions.members`: the pointer to the list of members. By default, the whole JSON, or else the lines.
+    pub list: Option<String>,
+    /// In `actions.members`: the ID of a member.
+    pub id: Option<Pattern>,
+    /// In `actions.members`: a member without a vote.
+    pub learner: Option<Pattern>,
+}
+
+/// What a step has returned.
+#[derive(Default)]
+pub(super) struct StepOutput {
+    /// The standard output of a command, or the status and the body of a response.
+    pub(super) text: String,
+    pub(super) saved: Vec<(String, String)>,
+}
+
+impl Step {
+    /// The texts with placeholders.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
+        let command = self.command.iter().flat_map(|command| words(command));
+        command
+            .chain(self.request.iter().map(|request| &request.0))
+            .chain([&self.body])
+            .chain(self.headers.values())
+    }
+
+    /// Makes one attempt. `limit_s` applies unless the step has its own. An error is a message for the user.
+    pub(super) fn perform(
+        &self,
+        field: &str,
+        values: Placeholders<'_>,
+        limit_s: u64,
+    ) -> Result<StepOutput, String> {
+        self.texts().try_for_each(|text| values.require(text))?;
+        let limit = Duration::from_secs(self.limit_s.unwrap_or(limit_s));
+        let (sent, result) = match (&self.command, &self.request) {
+            (Some(command), _) => (values.arguments(command).join(" "), run(values, field, command, limit)),
+            (None, request) => {
+                let request = request.as_ref().expect("a step has a command or a request");
+                (values.fill(&request.0), self.send(values, request, limit))
+            }
+        };
+        let result = result.and_then(|(is_success, text, errors)| {
+            let subject = Subject::new(&text);
+            let refusal = |reason: &str| {
+                format!("{reason}{}", printable(format!("{text} {errors}").trim(), LOGGED_CHARS))
+            };
+            if !self.expect.as_ref().map_or(is_success, |pattern| pattern.is_match(&subject)) {
+                return Err(refusal(if is_success { "`expect` does not match " } else { "" }));
+            }
+            let saved = self.save.iter().map(|(name, pattern)| match pattern.extract(&subject) {
+                Some(value) => Ok((name.clone(), value)),
+                None => Err(refusal(&format!("`save.{name}` does not match "))),
+            });
+            Ok(StepOutput { saved: saved.collect::<Result<_, _>>()?, text })
+        });
+        log(values.node, field, &sent, &result);
+        result.map_err(|reason| printable(&reason, QUOTED_CHARS))
+    }
+
+    fn send(&self, values: Placeholders<'_>, request: &RequestLine, limit: Duration) -> Attempt {
+        let exchange = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let mut session = Session::new(limit);
+            let sent = session.follow(values, request, (&self.body, &self.headers), None, true);
+            runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason)
+        };
+        // The calling thread may belong to a runtime, which cannot wait for another one.
+        let response =
+            std::thread::scope(|scope| scope.spawn(exchange).join().expect("a request does not panic"))?;
+        Ok((response.text.starts_with('2'), response.text, String::new()))
+    }
+}
+
+/// Whether the status reports a success, the output, and the standard error.
+type Attempt = Result<(bool, String, String), String>;
+
+fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit: Duration) -> Attempt {
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    let call = CALLS.fetch_add(1, Ordering::Relaxed);
+    // With files instead of pipes, neither a long output nor a child in the background can block.
+    let paths =
+        ["out", "err"].map(|stream| values.node.trace.with_file_name(format!("step-{call}.{stream}")));
+    let wait = |mut command: Command| {
+        command.stdin(Stdio::null()).stdout(File::create(&paths[0])?).stderr(File::create(&paths[1])?);
+        let (mut child, deadline) = (command.process_group(0).spawn()?, Instant::now() + limit);
+        while child.try_wait()?.is_none() {
+            if Instant::now() > deadline {
+                killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
+                child.wait()?;
+                return Err(io::Error::other(format!("did not end within {} s", limit.as_secs())));
+            }
+            std::thread::sleep(POLL_PERIOD);
+        }
+        child.wait()
+    };
+    let status = values.command(field, command).and_then(wait);
+    let [output, errors] = paths.map(|path| {
+        let bytes = fs::read(&path).and_then(|bytes| fs::remove_file(&path).map(|()| bytes));
+        String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+    });
+    match status {
+        Ok(status) if status.success() => Ok((true, output, errors)),
+        Ok(status) => Ok((false, output, format!("{} ({status})", errors.trim()))),
+        Err(error) => Err(format!("{error} {output} {errors}").trim().to_owned()),
+    }
+}
+
+/// Appends an attempt to `steps.log`, unless it repeats the previous one. The trace has the results of status requests.
+fn log(node: &NodeSpec, field: &str, sent: &str, result: &Result<StepOutput, String>) {
+    let text = match result {
+        Ok(_) if field.ends_with(".status") => "ok".to_owned(),
+        Ok(output) => format!("ok: {}", printable(output.text.trim(), LOGGED_CHARS)),
+        Err(reason) => format!("failed: {}", printable(reason, LOGGED_CHARS)),
+    };
+    let sent = format!("{field}: {}", printable(sent, LOGGED_CHARS));
+    if node.run.lock().outputs.insert((node.id, sent.clone()), text.clone()).as_ref() == Some(&text) {
+        return;
+    }
+    let line = format!("{} {sent}\n  {text}\n", humantime::format_rfc3339_millis(SystemTime::now()));
+    let file = File::options().append(true).create(true).open(node.steps_log());
+    if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+        tracing::warn!(node = %node.id, %error, "cannot write steps.log");
+    }
+}
+
+impl DescriptionFile {
+    /// Performs the steps that follow a start of this node, in order. Each step is repeated until it succeeds. After each
+    /// failure, `goes_on` gets its reason, and decides whether to try again. Returns whether all steps have succeeded.
+    pub fn follow_start(&self, node: &NodeSpec, goes_on: &dyn Fn(String) -> bool) -> bool {
+        let values = Placeholders::new(self, node);
+        for (index, step) in self.description.steps.iter().enumerate() {
+            let nodes = step.nodes.unwrap_or(if step.each_start { Nodes::All } else { Nodes::First });
+            let is_done = !step.each_start && node.run.lock().done.contains(&(node.id, index));
+            if is_done
+                || !nodes.contain(node.id)
+                || step.r#if.as_ref().is_some_and(|condition| !values.holds(condition))
+            {
+                continue;
+            }
+            let field = format!("step {}", index + 1);
+            let output = loop {
+                match step.perform(&field, values, self.description.node.boot_limit_s) {
+                    Ok(output) => break output,
+                    Err(reason) => {
+                        std::thread::sleep(RETRY_PERIOD);
+                        if !goes_on(format!("{field}: {reason}")) {
+                            return false;
+                        }
+                    }
+                }
+            };
+            let mut run = node.run.lock();
+            run.saved.extend(output.saved);
+            run.done.insert((node.id, index));
+        }
+        true
+    }
+}

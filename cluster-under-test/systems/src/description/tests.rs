@@ -1,0 +1,382 @@
+//! Tests of description files as a whole.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use checkers::history::{Completion, NodeId, Op, Reply};
+use checkers::model::Object;
+use checkers::trace::{Role, TraceEvent};
+
+use super::*;
+use crate::{ClientOptions, Guard, NodeSpec, Observe, Reads, Translator};
+
+const GOOD: &str = r#"
+        name = "mine"
+        about = "my store"
+
+        [node]
+        command = ["sh", "--id", "{id}", ["--join", "{earlier}"]]
+
+        [client.http-kv]
+        port = 8080
+    "#;
+
+fn read(text: &str) -> Result<DescriptionFile> {
+    static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
+    let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    let path = std::env::temp_dir().join(format!("description-{}-{number}.toml", std::process::id()));
+    std::fs::write(&path, text).expect("a temporary file");
+    let read = DescriptionFile::read(&path);
+    std::fs::remove_file(path).expect("the test created it");
+    read
+}
+
+#[test]
+fn a_description_is_the_same_after_it_was_saved_in_a_plan() {
+    for file in bundled::DESCRIPTIONS.iter() {
+        assert_eq!(
+            serde_json::from_value::<DescriptionFile>(serde_json::json!(file)).ok().as_ref(),
+            Some(file)
+        );
+    }
+    let file = read(GOOD).expect("the description is valid");
+    let plan = serde_json::to_string(&file).expect("a description has string keys only");
+    assert_eq!(
+        serde_json::from_str::<DescriptionFile>(&plan).expect("a saved description can be read"),
+        file
+    );
+    let program = file.program(None).expect("a shell is on PATH");
+    assert!(program.path.ends_with("sh") && program.sha256.starts_with(&program.version), "{program:?}");
+    assert!(file.description.uses_placeholder("earlier") && !file.description.uses_placeholder("pre_vote"));
+}
+
+#[test]
+fn the_manual_contains_the_example_file() {
+    let manual = include_str!("../../../../docs/own-system.md");
+    let example = include_str!("../../../../examples/dqlite/dqlite.toml");
+    assert!(manual.contains(example));
+    let description: Description = toml::from_str(example).expect("the example can be parsed");
+    description.check().expect("the example is valid");
+}
+
+#[test]
+fn errors_name_the_file_and_the_field() {
+    let check = |from: &str, to: &str, expected: &[&str]| {
+        assert!(GOOD.contains(from), "{from}");
+        let error = read(&GOOD.replace(from, to)).expect_err(to);
+        for text in expected.iter().chain(&["description-"]) {
+            assert!(error.message.contains(text), "missing `{text}` in {error}");
+        }
+        assert!(error.help.is_some_and(|help| help.contains("docs/description.md")));
+    };
+    check("about =", "abuot =", &["abuot", "about"]);
+    check("port = 8080", "prt = 8080", &["prt"]);
+    check("port = 8080", "port = 8080\nabsnt = 'x'", &["absnt"]);
+    check("port = 8080", "port = '8080'", &["port = '8080'", "u16"]);
+    let declare = |name| format!("[parameters.{name}]\nabout = ''\nvalues = 'nodes'\ndefault = 0\n[node]");
+    check("[node]", &declare("id"), &["parameters.id", "built-in placeholder"]);
+    check("[node]", &declare("w"), &["parameters.w", "do not get"]);
+    check("[node]", &(declare("w") + "\nenv.W = '{w}'"), &["parameters.w.default", "majority"]);
+    check("http-kv", "http-k", &["http-k", "etcd-v3", "lines"]);
+    check("{id}", "{idd}", &["line 6: node.command", "{idd}", "{id}"]);
+    check(r#"["sh", "#, r#"[["sh"], "#, &["node.command", "first element must be the program"]);
+    check("\"mine\"", "\"../mine\"", &["name", "directory name"]);
+    check("\"--id\"", "5", &["an argument must be a string"]);
+    check("port = 8080", "port = 8080\nabsent = '('", &["line 10", "absent = '('", "unclosed group"]);
+    check("[node]", "[log]\ncommand = []\n[node]", &["log.command", "first element"]);
+    check(
+        "[client",
+        "[[node.prepare]]\ncommand = ['a']\ncreates = '{dta}'\n[client",
+        &["node.prepare.creates"],
+    );
+    let table = |text: &str, expected: &[&str]| check("[node]", &format!("{text}\n[node]"), expected);
+    table("library = 'raft'", &["line 5: library", "hashicorp-raft"]);
+    table("program = 'server'", &["program", "{program}"]);
+    table(
+        "[[steps]]\nrequest = 'GET /'\n[[steps]]\nbody = 'x'",
+        &["line 7: steps.2", "`command` or `request`"],
+    );
+    table("[actions]\nadd = 'POST /{target_id}'", &["line 6: actions.add", "actions.remove"]);
+    table("[actions]\ncompact = 'POST /{target_id}'", &["actions.compact", "unknown placeholder"]);
+    table("[actions]\nsnapshot = 'POST /'", &["line 6", "`compact`"]);
+    table("[actions]\ncompact = { reqest = 'POST /' }", &["reqest", "`request`"]);
+    table("[actions]\nstatus = 'GET /'", &["actions.status", "save `commit`"]);
+    table("[values]\na = '{b}'\nb = '{a}'", &["values.a", "depends on itself"]);
+    table("[values]\na = { if = 'jions', then = '{a}' }", &["values.a", "{jions}"]);
+    table(
+        "[leader]\nterm = 'term'\nleader = 'a'\nfollower = 'b'",
+        &["leader.term", "put the term in parentheses"],
+    );
+    table("[leader]\nleader = 'a'\nfollower = 'b'", &["terms = \"none\""]);
+    check("port = 8080", "port = 8080\ncas = 'PUT /{key}'", &["client.http-kv.cas", "{from}"]);
+    check("port = 8080", "port = 8080\nread = '/{key}'", &["not an HTTP method and a path"]);
+    check("[node]", "[excluded_faults]\nwip = 'x'\n[node]", &["excluded_faults", "wip", "wipe"]);
+    check("[node]", "[excluded_faults]\nwipe = ''\n[node]", &["excluded_faults.wipe", "reason"]);
+}
+
+#[test]
+fn a_leader_table_and_a_trace_file_exclude_each_other() {
+    let leader = "[leader]\nterm = '(1)'\nleader = 'a'\nfollower = 'b'\n";
+    assert!(read(&format!("{GOOD}\n{leader}")).is_ok());
+    let both = GOOD.replace("{id}", "{trace}") + leader;
+    assert!(read(&both).expect_err("both report the leader").message.contains("remove {trace}"));
+}
+
+#[test]
+fn an_error_names_a_program_that_does_not_exist() {
+    let file = read(&GOOD.replace("\"sh\"", "\"./nowhere/server\"")).expect("the description is valid");
+    let error = file.program(None).expect_err("the program does not exist");
+    assert!(error.message.contains("program `./nowhere/server` not found"), "{error}");
+}
+
+#[test]
+fn every_example_is_valid() {
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
+    for name in ["consul", "vault", "mongodb", "mysql"].map(|name| format!("{name}/{name}.toml")) {
+        DescriptionFile::read(&examples.join(name)).expect("it is valid");
+    }
+    for name in ["hashicorp-raft", "etcd-raft", "openraft"] {
+        DescriptionFile::read(&examples.join(name).join("kv.toml")).expect("it is valid");
+    }
+}
+
+#[test]
+fn a_shell_is_not_the_program_under_test() {
+    let version = |command: &str| {
+        let file = read(&GOOD.replace(r#""sh", "--id""#, command)).expect("it is valid");
+        file.program(None).expect("the programs exist").version
+    };
+    assert_eq!(version(r#""sh", "-c", "umask 077; exec sleep 1""#), version(r#""sleep""#));
+}
+
+/// Three nodes of one run, at these addresses.
+fn nodes(network: [u8; 3]) -> [NodeSpec; 3] {
+    let members = Vec::from_iter(
+        (1..=3).map(|id| (NodeId(id.into()), [network[0], network[1], network[2], id].into())),
+    );
+    let first = NodeSpec::new(NodeId(1), members.clone(), Path::new("n1"));
+    [1, 2, 3].map(|id| NodeSpec {
+        run: first.run.clone(),
+        ..NodeSpec::new(NodeId(id), members.clone(), Path::new("n"))
+    })
+}
+
+/// Translates lines that begin with the name of their node. The line `start` starts the node.
+fn events(patterns: &str, log: &str) -> Vec<(NodeId, TraceEvent)> {
+    let file = read(&GOOD.replace("[node]", &format!("{patterns}\n[node]"))).expect("the patterns are valid");
+    let mut readers = nodes([127, 0, 31]).map(|node| match file.observe(&node) {
+        Observe::Log { translator, .. } => translator,
+        Observe::Trace(_) => panic!("there are no patterns"),
+    });
+    let mut translate = |line: &str| {
+        let (node, text) = (NodeId(line[1..2].parse().expect("a node")), &line[3..]);
+        let reader: &mut dyn Translator = &mut *readers[usize::from(node.0) - 1];
+        let events = if text == "start" { reader.start(false) } else { reader.read(text).events };
+        events.into_iter().map(move |event| (node, event))
+    };
+    log.lines().flat_map(&mut translate).collect()
+}
+
+const PATTERNS: &str = r"[leader]
+    term = 'T(\d+)'
+    leader = 'I lead'
+    follower = 'I follow'
+    candidate = 'vote for me'
+    reset = 'state deleted'";
+
+/// The roles in a log, as text.
+fn roles(patterns: &str, log: &str) -> String {
+    let shown = |(node, event)| match event {
+        TraceEvent::Role { role: Role::Follower, term: 0 } => None,
+        TraceEvent::Role { role, term } => Some(format!("{node} {role:?} {term}")),
+        TraceEvent::GroupRole { group, role, term } => Some(format!("{node} {group}: {role:?} {term}")),
+        TraceEvent::LeaderWithoutTerm | TraceEvent::OlderTerm { .. } => {
+            Some(format!("{node} {}", event.name()))
+        }
+        _ => None,
+    };
+    events(patterns, &log.replace("; ", "\n")).into_iter().filter_map(shown).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn a_role_belongs_to_the_last_term_that_a_role_confirms() {
+    for (log, expected) in [
+        (
+            "n1 I lead; n1 vote for me T2; n1 I lead; n1 I lead T2",
+            "n1 leader_without_term, n1 Candidate 2, n1 Leader 2",
+        ),
+        ("n1 I lead T0", "n1 Leader 0"),
+        ("n1 I lead T4; n1 I follow T2", "n1 Leader 4, n1 Follower 2"),
+        ("n1 I lead T4; n1 start; n1 T1; n1 I lead", "n1 Leader 4, n1 older_term, n1 Leader 1"),
+        ("n1 I lead T4; n1 old message T1; n1 I follow", "n1 Leader 4, n1 older_term, n1 Follower 4"),
+        ("n1 I lead T3; n1 state deleted; n1 T1; n1 I lead T2", "n1 Leader 3, n1 Leader 2"),
+    ] {
+        assert_eq!(roles(PATTERNS, log), expected);
+    }
+}
+
+#[test]
+fn terms_of_different_groups_are_independent() {
+    let log = "n1 [a] T1 I lead; n1 [b] T1 I lead; n1 T7 I lead; n2 [b] T2 I lead; n2 [a] T3 I lead";
+    let expected = "n1 Leader 1, n1 b: Leader 1, n2 b: Leader 2, n2 Leader 3";
+    assert_eq!(roles(&format!("{PATTERNS}\ngroup = '\\[(\\w+)\\]'"), log), expected);
+}
+
+#[test]
+fn leaders_without_terms_are_numbered_and_a_restart_is_no_election() {
+    let patterns = "[leader]\nterms = 'none'\nleader = 'master'\nfollower = 'replica'\n\
+                    [elections.sentinels]\nnext_term = 'epoch (\\d+)'\ncandidate = 'try'\nleader = 'elected'";
+    let log = "n1 master; n3 epoch 5; n3 try; n3 epoch 6; n3 elected; n2 master; n1 start; n1 master; n1 replica; n1 master";
+    let expected = "n1 Leader 1, n3 sentinels: Candidate 5, n3 sentinels: Leader 5, n2 Leader 2, n1 Leader 1, n1 Follower 1, n1 Leader 3";
+    assert_eq!(roles(patterns, log), expected);
+}
+
+/// The logs were recorded from three nodes, with elections, partitions, snapshots, changes of members and a transfer.
+#[test]
+fn each_preset_recognizes_its_library_and_reads_its_log() {
+    let all = "term role pre_vote vote vote_received vote_refused pre_vote_answer truncate snapshot transfer voters";
+    for (library, log) in [
+        ("etcd-raft", include_str!("../../testdata/etcd-raft.log")),
+        ("hashicorp-raft", include_str!("../../testdata/hashicorp-raft.log")),
+        ("raft-rs", include_str!("../../testdata/raft-rs.log")),
+        ("raft-rs", include_str!("../../testdata/raft-rs-term.log")),
+        ("openraft", include_str!("../../testdata/openraft.log")),
+    ] {
+        let of_node =
+            |name| log.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>().join("\n");
+        assert_eq!(crate::recognize_library(&["n1 ", "n2 ", "n3 "].map(of_node)), Some(library));
+        let events = events(&format!("library = '{library}'"), log);
+        for name in all.split(' ') {
+            assert!(events.iter().any(|(_, event)| event.name() == name), "{library} shows no {name}");
+        }
+        let mut leaders = BTreeMap::new();
+        for (node, event) in &events {
+            assert!(
+                !matches!(event, TraceEvent::LeaderWithoutTerm | TraceEvent::SharedTerms),
+                "{library}: {event:?}"
+            );
+            let &TraceEvent::Role { role: Role::Leader, term } = event else { continue };
+            assert_eq!(leaders.insert(term, node), None, "{library}: term {term}");
+            let is_vote = |(to, event): &(NodeId, TraceEvent)| {
+                to == node
+                    && matches!(event, TraceEvent::VoteReceived { term: of, own: false, .. } if *of == term)
+            };
+            assert!(events.iter().any(is_vote), "{library}: {node} leads term {term} without a vote");
+        }
+        assert!(leaders.len() >= 3, "{library}: {leaders:?}");
+    }
+}
+
+/// The status, the header `location` and the body with which a node answers a request such as `n1 PUT /k 7`.
+type Answers = fn(&str) -> (u16, &'static str, &'static str);
+
+/// Performs operations through n1. Returns their completions, and the requests that the nodes have received.
+async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String) {
+    let (nodes, requests) = (nodes([127, 0, 0]), std::sync::Arc::new(parking_lot::Mutex::new(Vec::new())));
+    let first = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let (port, seen) = (first.local_addr().expect("its address").port(), requests.clone());
+    let respond = move |head: axum::http::request::Parts, body: String| async move {
+        let node = head.headers["host"].to_str().expect("an address")[8..9].to_owned();
+        let request = format!("n{node} {} {} {body}", head.method, head.uri).trim().to_owned();
+        let (status, location, body) = answers(&request);
+        seen.lock().push(request);
+        (StatusCode::from_u16(status).expect("a status"), [("location", location)], body)
+    };
+    let mut listeners = vec![first];
+    for node in &nodes[1..] {
+        listeners.push(
+            tokio::net::TcpListener::bind((node.address, port)).await.expect("the port is free there too"),
+        );
+    }
+    for listener in listeners {
+        tokio::spawn(axum::serve(listener, Router::new().fallback(respond.clone())).into_future());
+    }
+    let file =
+        read(&GOOD.replace("port = 8080", &format!("port = {port}\n{client}"))).expect("the client is valid");
+    let options = ClientOptions {
+        timeout: Duration::from_secs(60),
+        reads: Reads::ReadIndex,
+        object: Object::Register,
+        guard: Guard::Revision,
+        lease: None,
+    };
+    let (mut client, mut completions) =
+        (crate::of("", Some(&file)).expect("it is valid").client(&nodes[0], options), Vec::new());
+    for op in ops {
+        completions.push(match client.invoke(op).await {
+            Completion::Ok(Reply::Read { value }) => format!("{value:?}"),
+            Completion::Ok(reply) => format!("{reply:?}"),
+            Completion::Fail { reason } => {
+                if reason.invalid_response { "invalid" } else { "fail" }.to_owned()
+            }
+            Completion::Info { .. } => "info".to_owned(),
+        });
+    }
+    let requests = requests.lock().join(", ");
+    (completions.join(", "), requests)
+}
+
+fn write() -> Op {
+    Op::Write { key: "k".to_owned(), value: 7 }
+}
+
+fn cas(from: u64) -> Op {
+    Op::Cas { key: "k".to_owned(), from, to: 8 }
+}
+
+#[tokio::test]
+async fn patterns_decide_the_completion() {
+    let own = "written = '^200 done'\nabsent = 'no rows'\nrefused = 'not leader'";
+    let cases: [(&str, Answers, &str); 8] = [
+        ("", |_| (200, "", "7\n"), "Write, Some(7)"),
+        ("", |_| (404, "", ""), "fail, None"),
+        ("", |_| (200, "", "-17"), "Write, invalid"),
+        ("", |_| (503, "", "no leader"), "info, fail"),
+        (own, |_| (200, "", "Error: no rows"), "info, None"),
+        (own, |_| (200, "", "not leader"), "fail, fail"),
+        ("value = '/v'", |_| (200, "", r#"{"v": 12}"#), "Write, Some(12)"),
+        ("value = '/0/v'", |_| (200, "", r#"[{"v": "MTI="}]"#), "Write, Some(12)"),
+    ];
+    for (client, answers, expected) in cases {
+        assert_eq!(
+            perform(client, answers, &[write(), Op::Read { key: "k".to_owned() }]).await.0,
+            expected,
+            "{client}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_update_follows_a_redirect_only_if_it_was_refused() {
+    let answers: Answers =
+        |request| if request.starts_with("n1") { (307, "http://127.0.0.2/k", "") } else { (200, "", "7") };
+    let (completions, requests) = perform("refused = '^307'", answers, &[write()]).await;
+    assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7, n2 PUT /k 7"));
+    let (completions, requests) = perform("", answers, &[write(), write()]).await;
+    assert_eq!(
+        (&*completions, &*requests),
+        ("info, Write", "n1 PUT /k 7, n1 GET /k, n2 GET /k, n2 PUT /k 7")
+    );
+
+    let answers: Answers =
+        |request| if request.starts_with("n3") { (200, "", "") } else { (500, "", r#"{"leader": 3}"#) };
+    let client = "write = 'POST /w'\nbody = '{key}={value}'\nredirect = '/leader'\nrefused = '/leader'";
+    assert_eq!(perform(client, answers, &[write()]).await.1, "n1 POST /w k=7, n3 POST /w k=7");
+}
+
+#[tokio::test]
+async fn a_compare_and_set_compares_values_or_revisions() {
+    let answers: Answers = |request| if request.contains("old=7") { (200, "", "") } else { (409, "", "") };
+    assert_eq!(
+        perform("cas = 'PUT /{key}?old={from}'", answers, &[cas(7), cas(6)]).await.0,
+        "Swapped, Mismatch"
+    );
+
+    let client = "read = 'POST /r'\nread_body = '{key}'\nvalue = '/v'\nrevision = '/rev'\ncas = 'PUT /{key}?rev={revision}'";
+    let answers: Answers =
+        |request| if request.contains("POST") { (200, "", r#"{"v": 7, "rev": 41}"#) } else { (409, "", "") };
+    let (completions, requests) = perform(client, answers, &[cas(7), cas(6)]).await;
+    assert_eq!(completions, "fail, NotSwapped { seen: Some(7) }");
+    assert_eq!(requests, "n1 POST /r k, n1 PUT /k?rev=41 8, n1 POST /r k");
+}

@@ -1,0 +1,553 @@
+//! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
+
+use std::fmt;
+
+use hyper::header::HeaderName;
+use toml::de::{DeTable, DeValue};
+
+use super::actions::Action;
+use super::calculation::{self, Condition};
+use super::leader::{LeaderTable, PRESETS, Terms};
+use super::pattern::Pattern;
+use super::request::RequestLine;
+use super::step::Step;
+use super::values::{FURTHER, OF_EXAMPLES, RESERVED};
+use super::{CommandArgument, Description, MAIN_PROCESS, Protocol, text, words};
+use crate::names::{NAME_BYTES_MAX, is_plain_name};
+use crate::node::parameters::Parameter;
+use crate::node::settings::TIMEOUT_MAX_MS;
+
+/// The maximum of a time limit: one hour.
+const LIMIT_MAX_S: u64 = 3600;
+
+/// What is wrong with a field.
+#[derive(Debug)]
+pub(crate) struct Problem {
+    /// The keys that lead to the field, joined by dots. The elements of a list are counted from 1.
+    field: String,
+    text: String,
+}
+
+type Checked = Result<(), Problem>;
+
+fn require(holds: bool, field: &str, text: impl fmt::Display) -> Checked {
+    if holds { Ok(()) } else { Err(Problem { field: field.to_owned(), text: text.to_string() }) }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.field, self.text)
+    }
+}
+
+impl Problem {
+    /// Returns the line of the field in the file, or of the innermost table that should contain it.
+    pub(super) fn line_in(&self, file: &str) -> Option<usize> {
+        let root = DeValue::Table(DeTable::parse(file).ok()?.into_inner());
+        let (mut value, mut start) = (&root, None);
+        for key in self.field.split('.') {
+            let inner = match (value, key.parse::<usize>()) {
+                (DeValue::Array(items), Ok(number)) => items.get(number - 1),
+                (DeValue::Array(items), Err(_)) => items.first().and_then(|first| first.get_ref().get(key)),
+                _ => value.get(key),
+            };
+            let Some(inner) = inner else { break };
+            (value, start) = (inner.get_ref(), Some(inner.span().start));
+        }
+        Some(file[..start?].matches('\n').count() + 1)
+    }
+}
+
+/// A text with placeholders, or a condition.
+pub(super) struct Template<'a> {
+    field: String,
+    text: &'a str,
+    is_condition: bool,
+    /// Whether it is needed to start a node.
+    pub(super) is_of_node: bool,
+    /// The placeholders that only this field has.
+    own: Vec<&'a str>,
+}
+
+impl<'a> Template<'a> {
+    fn new(field: &str, text: &'a str, own: &[&'a str]) -> Self {
+        Self { field: field.to_owned(), text, is_condition: false, is_of_node: false, own: own.to_vec() }
+    }
+
+    fn condition(field: &str, condition: &'a Condition, own: &[&'a str]) -> Self {
+        Self { is_condition: true, ..Self::new(field, &condition.0, own) }
+    }
+
+    pub(super) fn names(&self) -> Box<dyn Iterator<Item = &'a str> + 'a> {
+        if self.is_condition {
+            Box::new(calculation::names(self.text))
+        } else {
+            Box::new(text::names(self.text))
+        }
+    }
+
+    fn check(&self, everywhere: &[&str]) -> Checked {
+        let text = if self.is_condition {
+            self.names().map(|name| format!("{{{name}}}")).collect()
+        } else {
+            self.text.to_owned()
+        };
+        let problem = text::unknown(&text, &[&self.own, everywhere].concat());
+        require(problem.is_none(), &self.field, problem.unwrap_or_default())
+    }
+}
+
+impl Description {
+    /// Returns all texts and conditions that reach the nodes.
+    pub(super) fn templates(&self) -> Vec<Template<'_>> {
+        let node = &self.node;
+        let mut all =
+            Vec::from_iter(words(&node.command).map(|text| Template::new("node.command", text, &[])));
+        all.push(Template::new("node.member", &node.member, &[]));
+        all.extend(node.env.iter().map(|(name, text)| Template::new(&format!("node.env.{name}"), text, &[])));
+        for (field, files) in [("node.files", &node.files), ("node.initial_files", &node.initial_files)] {
+            all.extend(files.iter().flat_map(|(path, text)| {
+                [path, text].map(|text| Template::new(&format!("{field}.{path}"), text, &[]))
+            }));
+        }
+        for prepare in &node.prepare {
+            all.extend(words(&prepare.command).map(|text| Template::new("node.prepare.command", text, &[])));
+            all.push(Template::new("node.prepare.creates", &prepare.creates, &[]));
+        }
+        for (name, process) in &self.processes {
+            let texts = words(&process.command).chain(process.env.values());
+            all.extend(texts.map(|text| Template::new(&format!("processes.{name}"), text, &[])));
+        }
+        for (name, value) in &self.values {
+            let (field, (texts, conditions)) = (format!("values.{name}"), value.parts());
+            all.extend(texts.into_iter().map(|text| Template::new(&field, text, &[])));
+            all.extend(conditions.into_iter().map(|condition| Template::condition(&field, condition, &[])));
+        }
+        all.iter_mut().for_each(|template| template.is_of_node = true);
+
+        for (field, action, step) in self.all_steps() {
+            let mut own = action.map_or(&[][..], Action::placeholders).to_vec();
+            let earlier =
+                action.into_iter().chain((action == Some(Action::Compacted)).then_some(Action::Compact));
+            let earlier = earlier
+                .filter_map(|action| self.actions.get(&action))
+                .flat_map(|steps| steps.0.iter().take_while(|other| !std::ptr::eq(*other, step)));
+            own.extend(earlier.flat_map(|step| step.save.keys().map(String::as_str)));
+            all.extend(step.texts().map(|text| Template::new(&field, text, &own)));
+            all.extend(step.r#if.iter().map(|condition| Template::condition(&field, condition, &own)));
+        }
+        match &self.client {
+            Protocol::EtcdV3 { .. } | Protocol::ZooKeeper { .. } => {}
+            Protocol::Redis(options) => all.extend(
+                options
+                    .wait_replicas
+                    .iter()
+                    .map(|text| Template::new("client.redis.wait_replicas", text, &[])),
+            ),
+            Protocol::Lines(options) => {
+                all.extend(
+                    words(&options.command).map(|text| Template::new("client.lines.command", text, &[])),
+                );
+                all.extend(
+                    options
+                        .env
+                        .iter()
+                        .map(|(name, text)| Template::new(&format!("client.lines.env.{name}"), text, &[])),
+                );
+            }
+            Protocol::HttpKv(store) => {
+                let cas = &["key", "value", "from", "revision"][..3 + usize::from(store.revision.is_some())];
+                let fields: [(_, _, &[_]); 8] = [
+                    ("read", Some(&store.read.0), &["key"]),
+                    ("read_body", Some(&store.read_body), &["key"]),
+                    ("local_read", store.local_read.as_ref().map(|line| &line.0), &["key"]),
+                    ("local_read_body", store.local_read_body.as_ref(), &["key"]),
+                    ("write", Some(&store.write.0), &["key", "value"]),
+                    ("body", Some(&store.body), &["key", "value"]),
+                    ("cas", store.cas.as_ref().map(|line| &line.0), cas),
+                    ("cas_body", store.cas_body.as_ref(), cas),
+                ];
+                let headers = store.headers.values().map(|text| ("headers", Some(text), &[][..]));
+                let fields = fields.into_iter().chain(headers);
+                all.extend(fields.filter_map(|(name, text, own)| {
+                    Some(Template::new(&format!("client.http-kv.{name}"), text?, own))
+                }));
+            }
+        }
+        all
+    }
+
+    /// Checks the description.
+    pub(crate) fn check(&self) -> Checked {
+        for (field, name) in [("name", Some(&self.name)), ("version", self.version.as_ref())] {
+            let help = format!(
+                "use at most {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, and begin with a letter or a digit"
+            );
+            require(
+                name.is_none_or(|name| is_plain_name(name)),
+                field,
+                format!("it is part of a directory name; {help}"),
+            )?;
+        }
+        for (field, is_set) in [("version", self.version.is_some()), ("program", self.program.is_some())] {
+            require(
+                !is_set || self.download.is_empty(),
+                field,
+                "remove this field, because each table [[download]] has it",
+            )?;
+        }
+        for (index, package) in self.download.iter().enumerate() {
+            package.check().or_else(|problem| require(false, &format!("download.{}", index + 1), problem))?;
+        }
+        let range = format!("use 1 to {LIMIT_MAX_S} seconds");
+        require((1..=LIMIT_MAX_S).contains(&self.node.boot_limit_s), "node.boot_limit_s", &range)?;
+        let is_in_range =
+            self.settings.failover_ms.is_none_or(|time_ms| (1..=TIMEOUT_MAX_MS).contains(&time_ms));
+        require(is_in_range, "settings.failover_ms", format!("use 1 to {TIMEOUT_MAX_MS} milliseconds"))?;
+        let has_both = self.settings.failover_ms.is_some() && self.settings.failover_timeouts.is_some();
+        require(!has_both, "settings.failover_timeouts", "remove this field or `failover_ms`")?;
+        if let Some(Err(error)) = self.node.panic.as_deref().map(regex::Regex::new) {
+            require(false, "node.panic", error)?;
+        }
+        for (table, faults) in
+            [("excluded_faults", &self.excluded_faults), ("opt_in_faults", &self.opt_in_faults)]
+        {
+            for (fault, reason) in faults {
+                let field = format!("{table}.{fault}");
+                nemesis::faults::find(fault).map(drop).or_else(|error| require(false, &field, error))?;
+                require(
+                    !reason.trim().is_empty(),
+                    &field,
+                    "the reason is empty; write why the system does not tolerate this fault",
+                )?;
+            }
+        }
+        let has_reasons = self.known_limits.values().all(|reason| !reason.trim().is_empty());
+        require(
+            has_reasons,
+            "known_limits",
+            "a reason is empty; write why the system does not serve clients",
+        )?;
+        self.check_commands()?;
+        self.check_placeholders()?;
+        self.all_steps().try_for_each(|(field, action, step)| self.check_step(&field, action, step))?;
+        self.check_actions()?;
+        self.check_client()?;
+        self.check_leader()
+    }
+
+    fn check_commands(&self) -> Checked {
+        let client = if let Protocol::Lines(options) = &self.client { Some(&options.command) } else { None };
+        let main = [("node.command", Some(&self.node.command)), ("client.lines.command", client)];
+        for (field, command) in main
+            .into_iter()
+            .filter_map(|(field, command)| Some((field.to_owned(), &command?[..])))
+            .chain(self.tools())
+        {
+            let help = r#"the first element must be the program, as a string: ["./server", "--id", "{id}"]"#;
+            require(
+                matches!(command, [CommandArgument::One(program), ..] if !program.is_empty()),
+                &field,
+                help,
+            )?;
+        }
+        for name in self.processes.keys() {
+            let help = format!(
+                "a name consists of letters, digits and `-`, and `{MAIN_PROCESS}` is the process of `node.command`"
+            );
+            require(is_plain_name(name) && name != MAIN_PROCESS, &format!("processes.{name}"), help)?;
+        }
+        let is_started = |name: &String| {
+            self.uses_placeholder("program") || words(&self.node.command).next() == Some(name)
+        };
+        require(
+            self.program.as_ref().is_none_or(is_started),
+            "program",
+            "no command starts it; write {program} in `node.command`",
+        )
+    }
+
+    fn check_placeholders(&self) -> Checked {
+        let saved = self.steps.iter().enumerate().flat_map(|(index, step)| {
+            step.save.keys().map(move |name| (format!("steps.{}.save", index + 1), name))
+        });
+        let declared = self.parameters.keys().map(|name| ("parameters".to_owned(), name));
+        let mut known = RESERVED.to_vec();
+        for (table, name) in
+            declared.chain(self.values.keys().map(|name| ("values".to_owned(), name))).chain(saved)
+        {
+            let field = format!("{table}.{name}");
+            require(
+                !RESERVED.contains(&name.as_str()),
+                &field,
+                format!("{{{name}}} is a built-in placeholder; choose another name"),
+            )?;
+            require(
+                !known.contains(&name.as_str()),
+                &field,
+                format!("{{{name}}} is already defined; choose another name"),
+            )?;
+            let help = "the nodes and the clients do not get this value; name it with lowercase letters and `_`, and use its placeholder";
+            require(self.uses_placeholder(name), &field, help)?;
+            known.push(name);
+        }
+        for (name, Parameter { values, default, .. }) in &self.parameters {
+            require(
+                values.resolve(default, usize::MAX).is_some(),
+                &format!("parameters.{name}.default"),
+                format!("choose {values}"),
+            )?;
+        }
+        known.extend(FURTHER);
+        let mut templates = self.templates();
+        templates
+            .extend(self.requires.keys().map(|condition| Template::condition("requires", condition, &[])));
+        for table in self.leader.iter().chain(self.elections.values()) {
+            let conditions = table.patterns().into_iter().flat_map(|(_, pattern)| pattern.conditions());
+            templates.extend(conditions.map(|condition| Template::condition("leader", condition, &[])));
+        }
+        templates.iter().try_for_each(|template| template.check(&known))?;
+        let examples = self.client.examples().iter().map(|text| Template::new("client", text, &[]));
+        let version = self
+            .version_command
+            .iter()
+            .flat_map(|command| words(command))
+            .map(|text| Template::new("version_command", text, &[]));
+        examples.chain(version).try_for_each(|template| template.check(OF_EXAMPLES))?;
+
+        // Each round removes the values that depend on no remaining one. The lists of nodes depend on `node.member`.
+        let lists = ["members", "others", "earlier", "first"].map(|list| (list, "node.member".to_owned()));
+        let mut open = Vec::from_iter(
+            self.values.keys().map(|name| (name.as_str(), format!("values.{name}"))).chain(lists),
+        );
+        while let Some(first) = open.first() {
+            let is_open = |name: &str| open.iter().any(|(other, _)| *other == name);
+            let is_free = |(_, field): &(_, String)| {
+                !templates
+                    .iter()
+                    .filter(|template| template.field == *field)
+                    .flat_map(Template::names)
+                    .any(is_open)
+            };
+            let free = open.iter().position(is_free);
+            require(free.is_some(), &first.1, "this value depends on itself, or on a value that does")?;
+            open.remove(free.unwrap_or(0));
+        }
+        Ok(())
+    }
+
+    fn check_step(&self, field: &str, action: Option<Action>, step: &Step) -> Checked {
+        require(
+            step.command.is_some() != step.request.is_some(),
+            field,
+            "a step needs either `command` or `request`",
+        )?;
+        require(
+            step.limit_s.is_none_or(|limit| (1..=LIMIT_MAX_S).contains(&limit)),
+            field,
+            format!("limit_s: use 1 to {LIMIT_MAX_S} seconds"),
+        )?;
+        let has_port = |line: &RequestLine| {
+            line.parts().is_some_and(|(_, port, _)| port.or(self.client.port()).is_some())
+        };
+        require(
+            step.request.as_ref().is_none_or(has_port),
+            field,
+            "the request needs a port, as in `GET :8080/status`",
+        )?;
+        let is_in_life_cycle = self.steps.iter().any(|known| std::ptr::eq(known, step));
+        let misplaced = [
+            (
+                step.command.is_some() && !(step.body.is_empty() && step.headers.is_empty()),
+                "`body` and `headers` belong to a request",
+            ),
+            (
+                !is_in_life_cycle && (step.nodes.is_some() || step.each_start),
+                "`nodes` and `each_start` belong to [[steps]]",
+            ),
+            (
+                action != Some(Action::Members)
+                    && (step.list.is_some() || step.id.is_some() || step.learner.is_some()),
+                "`list`, `id` and `learner` belong to `actions.members`",
+            ),
+            (
+                step.list.as_ref().is_some_and(|list| !list.starts_with('/')),
+                "`list` must be a JSON pointer, such as \"/members\"",
+            ),
+            (
+                !step.save.values().chain(&step.id).all(Pattern::captures),
+                "a value needs a JSON pointer, or a group in parentheses",
+            ),
+            (
+                step.headers.keys().any(|name| name.parse::<HeaderName>().is_err()),
+                "a header has an invalid name",
+            ),
+        ];
+        misplaced.into_iter().try_for_each(|(is_misplaced, text)| require(!is_misplaced, field, text))
+    }
+
+    fn check_actions(&self) -> Checked {
+        use Action::{
+            Add, Backup, Compact, Compacted, Digest, Members, Promote, Remove, Restore, Settings, Status,
+        };
+        let has = |action| self.actions.contains_key(&action);
+        let pairs = [
+            (Remove, Members),
+            (Add, Remove),
+            (Promote, Remove),
+            (Settings, Members),
+            (Compacted, Compact),
+            (Backup, Restore),
+            (Restore, Backup),
+        ];
+        for (action, needed) in pairs {
+            require(
+                !has(action) || has(needed),
+                &action.to_string(),
+                format!("this action is used only together with `{needed}`"),
+            )?;
+        }
+        for (&action, steps) in &self.actions {
+            let (field, saved) =
+                (action.to_string(), Vec::from_iter(steps.0.iter().flat_map(|step| step.save.keys())));
+            let saves = |name: &str| saved.iter().any(|known| *known == name);
+            require(!steps.0.is_empty(), &field, "the list of steps is empty")?;
+            require(
+                action != Status || saves("commit") || saves("applied"),
+                &field,
+                r#"save `commit` or `applied`, and `last` if there is one: save = { commit = "/commit" }"#,
+            )?;
+            require(
+                action != Digest || saves("digest"),
+                &field,
+                r#"save `digest`, and `index` if there is one: save = { digest = "/hash" }"#,
+            )?;
+        }
+        let shows_learners =
+            self.actions.get(&Members).is_some_and(|steps| steps.0.iter().any(|step| step.learner.is_some()));
+        require(
+            !has(Promote) || shows_learners,
+            "actions.promote",
+            "`actions.members` needs the pattern `learner`",
+        )?;
+        require(
+            !has(Status) || !self.uses_placeholder("trace"),
+            "actions.status",
+            "remove it: the trace already has these indexes",
+        )?;
+        require(
+            !self.uses_placeholder("target_member") || has(Members),
+            "actions",
+            "{target_member} comes from `actions.members`, which is missing",
+        )
+    }
+
+    fn check_client(&self) -> Checked {
+        let Protocol::HttpKv(store) = &self.client else { return Ok(()) };
+        let field = |name: &str| format!("client.http-kv.{name}");
+        require(store.port != 0, "client.http-kv", "missing field `port`")?;
+        for (name, pattern) in [
+            ("value", Some(&store.value)),
+            ("revision", store.revision.as_ref()),
+            ("redirect", store.redirect.as_ref()),
+        ] {
+            let help = r#"the pattern has no capture group; put the value in parentheses, as in '^200 (\d+)', or write a JSON pointer"#;
+            require(pattern.is_none_or(Pattern::captures), &field(name), help)?;
+        }
+        require(
+            store.headers.keys().all(|name| name.parse::<HeaderName>().is_ok()),
+            &field("headers"),
+            "a header has an invalid name",
+        )?;
+        require(
+            store.local_read.is_some() || store.local_read_body.is_none(),
+            &field("local_read_body"),
+            "it needs `local_read`",
+        )?;
+        let Some(cas) = &store.cas else {
+            return require(
+                store.cas_body.is_none() && store.revision.is_none(),
+                &field("cas"),
+                "`cas_body` and `revision` need this request",
+            );
+        };
+        let condition = if store.revision.is_some() { "revision" } else { "from" };
+        let is_conditional = [&cas.0]
+            .into_iter()
+            .chain(&store.cas_body)
+            .any(|text| text::names(text).any(|name| name == condition));
+        require(
+            is_conditional,
+            &field("cas"),
+            format!("the request or `cas_body` must contain {{{condition}}}"),
+        )
+    }
+
+    fn check_leader(&self) -> Checked {
+        let libraries = PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>();
+        let is_known = self.library.as_deref().is_none_or(|library| libraries.contains(&library));
+        require(is_known, "library", format!("choose one of {}", libraries.join(", ")))?;
+        let Some(table) = self.leader_table() else {
+            return require(
+                self.elections.is_empty(),
+                "elections",
+                "further elections need `library` or the table [leader]",
+            );
+        };
+        let help = "remove `library` and this table, or remove {trace} from [node]: the trace file already reports the leader";
+        require(!self.uses_placeholder("trace"), "leader", help)?;
+        require(
+            table.status.is_none() || table.log.is_none(),
+            "leader",
+            "`log` and `status` exclude each other; remove one of them",
+        )?;
+        require(
+            table.status.as_ref().is_none_or(|status| status.path.starts_with('/')),
+            "leader.status",
+            "the path must begin with /",
+        )?;
+        require(table.follower.is_some(), "leader", "missing field `follower`")?;
+        table.check("leader")?;
+        for (name, table) in &self.elections {
+            let (field, own) = (
+                format!("elections.{name}"),
+                ["group", "term", "next_term", "leader", "follower", "candidate"],
+            );
+            let is_plain = table.log.is_none() && table.status.is_none() && table.terms.is_none();
+            require(
+                is_plain && table.patterns().iter().all(|(name, _)| own.contains(name)),
+                &field,
+                format!("use only {}", own.join(", ")),
+            )?;
+            table.check(&field)?;
+        }
+        Ok(())
+    }
+}
+
+impl LeaderTable {
+    fn check(&self, table: &str) -> Checked {
+        require(self.leader.is_some(), table, "missing field `leader`")?;
+        let has_terms = self.term.is_some()
+            || self.next_term.is_some()
+            || self.leader.as_ref().is_some_and(|pattern| pattern.has_group("term"));
+        let help = "write either `term`, or `terms = \"none\"` for a system without terms";
+        require(has_terms != (self.terms == Some(Terms::None)), table, help)?;
+        for (name, pattern) in self.patterns() {
+            let what = match name {
+                "term" | "next_term" => "term",
+                "group" | "own_id" => "name",
+                "last_index" | "truncation" => "index",
+                "voters" => "list",
+                "vote_request" | "vote_received" | "snapshot_sent" => "other node",
+                _ if name.contains("vote_") && self.vote_request.is_none() => "other node",
+                _ => continue,
+            };
+            let help = format!(
+                r"the pattern has no capture group; put the {what} in parentheses, as in 'word=(\w+)'"
+            );
+            require(pattern.captures(), &format!("{table}.{name}"), help)?;
+        }
+        Ok(())
+    }
+}

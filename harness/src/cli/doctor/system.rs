@@ -1,0 +1,245 @@
+//! `harness doctor --system`: tries a description in a short run, and shows what each further field would add.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use checkers::log_lines::printable;
+use checkers::text::count;
+use checkers::{CHECKERS, Checker, Verdict};
+use nemesis::faults::{self, FAULTS, Params};
+use nemesis::schedule::trigger::{Condition, Until};
+use nemesis::schedule::{Schedule, Step};
+use nemesis::target::Target;
+use systems::{NodeSpec, Observe, System};
+
+use crate::cli::locations::Locations;
+use crate::cli::{print, short_path};
+use crate::error::{Error, Result};
+use crate::plan::consent::Admitted;
+use crate::plan::{Plan, RunConfig, plan_with};
+use crate::results::evidence::read_evidence;
+use crate::run::child::{RunResult, Runner};
+use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
+use crate::spec::scenario::{self, Scenario};
+use crate::spec::{ClusterSpec, RunSpec};
+
+/// The duration of a trial, in election timeouts. The wait for a successor can double it.
+const TRIAL_TIMEOUTS: u64 = 8;
+const EXAMPLE_CHARS: usize = 72;
+const LINE_CHARS: usize = 105;
+
+pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
+    let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
+    let spec = RunSpec { cluster, faults: Some("kill".to_owned()), rate: Some(50), ..RunSpec::default() };
+    let mut config = RunConfig::clone(&*Admitted::spec(spec, true)?.resolve(Some(&locations.tun))?);
+    let machine = machine(&locations.tun)?;
+    let runner = Runner {
+        keep_going: true,
+        keep_files: true,
+        ..Runner::new(locations.results.clone(), &locations.tun, None)
+    };
+    let (mut plan, mut ran) = trial(&config, &runner)?;
+
+    let all_logs = plan.node_ids().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
+    let (recognized, is_blind) =
+        (systems::recognize_library(&all_logs), !system_of(&plan)?.facts().shows_leader);
+    let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
+    let library = match (stated, recognized, &mut config.base.described) {
+        (Some(stated), Some(found), _) if stated != found => {
+            format!("{stated} is stated, but the log is that of {found}")
+        }
+        (Some(stated), None, _) => {
+            format!("{stated} is stated, but its preset finds no leader in the log; raise the log level")
+        }
+        (Some(stated), ..) => stated,
+        (None, Some(found), file) => {
+            file.iter_mut().for_each(|file| file.description.library = is_blind.then(|| found.to_owned()));
+            let assumed = if is_blind { ", as the rest of this report assumes" } else { "" };
+            format!(
+                "{found} is recognized; write library = \"{found}\" at the top of the description{assumed}"
+            )
+        }
+        (None, None, _) => format!(
+            "none of {} is recognized in the log",
+            systems::PRESETS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
+        ),
+    };
+    line("library", &library)?;
+    if config.described != plan.described {
+        (plan, ran) = trial(&config, &runner)?;
+    }
+    let system = system_of(&plan)?;
+    failover(&plan, &ran)?;
+    patterns(system, &plan, &ran)?;
+
+    let lacks_checker =
+        |checker: &Checker| checker.lacks(&plan.expectations).map(|fields| format!("needs {fields}"));
+    availability(
+        "checkers",
+        CHECKERS.iter().map(|checker| (checker.name.to_owned(), lacks_checker(checker))),
+    )?;
+    let lacks_fault = |fault: &faults::Fault| match unsupported_reason(fault, Some(machine), system) {
+        Some((_, help)) if fault.needs != faults::Needs::Failpoints => Some(help),
+        other => other.map(|(reason, _)| reason),
+    };
+    let by_name = |fault| opt_in_reason(fault, system).map(|_| " (only by name)").unwrap_or_default();
+    availability(
+        "faults",
+        FAULTS.iter().map(|fault| (format!("{}{}", fault.name, by_name(fault)), lacks_fault(fault))),
+    )?;
+    availability(
+        "scenarios",
+        scenario::all()
+            .map(|scenario| (scenario.name.clone(), lacks_scenario(&scenario, &plan, system, &lacks_fault))),
+    )?;
+
+    let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict != Verdict::Valid);
+    problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
+    line("run", &short_path(ran.run.path()))?;
+    crate::cli::conclude(ran.found.verdict, Ok(()))
+}
+
+fn line(label: &str, text: &str) -> Result<()> {
+    let (mut lines, mut length) = (format!("  {label:<10}"), 0);
+    for item in text.split_inclusive(", ").map(str::trim_end) {
+        if length > 0 && length + item.len() > LINE_CHARS {
+            (lines, length) = (format!("{lines}\n{:15}", ""), 0);
+        }
+        (lines, length) = (format!("{lines} {item}"), length + item.len() + 1);
+    }
+    print(&(lines + "\n"))
+}
+
+fn system_of(plan: &Plan) -> Result<&'static dyn System> {
+    Ok(systems::of(&plan.system, plan.described.as_ref())?)
+}
+
+fn read(logs: &[std::path::PathBuf]) -> String {
+    logs.iter()
+        .map(|log| String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned())
+        .collect()
+}
+
+/// Runs three nodes, and kills the leader until a successor has acknowledged a write. If no leader is visible, kills any node.
+fn trial(config: &RunConfig, runner: &Runner) -> Result<(Plan, RunResult)> {
+    let mut config = config.clone();
+    config.time_limit_ms = TRIAL_TIMEOUTS * config.settings.election_ms.max(500);
+    let shows_leader = system_of(&config)?.facts().shows_leader;
+    let until = shows_leader
+        .then_some(Until { when: Condition::SuccessorWrote, within_ms: 3 * config.time_limit_ms / 2 });
+    let target = if shows_leader { Target::Leader } else { Target::One };
+    let kill = Step {
+        at_ms: 1000,
+        duration_ms: 500,
+        fault: "kill".to_owned(),
+        target,
+        params: Params::default(),
+        trigger: None,
+        until,
+    };
+    let plan = Admitted::plan(plan_with(&config, 1, Some(&Schedule::from(vec![kill])))?, true)?;
+    let victim = if shows_leader { "the leader" } else { "one of them" };
+    line("trial", &format!("3 × {}; {victim} is killed", plan.system_label()))?;
+    let ran =
+        runner.run(&plan).map_err(|error| Error { message: "the trial has failed".to_owned(), ..error })?;
+    Ok((Plan::clone(&plan), ran))
+}
+
+fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
+    let measures = checkers::measures::measure(&read_evidence(&ran.run)?.0);
+    let value =
+        |name: &str| measures.iter().find(|known| known.measure == name).and_then(|known| known.value);
+    let text = match (value("leader_changes"), value("leaderless_ms"), value("outage_ms")) {
+        (Some(1.0..), Some(leaderless_ms), Some(outage_ms)) => {
+            let (election_ms, suggested_ms) =
+                (plan.settings.election_ms, (leaderless_ms / 200.0).ceil() * 100.0);
+            let advice = match leaderless_ms > 4.0 * election_ms as f64 {
+                true => format!(
+                    "; faults assume an election timeout of {election_ms} ms, so set settings.election_ms = {suggested_ms}"
+                ),
+                false => String::new(),
+            };
+            format!("{leaderless_ms:.0} ms without a leader, {outage_ms:.0} ms without a write{advice}")
+        }
+        _ if system_of(plan)?.facts().shows_leader => {
+            "no successor was seen; check the patterns below, and settings.election_ms".to_owned()
+        }
+        _ => "not measured, because no leader is visible; add patterns under [leader]".to_owned(),
+    };
+    line("failover", &text)
+}
+
+/// Shows how many lines each pattern has matched, with the end of the first one.
+fn patterns(system: &dyn System, plan: &Plan, ran: &RunResult) -> Result<()> {
+    let mut all = Vec::<systems::PatternMatches>::new();
+    for (id, file) in plan.node_ids().into_iter().zip(plan.described.iter().cycle()) {
+        let node = NodeSpec {
+            settings: plan.settings.clone(),
+            program: plan.program.clone(),
+            ..NodeSpec::new(id, Vec::new(), &ran.run.node(id))
+        };
+        let Observe::Log { logs, .. } = system.observe(&node) else { continue };
+        for found in file.matches(&node, &read(&logs)) {
+            match all.iter_mut().find(|known| known.field == found.field) {
+                Some(known) => {
+                    (known.lines, known.example) =
+                        (known.lines + found.lines, known.example.take().or(found.example));
+                }
+                None => all.push(found),
+            }
+        }
+    }
+    let (matched, unmatched) = all.into_iter().partition::<Vec<_>, _>(|found| found.lines > 0);
+    let unmatched = unmatched.into_iter().map(|found| found.field).collect::<Vec<_>>();
+    let mut label = "patterns";
+    for found in matched {
+        let example = printable(&found.example.unwrap_or_default(), usize::MAX).chars().collect::<Vec<_>>();
+        let cut = example.len().saturating_sub(EXAMPLE_CHARS);
+        let end = (cut > 0).then_some(&'…').into_iter().chain(&example[cut..]).collect::<String>();
+        print(&format!(
+            "  {:<10} {:<24} {:>9}  {end}\n",
+            std::mem::take(&mut label),
+            found.field,
+            count(found.lines, "line")
+        ))?;
+    }
+    if unmatched.is_empty() {
+        Ok(())
+    } else {
+        line(label, &format!("no line in this trial: {}", unmatched.join(", ")))
+    }
+}
+
+/// Shows the items that are available, and the others by what they lack.
+fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>)>) -> Result<()> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    items.for_each(|(name, lacks)| groups.entry(lacks).or_default().push(name));
+    let (all, available) =
+        (groups.values().map(Vec::len).sum::<usize>(), groups.remove(&None).unwrap_or_default());
+    line(label, &format!("{} of {all}: {}", available.len(), available.join(", ")))?;
+    groups.into_iter().try_for_each(|(lacks, names)| {
+        line("", &format!("NO {}: {}", names.join(", "), lacks.unwrap_or_default()))
+    })
+}
+
+fn lacks_scenario(
+    scenario: &Scenario,
+    plan: &Plan,
+    system: &dyn System,
+    lacks_fault: &dyn Fn(&faults::Fault) -> Option<String>,
+) -> Option<String> {
+    let of_fault = scenario.steps.iter().find_map(|step| lacks_fault(faults::find(&step.fault).ok()?));
+    let of_situation = |name: &String| {
+        Some(format!("needs {}", checkers::situations::find(name)?.lacks(&plan.expectations)?))
+    };
+    let options = RunSpec { scenario: Some(scenario.name.clone()), ..RunSpec::default() };
+    let of_plan = || {
+        options
+            .complete(system, plan.program.clone(), None, None)
+            .and_then(|config| crate::plan::plan(&config, 1))
+            .err()
+    };
+    of_fault
+        .or_else(|| scenario.situations(&plan.settings).iter().find_map(of_situation))
+        .or_else(|| of_plan().map(|error| error.message))
+}
