@@ -214,7 +214,7 @@ pub(super) fn check_steps(schedule: &Schedule, system: &dyn System) -> Result<()
             return Err(Error::usage(format!("{fault}: {name} has no process `{process}`")).help(help));
         }
         if params.has_word("stay", "learner") && facts.action(Action::Promote).is_none() {
-            return Err(Error::usage(format!("{fault}: {name} has no learners"))
+            return Err(Error::usage(format!("{fault}: the harness cannot promote a learner of {name}"))
                 .help("add `actions.add` and `actions.promote` to its description"));
         }
     }

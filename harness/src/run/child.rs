@@ -131,8 +131,18 @@ impl Runner {
         let output = output.map_err(|error| Error::harness(format!("failed to wait for a run: {error}")))?;
         if !matches!(output.status.code(), Some(0..=2)) {
             let stderr = String::from_utf8_lossy(&output.stderr);
-            let last =
-                stderr.lines().skip(stderr.lines().count().saturating_sub(12)).collect::<Vec<_>>().join("\n");
+            // An error begins with its cause, which excerpts of logs may follow.
+            let lines = stderr.lines().collect::<Vec<_>>();
+            let first = lines
+                .iter()
+                .position(|line| line.starts_with("error"))
+                .unwrap_or(lines.len().saturating_sub(12));
+            let last = lines[first..]
+                .iter()
+                .take(16)
+                .map(|line| line.trim_start_matches("  help: "))
+                .collect::<Vec<_>>()
+                .join("\n");
             let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
             return Err(Error::harness(message).help(last));
         }

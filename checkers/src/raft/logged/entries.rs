@@ -198,6 +198,11 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
             "no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"
         ));
     }
+    if anomalies.found == 0 && reports().all(|(_, (index, _))| index == target) {
+        return Finding::unknown(format!(
+            "not checked: `actions.status` always reported index {target}; check its patterns"
+        ));
+    }
     let valid = format!("{} reached index {target}", count(expected.nodes.len(), "node"));
     anomalies
         .finding(valid)

@@ -254,7 +254,9 @@ impl DescriptionFile {
                 let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
                 let mut further =
                     output.saved.into_iter().filter(|(name, _)| name != "index").collect::<BTreeMap<_, _>>();
-                let hash = sha256_of(further.remove("digest").unwrap_or_default().as_bytes());
+                let digest = further.remove("digest").filter(|digest| !digest.trim().is_empty());
+                let hash =
+                    sha256_of(digest.ok_or(format!("{}: `save.digest` is empty", node.id))?.as_bytes());
                 let digest =
                     Digest(u64::from_str_radix(&hash[..16], 16).expect("a hash has hexadecimal digits"));
                 Ok((StateDigest { node: node.id, index, digest }, further))

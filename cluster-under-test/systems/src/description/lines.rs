@@ -199,7 +199,7 @@ impl Running {
     /// the error explains why.
     async fn ask(
         &mut self,
-        ClientOptions { object, timeout, .. }: ClientOptions,
+        ClientOptions { object, .. }: ClientOptions,
         op: &Op,
         second_responses: &mut Vec<SecondResponse>,
     ) -> Result<Completion, FailureReason> {

@@ -180,6 +180,7 @@ fn alternatives(written: &WrittenPattern) -> Result<Vec<Alternative>, String> {
     let compile = |text: &str| Regex::new(text).map_err(|error| error.to_string());
     let mut alternative = Alternative::default();
     match written {
+        WrittenPattern::Any(all) if all.is_empty() => return Err("the list of patterns is empty".to_owned()),
         WrittenPattern::Any(all) => {
             return Ok(all.iter().map(alternatives).collect::<Result<Vec<_>, _>>()?.concat());
         }

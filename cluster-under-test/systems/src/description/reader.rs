@@ -265,7 +265,10 @@ impl LogReader {
         }
         let mut events = state.follow(term, role);
         let term = state.term.unwrap_or(0);
-        events.extend((role == Some(Role::PreCandidate)).then_some(TraceEvent::PreVote { term: term + 1 }));
+        events.extend(
+            (role == Some(Role::PreCandidate))
+                .then_some(TraceEvent::PreVote { term: term.saturating_add(1) }),
+        );
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
             events.push(TraceEvent::Vote { term, candidate: self.node.id });
         }
@@ -304,7 +307,11 @@ impl LogReader {
         };
         // The log rarely has the term of a PreVote. Assume that the candidate is in the same term as this node.
         let answer = |groups: &Groups, answer| {
-            Some(TraceEvent::PreVoteAnswer { term: term + 1, candidate: requester(groups)?, answer })
+            Some(TraceEvent::PreVoteAnswer {
+                term: term.saturating_add(1),
+                candidate: requester(groups)?,
+                answer,
+            })
         };
         let snapshot = |groups: &Groups, origin| {
             let index = number(groups, "index").unwrap_or(0);

@@ -63,11 +63,13 @@ pub(super) struct Response {
 pub(super) struct Session {
     connections: HashMap<SocketAddr, Connection>,
     pub(super) deadline: Instant,
+    /// Whether another node may answer instead of the one that is asked.
+    pub(super) follows_redirects: bool,
 }
 
 impl Session {
     pub(super) fn new(limit: Duration) -> Self {
-        Self { connections: HashMap::new(), deadline: Instant::now() + limit }
+        Self { connections: HashMap::new(), deadline: Instant::now() + limit, follows_redirects: true }
     }
 
     /// Sends a request to `first`, or else to the node of `values`, and follows redirects to other nodes.
@@ -109,10 +111,17 @@ impl Session {
             let subject = Subject::new(&text);
             let location = head.headers.get("location").filter(|_| head.status.is_redirection());
             let location = location.and_then(|location| location.to_str().ok()?.parse::<Uri>().ok());
-            let named = || options?.redirect.as_ref()?.extract(&subject);
-            let host = location.as_ref().and_then(|uri| Some(uri.host()?.to_owned())).or_else(named);
-            let node = host.and_then(|host| values.node.member_in(&host));
             let is_refused = options.is_some_and(|options| options.refused.is_match(&subject));
+            // A success may name the leader too.
+            let named = || {
+                options
+                    .filter(|_| is_refused || !head.status.is_success())?
+                    .redirect
+                    .as_ref()?
+                    .extract(&subject)
+            };
+            let host = location.as_ref().and_then(|uri| Some(uri.host()?.to_owned())).or_else(named);
+            let node = host.and_then(|host| values.node.member_in(&host)).filter(|_| self.follows_redirects);
             let Some((_, address)) = node.filter(|_| (may_repeat || is_refused) && redirects < REDIRECTS_MAX)
             else {
                 return Ok(Response { is_redirect: node.is_some(), from: to, text });

@@ -29,6 +29,9 @@ const POLL_PERIOD: Duration = Duration::from_millis(5);
 const LOGGED_CHARS: usize = 2000;
 pub(super) const QUOTED_CHARS: usize = 300;
 
+/// The fields that ask for the state of one node, for which no other node may answer.
+const OF_ONE_NODE: [&str; 4] = ["actions.status", "actions.digest", "actions.settings", "leader.status"];
+
 /// A command or a request, with what it must return.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, expecting = "a step: a table with `command` or `request`")]
@@ -92,7 +95,7 @@ impl Step {
             (Some(command), _) => (values.arguments(command).join(" "), run(values, field, command, limit)),
             (None, request) => {
                 let request = request.as_ref().expect("a step has a command or a request");
-                (values.fill(&request.0), self.send(values, request, limit))
+                (values.fill(&request.0), self.send(values, request, limit, !OF_ONE_NODE.contains(&field)))
             }
         };
         let result = result.and_then(|(is_success, text, errors)| {
@@ -113,10 +116,17 @@ impl Step {
         result.map_err(|reason| printable(&reason, QUOTED_CHARS))
     }
 
-    fn send(&self, values: Placeholders<'_>, request: &RequestLine, limit: Duration) -> Attempt {
+    fn send(
+        &self,
+        values: Placeholders<'_>,
+        request: &RequestLine,
+        limit: Duration,
+        follows_redirects: bool,
+    ) -> Attempt {
         let exchange = || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let mut session = Session::new(limit);
+            session.follows_redirects = follows_redirects;
             let sent = session.follow(values, request, (&self.body, &self.headers), None, true);
             runtime.map_err(|error| error.to_string())?.block_on(sent).map_err(|error| error.reason)
         };

@@ -101,6 +101,11 @@ fn errors_name_the_file_and_the_field() {
     table("[actions]\ncompact = 'POST /{target_id}'", &["actions.compact", "unknown placeholder"]);
     table("[actions]\nsnapshot = 'POST /'", &["line 6", "`compact`"]);
     table("[actions]\ncompact = { reqest = 'POST /' }", &["reqest", "`request`"]);
+    table(
+        "actions.status = { request = 'GET /', save = { commit = '/c', aplied = '/a' } }",
+        &["`save.aplied`"],
+    );
+    check("port = 8080", "port = 8080\nbody = '7'", &["client.http-kv.write", "{value}"]);
     table("[actions]\nstatus = 'GET /'", &["actions.status", "save `commit`"]);
     table("[values]\na = '{b}'\nb = '{a}'", &["values.a", "depends on itself"]);
     table("[values]\na = { if = 'jions', then = '{a}' }", &["values.a", "{jions}"]);
@@ -363,6 +368,9 @@ async fn an_update_follows_a_redirect_only_if_it_was_refused() {
         |request| if request.starts_with("n3") { (200, "", "") } else { (500, "", r#"{"leader": 3}"#) };
     let client = "write = 'POST /w'\nbody = '{key}={value}'\nredirect = '/leader'\nrefused = '/leader'";
     assert_eq!(perform(client, answers, &[write()]).await.1, "n1 POST /w k=7, n3 POST /w k=7");
+    let (completions, requests) =
+        perform("redirect = '/leader'", |_| (200, "", r#"{"leader": 3}"#), &[write()]).await;
+    assert_eq!((&*completions, &*requests), ("Write", "n1 PUT /k 7"), "a success is no redirect");
 }
 
 #[tokio::test]

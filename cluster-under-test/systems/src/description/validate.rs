@@ -278,7 +278,9 @@ impl Description {
         {
             let field = format!("{table}.{name}");
             require(
-                !RESERVED.contains(&name.as_str()),
+                !RESERVED.contains(&name.as_str())
+                    && !["key", "value", "from"].contains(&name.as_str())
+                    && !name.starts_with("target_"),
                 &field,
                 format!("{{{name}}} is a built-in placeholder; choose another name"),
             )?;
@@ -412,6 +414,18 @@ impl Description {
                 (action.to_string(), Vec::from_iter(steps.0.iter().flat_map(|step| step.save.keys())));
             let saves = |name: &str| saved.iter().any(|known| *known == name);
             require(!steps.0.is_empty(), &field, "the list of steps is empty")?;
+            let used =
+                Vec::from_iter(steps.0.iter().flat_map(Step::texts).flat_map(|text| text::names(text)));
+            let is_used = |name: &&&String| {
+                ["commit", "applied", "last"].contains(&name.as_str()) || used.contains(&name.as_str())
+            };
+            if let Some(name) = saved.iter().find(|name| action == Status && !is_used(name)) {
+                require(
+                    false,
+                    &field,
+                    format!("nothing uses `save.{name}`; save `commit`, `applied` or `last`"),
+                )?;
+            }
             require(
                 action != Status || saves("commit") || saves("applied"),
                 &field,
@@ -446,6 +460,17 @@ impl Description {
         let Protocol::HttpKv(store) = &self.client else { return Ok(()) };
         let field = |name: &str| format!("client.http-kv.{name}");
         require(store.port != 0, "client.http-kv", "missing field `port`")?;
+        let (read, write) = ([&store.read.0, &store.read_body], [&store.write.0, &store.body]);
+        for (name, texts, needed) in
+            [("read", read, "key"), ("write", write, "key"), ("write", write, "value")]
+        {
+            let is_sent = texts
+                .into_iter()
+                .chain(store.headers.values())
+                .flat_map(|text| text::names(text))
+                .any(|name| name == needed);
+            require(is_sent, &field(name), format!("the request or its body must contain {{{needed}}}"))?;
+        }
         for (name, pattern) in [
             ("value", Some(&store.value)),
             ("revision", store.revision.as_ref()),

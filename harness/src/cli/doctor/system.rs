@@ -22,9 +22,17 @@ use crate::run::child::{RunResult, Runner};
 use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
+use checkers::history::OpKind;
 
 /// The duration of a trial, in election timeouts. The wait for a successor can double it.
 const TRIAL_TIMEOUTS: u64 = 8;
+/// The checkers that judge only workloads with a certain operation.
+const OPERATIONS: [(&str, OpKind); 4] = [
+    ("transactions", OpKind::Txn),
+    ("watch", OpKind::Watch),
+    ("delivery", OpKind::Enqueue),
+    ("exclusion", OpKind::Campaign),
+];
 const EXAMPLE_CHARS: usize = 72;
 const LINE_CHARS: usize = 105;
 
@@ -71,9 +79,24 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let system = system_of(&plan)?;
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
+    if !system.supports(OpKind::Cas) {
+        line("clients", "have no compare-and-set; add `cas`")?;
+    }
+    let states_failover =
+        plan.described.as_ref().is_some_and(|file| file.description.settings.failover_ms.is_some());
 
-    let lacks_checker =
-        |checker: &Checker| checker.lacks(&plan.expectations).map(|fields| format!("needs {fields}"));
+    let lacks_checker = |checker: &Checker| {
+        let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
+        let of_clients = missing.map(|_| "clients with further operations; see [client.lines]".to_owned());
+        let is_unlimited =
+            checker.name == "availability" && system.facts().elects_within.is_none() && !states_failover;
+        let of_settings = is_unlimited.then(|| "`settings.election_ms` or `settings.failover_ms`".to_owned());
+        checker
+            .lacks(&plan.expectations)
+            .or(of_clients)
+            .or(of_settings)
+            .map(|fields| format!("needs {fields}"))
+    };
     availability(
         "checkers",
         CHECKERS.iter().map(|checker| (checker.name.to_owned(), lacks_checker(checker))),
@@ -239,7 +262,9 @@ fn lacks_scenario(
             .and_then(|config| crate::plan::plan(&config, 1))
             .err()
     };
+    let is_blind = !system.facts().shows_leader && Schedule::from(scenario.steps.clone()).needs_leader();
     of_fault
+        .or(is_blind.then(|| "needs `library`, or patterns for its log".to_owned()))
         .or_else(|| scenario.situations(&plan.settings).iter().find_map(of_situation))
         .or_else(|| of_plan().map(|error| error.message))
 }
