@@ -123,7 +123,7 @@ impl DescriptionFile {
         let beside = program
             .filter(|_| !self.description.download.is_empty())
             .and_then(|program| program.path.parent());
-        let downloaded = downloaded.chain(beside.map(Path::to_owned));
+        let downloaded = beside.map(Path::to_owned).into_iter().chain(downloaded);
         let path = std::env::var_os("PATH").unwrap_or_default();
         let own = std::env::current_exe().ok().and_then(|own| own.parent().map(Path::to_owned));
         std::env::join_paths(downloaded.chain(std::env::split_paths(&path)).chain(own)).unwrap_or(path)
