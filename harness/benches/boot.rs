@@ -112,6 +112,7 @@ fn first_write(node: &NodeSpec, began: Instant) -> Result<Duration, Failure> {
         object: Object::Register,
         guard: systems::Guard::Revision,
         lease: None,
+        padding: systems::Padding::default(),
     };
     let mut client = systems::find("raft-kv")?.client(node, options);
     let write = Op::Write { key: "first".to_owned(), value: 1 };

@@ -220,6 +220,8 @@ impl Exporter<'_> {
                 Reply::Other { value } => (**value).clone(),
                 Reply::Elected { token } => form(Some(*token)),
                 Reply::Deposed => keyword(DEPOSED),
+                Reply::Renewed { .. } => keyword("renewed"),
+                Reply::Expired => keyword("expired"),
                 _ => return (":ok", self.request(op)),
             },
         };

@@ -44,6 +44,7 @@ pub const CHECKERS: &[&Checker] = &[
     &client::lost_writes::CHECKER,
     &client::DELIVERY,
     &client::exclusion::CHECKER,
+    &client::leases::CHECKER,
     &linearizable::CHECKER,
     &client::sequential::CHECKER,
     &client::staleness::CHECKER,

@@ -343,6 +343,7 @@ impl<'a> StoryLine<'a> {
             "release" => Op::Release { key },
             "campaign" => Op::Campaign { key },
             "resign" => Op::Resign { key },
+            "renew" => Op::Renew { key },
             "read" => Op::Read { key },
             "write" => Op::Write { key, value: self.number() },
             "cas" => Op::Cas { key, from: self.number(), to: self.number() },
@@ -377,6 +378,8 @@ impl<'a> StoryLine<'a> {
             "elected" => Reply::Elected { token: self.number() },
             "resigned" => Reply::Resigned,
             "deposed" => Reply::Deposed,
+            "renewed" => Reply::Renewed { ttl_ms: self.number() },
+            "expired" => Reply::Expired,
             _ => {
                 self.number();
                 self.number();

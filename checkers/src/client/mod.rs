@@ -6,6 +6,7 @@ mod eventual_counter;
 mod eventual_set;
 pub(crate) mod exclusion;
 pub mod graph;
+pub(crate) mod leases;
 pub(crate) mod logged_once;
 pub(crate) mod lost_writes;
 pub(crate) mod one_response;

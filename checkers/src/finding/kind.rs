@@ -95,6 +95,7 @@ pub enum AnomalyKind {
     ImpossibleRead,
     WriteMissingAfterARestoration,
     TwoLeadersAtTheSameTime,
+    LeaseEndedEarly,
     OperationRepeatedInTheLog,
     FailedOperationInTheLog,
     RejectedRequestAcknowledgedLater,

@@ -160,6 +160,11 @@ pub enum Op {
         /// The key of the election.
         key: String,
     },
+    /// Renew a lease. The first request for a key obtains the lease.
+    Renew {
+        /// The name that the client has given to the lease.
+        key: String,
+    },
     /// A transaction over lists: all steps take effect atomically.
     Txn {
         /// The steps, in order. The reply contains the results of the reads.
@@ -211,6 +216,7 @@ impl Op {
             | Op::Release { key }
             | Op::Campaign { key }
             | Op::Resign { key }
+            | Op::Renew { key }
             | Op::Drain { key } => Some(key),
             Op::Other(other) => Some(&other.key),
             Op::Txn { .. } | Op::Watch { .. } => None,
@@ -237,6 +243,7 @@ impl Op {
             Op::Release { .. } => OpKind::Release,
             Op::Campaign { .. } => OpKind::Campaign,
             Op::Resign { .. } => OpKind::Resign,
+            Op::Renew { .. } => OpKind::Renew,
             Op::Txn { .. } => OpKind::Txn,
             Op::Watch { .. } => OpKind::Watch,
             Op::Drain { .. } => OpKind::Drain,
@@ -367,6 +374,8 @@ pub enum OpKind {
     Campaign,
     /// [`Op::Resign`].
     Resign,
+    /// [`Op::Renew`].
+    Renew,
     /// [`Op::Txn`].
     Txn,
     /// [`Op::Watch`].
@@ -393,6 +402,7 @@ impl OpKind {
             OpKind::Release => "release",
             OpKind::Campaign => "campaign",
             OpKind::Resign => "resign",
+            OpKind::Renew => "renew",
             OpKind::Txn => "txn",
             OpKind::Watch => "watch",
             OpKind::Drain => "drain",
@@ -461,6 +471,13 @@ pub enum Reply {
     Resigned,
     /// The process no longer led when it resigned, because its session had expired at an unknown time.
     Deposed,
+    /// The lease lasts at least for this time from the invocation.
+    Renewed {
+        /// The time in milliseconds.
+        ttl_ms: u64,
+    },
+    /// The lease has ended.
+    Expired,
     /// The transaction took effect.
     Txn {
         /// The steps of the transaction, with the results of its reads.

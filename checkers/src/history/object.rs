@@ -19,6 +19,8 @@ pub enum Object {
     Lock,
     /// An election with fencing tokens.
     Election,
+    /// A lease, which ends unless it is renewed in time.
+    Lease,
 }
 
 impl Object {
@@ -36,6 +38,7 @@ impl Object {
             Op::Enqueue { .. } | Op::Dequeue { .. } => Some(Queue),
             Op::Acquire { .. } | Op::Release { .. } => Some(Lock),
             Op::Campaign { .. } | Op::Resign { .. } => Some(Election),
+            Op::Renew { .. } => Some(Object::Lease),
             _ => None,
         };
         let object = named.or_else(|| operations.iter().find_map(shown));
@@ -52,6 +55,7 @@ impl Object {
             Object::Queue => "queue",
             Object::Lock => "lock",
             Object::Election => "election",
+            Object::Lease => "lease",
         }
     }
 
@@ -71,6 +75,7 @@ impl Object {
             | (Object::Counter, Op::Add { .. })
             | (Object::Queue, Op::Enqueue { .. } | Op::Dequeue { .. } | Op::Drain { .. })
             | (Object::Lock, Op::Acquire { .. } | Op::Release { .. })
+            | (Object::Lease, Op::Renew { .. })
             | (Object::Election, Op::Campaign { .. } | Op::Resign { .. }) => true,
             _ => false,
         }

@@ -439,6 +439,7 @@ impl Op {
             | (Op::Watch { .. }, Reply::Events { .. } | Reply::Compacted { .. })
             | (Op::Campaign { .. }, Reply::Elected { .. })
             | (Op::Resign { .. }, Reply::Resigned | Reply::Deposed)
+            | (Op::Renew { .. }, Reply::Renewed { .. } | Reply::Expired)
             | (Op::Other(_), Reply::Other { .. }) => true,
             (Op::Txn { ops: requested }, Reply::Txn { ops: answered }) => {
                 requested.len() == answered.len()
@@ -499,6 +500,7 @@ pub(crate) fn is_update(operation: &Operation) -> bool {
         | Op::Other(_) => false,
         Op::Txn { ops } => ops.iter().any(|op| matches!(op, MicroOp::Append { .. })),
         Op::Write { .. }
+        | Op::Renew { .. }
         | Op::Cas { .. }
         | Op::Delete { .. }
         | Op::Append { .. }

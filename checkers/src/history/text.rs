@@ -264,13 +264,14 @@ fn read_op(line: &Line<'_>) -> Result<Op, Malformed> {
         "release" => Ok(Op::Release { key: key()? }),
         "campaign" => Ok(Op::Campaign { key: key()? }),
         "resign" => Ok(Op::Resign { key: key()? }),
+        "renew" => Ok(Op::Renew { key: key()? }),
         "watch" => Ok(Op::Watch { from: line.field("from")? }),
         "txn" => Ok(Op::Txn { ops: line.field("ops")? }),
         unknown => Err(line.malformed(
             "f",
             format!(
                 "`{unknown}` is not an operation; expected read, write, cas, delete, append, add, enqueue, \
-                 dequeue, acquire, release, campaign, resign, watch or txn"
+                 dequeue, acquire, release, campaign, resign, renew, watch or txn"
             ),
         )),
     }
@@ -295,14 +296,17 @@ fn read_reply(line: &Line<'_>) -> Result<Reply, Malformed> {
         "elected" => Ok(Reply::Elected { token: line.field("token")? }),
         "resigned" => Ok(Reply::Resigned),
         "deposed" => Ok(Reply::Deposed),
-"events" => Ok(Reply::Events { events: line.field("events")? }),
-"compacted" => Ok(Reply::Compacted { revision: line.field("revision")? }),
+        "renewed" => Ok(Reply::Renewed { ttl_ms: line.field("ttl_ms")? }),
+        "expired" => Ok(Reply::Expired),
+        "events" => Ok(Reply::Events { events: line.field("events")? }),
+        "compacted" => Ok(Reply::Compacted { revision: line.field("revision")? }),
         "txn" => Ok(Reply::Txn { ops: line.field("ops")? }),
         unknown => Err(line.malformed(
             "reply",
             format!(
                 "`{unknown}` is not a reply; expected read, read-list, write, swapped, not-swapped, mismatch, delete, \
-                 append, add, enqueue, dequeue, acquire, release, elected, resigned, deposed, events, compacted or txn"
+                 append, add, enqueue, dequeue, acquire, release, elected, resigned, deposed, renewed, expired, \
+                 events, compacted or txn"
             ),
         )),
     }

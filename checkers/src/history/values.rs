@@ -122,6 +122,8 @@ impl Values {
                 Reply::Mismatch => "refused".to_owned(),
                 Reply::Elected { token } => format!("elected, token {}", self.show(*token)),
                 Reply::Deposed => "deposed".to_owned(),
+                Reply::Renewed { ttl_ms } => format!("renewed for {ttl_ms} ms"),
+                Reply::Expired => "expired".to_owned(),
                 Reply::Events { events } => revisions(events),
                 Reply::Compacted { revision } => format!("compacted before {revision}"),
                 Reply::Other { value } if !matches!(op, Op::Other(other) if other.value == **value) => {

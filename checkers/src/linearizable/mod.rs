@@ -57,6 +57,7 @@ pub const CHECKER: Checker = Checker {
     applies: |evidence| {
         let operations = evidence.history.operations();
         matches!(evidence.expectations.consistency, Consistency::Linearizable | Consistency::Exclusive)
+            && evidence.history.object() != Object::Lease
             && (operations.is_empty() || operations.iter().any(|operation| operation.op.key().is_some()))
     },
     suspect: Some(Suspect::SkewedClock),
@@ -87,6 +88,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Register => by_search(&mut report, judge_register),
         Object::List => by_search(&mut report, objects::judge_key::<List>),
         Object::Lock => by_search(&mut report, objects::judge_key::<Lock>),
+        Object::Lease => return Finding::skipped("a lease depends on time, and has its own checker"),
         Object::Election => by_search(&mut report, objects::judge_key::<Election>),
         Object::Set => by_rules(&mut report, set::check),
         Object::Counter => by_rules(&mut report, counter::check),

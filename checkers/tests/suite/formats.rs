@@ -146,7 +146,7 @@ fn errors_in_a_history_have_line_and_field() {
         (
             r#"{"time":1,"type":"invoke","process":3,"f":"incr","key":"x"}"#.to_owned(),
             "line 2, field `f`: `incr` is not an operation; expected read, write, cas, delete, append, add, \
-             enqueue, dequeue, acquire, release, campaign, resign, watch or txn",
+             enqueue, dequeue, acquire, release, campaign, resign, renew, watch or txn",
         ),
         (
             r#"{"time":1,"type":"invoke","process":3,"f":"txn","ops":[["w","x",1]]}"#.to_owned(),

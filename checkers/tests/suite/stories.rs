@@ -73,6 +73,7 @@ stories! {
         revisions_decrease, twice_in_a_reply, write_lost_by_all;
     same_configuration: agreed, forgotten_by_all, old_cluster_version, promotion_forgotten, silent_node;
     restoration: later_writes_lost, no_service, stale_backup;
+    leases: ended_early, ended_in_time;
     exclusion: elected_beside_a_sleeper, one_after_the_other;
     lost_writes: all_there, cut_short, elements_of_an_old_master, one_key_was_read, one_node_is_behind,
         overwritten_in_a_register, seen_through_one_node;

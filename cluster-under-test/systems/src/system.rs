@@ -103,6 +103,8 @@ pub struct Facts {
     pub has_leases: bool,
     /// Whether the condition of a transaction can apply to a range of keys.
     pub compares_ranges: bool,
+    /// Whether the clients can make values large.
+    pub takes_large_values: bool,
     /// Whether clients can update a list or a counter with one request that has no condition.
     pub has_unguarded_updates: bool,
     /// The port to which a user can send requests by hand. `None` if the adapter does not know such a port.
@@ -147,6 +149,7 @@ impl Default for Facts {
             has_exact_timers: false,
             has_leases: false,
             compares_ranges: false,
+            takes_large_values: true,
             has_unguarded_updates: true,
             client_endpoint: None,
             failpoints: None,

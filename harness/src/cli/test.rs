@@ -54,6 +54,8 @@ impl TestArgs {
     }
 
     fn conclude(&self, judgement: &Judgement, run: &RunDir, plan: &Plan) -> Result<ExitCode> {
+        // The run adds to its plan what the nodes have missed.
+        let plan = &run.read_plan().unwrap_or_else(|_| plan.clone());
         let text = if self.series.json {
             let path = super::short_path(run.path());
             format!("{}\n", report::object(judgement, Some(&JudgedRun { path: &path, plan })))

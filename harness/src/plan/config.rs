@@ -174,6 +174,8 @@ impl RunSpec {
             // Two clients per node: one client sends all kinds of requests, and the other client only reads.
             concurrency: *spec.concurrency.get_or_insert_with(|| (u32::from(nodes) * 2).max(CONCURRENCY_MIN)),
             operation_timeout_ms: spec.operation_timeout.map_or(OPERATION_TIMEOUT_MS, |time| time.0),
+            value_bytes: spec.value_bytes,
+            idle_ms: spec.idle.map(|time| time.0),
             tcp: spec.tcp.over(scenario.as_ref().map(|scenario| scenario.tcp.clone()).unwrap_or_default()),
             recovery_limit_ms: spec.recovery_limit.get_or_insert(seconds(RECOVERY_LIMIT_S)).0,
             expectations: Expectations { consistency, unavailable_max_ms, ..Expectations::default() },

@@ -103,7 +103,11 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         consistency: config.expectations.consistency,
         trace_coverage: system.facts().trace_coverage,
         observables: system.facts().evidence().observables,
-        unavailable_max_ms: config.expectations.unavailable_max_ms.filter(|_| !is_check_quorum_drawn_off),
+        unavailable_max_ms: config
+            .expectations
+            .unavailable_max_ms
+            .filter(|_| !is_check_quorum_drawn_off)
+            .map(|limit_ms| limit_ms + config.idle_ms.unwrap_or(0)),
         majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
         known_limits: description.map(|file| file.known_limits.clone()).unwrap_or_default(),
         bounds,
@@ -220,7 +224,8 @@ fn majority_service(
     let unobserved_ms =
         if config.operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS { config.operation_timeout_ms } else { 0 };
     MajorityService::Required(ServiceTimes {
-        limit_ms: failover_ms.saturating_add(schedule.packet_delay_ms() + unobserved_ms),
+        limit_ms: failover_ms
+            .saturating_add(schedule.packet_delay_ms() + unobserved_ms + config.idle_ms.unwrap_or(0)),
         answer_ms: config.settings.election_ms,
         operation_timeout_ms: config.operation_timeout_ms,
     })

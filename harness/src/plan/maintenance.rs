@@ -92,7 +92,7 @@ fn check_restoration(config: &Plan, schedule: &Schedule) -> Result<()> {
         );
     }
     let workload::Workload { name, object, lease, .. } = workload::find(&config.workload)?;
-    if matches!(object, Object::Lock | Object::Election) || lease.is_some() {
+    if matches!(object, Object::Lock | Object::Election | Object::Lease) || lease.is_some() {
         return refuse(
             format!("a backup of the workload {name} contains locks that no client would release"),
             "choose another workload, such as --workload set",

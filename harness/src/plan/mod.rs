@@ -29,7 +29,7 @@ use nemesis::schedule::trigger::{Condition, Otherwise, Trigger};
 use nemesis::schedule::{Schedule, Step};
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
-use systems::{ClientOptions, DescriptionFile, Guard, Settings, System, file, shell};
+use systems::{ClientOptions, DescriptionFile, Guard, Padding, Settings, System, file, shell};
 
 use crate::error::{Error, Result};
 use crate::spec::RunSpec;
@@ -38,6 +38,9 @@ use crate::workload::{self};
 
 /// The version of the format of plans.
 pub const FORMAT: u32 = 1;
+
+/// The rate at which clients write large values.
+const LARGE_BYTES_PER_S: u64 = 1_000_000;
 
 /// The plan of a run. Saved as `plan.json` in the run directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -76,6 +79,12 @@ pub struct Plan {
     pub concurrency: u32,
     /// Operations per second, of all clients together.
     pub rate: u32,
+    /// The size of the large values of registers, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_bytes: Option<u32>,
+    /// The length of the periods in which all clients are idle, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub idle_ms: Option<u64>,
     /// Duration of the drive phase, in which clients send requests and the nemesis injects faults.
     pub time_limit_ms: u64,
     /// The longest extension of the drive phase for faults that had to wait for a successor, or until the nodes served again.
@@ -218,6 +227,13 @@ impl Plan {
         systems::of(&self.system, self.described.as_ref()).is_ok_and(|system| system.facts().is_dense)
     }
 
+    /// Whether the clients can make values large: only those of registers, and not with every protocol.
+    pub(crate) fn takes_large_values(&self) -> bool {
+        let system = systems::of(&self.system, self.described.as_ref());
+        self.client_options().object == Object::Register
+            && system.is_ok_and(|system| system.facts().takes_large_values)
+    }
+
     /// The options of the clients.
     pub fn client_options(&self) -> ClientOptions {
         ClientOptions {
@@ -226,6 +242,12 @@ impl Plan {
             object: workload::find(&self.workload).map_or(Object::Register, |workload| workload.object),
             guard: workload::find(&self.workload).map_or(Guard::Revision, |workload| workload.guard),
             lease: workload::find(&self.workload).ok().and_then(|workload| workload.lease),
+            padding: self.value_bytes.map_or_else(Padding::default, |bytes| Padding {
+                bytes: bytes as usize,
+                // About half of the operations write.
+                one_in: (u64::from(bytes) * u64::from(self.rate) / (2 * LARGE_BYTES_PER_S))
+                    .clamp(1, self.ok_operations_min().max(1)),
+            }),
         }
     }
 
@@ -294,4 +316,11 @@ impl Default for Environment {
     fn default() -> Self {
         Self { latency_us: 400, sync_us: 1500, step_us: 50, datagrams: false }
     }
+}
+
+/// Returns the time for which a client must wait if its operation is due at this time of the run.
+pub(crate) fn idle_time(idle_ms: Option<u64>, due: Duration) -> Duration {
+    let Some(idle_ms) = idle_ms else { return Duration::ZERO };
+    let left_ms = 4 * idle_ms - due.as_millis() as u64 % (4 * idle_ms);
+    Duration::from_millis(if left_ms <= idle_ms { left_ms } else { 0 })
 }

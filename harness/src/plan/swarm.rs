@@ -20,6 +20,8 @@ const HEARTBEAT_AND_ELECTION_MS: &[(u64, u64)] = &[(50, 500), (100, 1000), (150,
 const NODES: &[u16] = &[3, 4, 5];
 const SNAPSHOT_ENTRIES: &[u64] = &[20, 100, 500, 5000];
 const CONCURRENCY: &[u32] = &[3, 10, 25];
+/// Sizes of large values. A request with two of the largest ones stays below the limits of etcd and ZooKeeper.
+const VALUE_BYTES: &[Option<u32>] = &[None, Some(5_000), Some(70_000), Some(700_000)];
 /// Request rates, in percent of the rate that the user requested.
 const RATE_PERCENT: &[u32] = &[25, 50, 150];
 
@@ -48,6 +50,11 @@ pub(crate) fn draw(config: &RunConfig, seed: u64) -> RunConfig {
     drawn.rate = (config.rate.saturating_mul(percent) / 100).clamp(1, RATE_MAX);
     drawn.nodes = draw_or_keep(config.nodes, NODES, &mut rng);
     drawn.concurrency = draw_or_keep(config.concurrency, CONCURRENCY, &mut rng);
+    let bytes = draw_or_keep(None, VALUE_BYTES, &mut rng).filter(|_| config.takes_large_values());
+    drawn.value_bytes = config.value_bytes.or(bytes);
+    // Within two election timeouts, all logs become equal, and a follower that was cut off campaigns.
+    let idle_ms = draw_or_keep(None, &[None, Some(2 * timeouts.1)], &mut rng);
+    drawn.idle_ms = config.idle_ms.or(idle_ms.filter(|idle_ms| 4 * idle_ms <= config.time_limit_ms));
     drawn
 }
 

@@ -113,6 +113,14 @@ impl Plan {
         within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
+        self.idle_ms.map_or(Ok(()), |idle_ms| time_within("--idle", idle_ms, self.time_limit_ms / 4))?;
+        if let Some(bytes) = self.value_bytes {
+            within("--value-bytes", bytes.into(), 64 << 20)?;
+            if !self.takes_large_values() {
+                return Err(Error::usage("--value-bytes: these clients cannot make values large")
+                    .help("choose --workload register; [client.http-kv] needs `large_values = true`"));
+            }
+        }
         time_within("--tcp-rto-min", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
         within("--tcp-initial-window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
         if !is_plain_name(&self.tcp.congestion) || self.tcp.congestion.len() > TCP_NAME_BYTES_MAX {

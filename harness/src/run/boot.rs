@@ -115,7 +115,8 @@ async fn wait_until_serving(
             let times =
                 if facts.restarts { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
-            return Err(Error::harness(message).help(log_excerpts(cluster.specs(), death.node)));
+            return Err(Error::harness(message)
+                .help(cluster.unsupported().to_text() + &log_excerpts(cluster.specs(), death.node)));
         }
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
@@ -124,8 +125,11 @@ async fn wait_until_serving(
             let message = format!("{node} did not serve within {} s; {obstacle}", facts.boot_limit.as_secs());
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
-            return Err(Error::harness(message)
-                .help(ended.unwrap_or_default() + &log_excerpts(cluster.specs(), node)));
+            return Err(Error::harness(message).help(
+                cluster.unsupported().to_text()
+                    + &ended.unwrap_or_default()
+                    + &log_excerpts(cluster.specs(), node),
+            ));
         }
         sleep(RETRY_PERIOD).await;
     }

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
-use crate::plan::{OPERATION_TIMEOUT_MS, Plan};
+use crate::plan::{OPERATION_TIMEOUT_MS, Plan, idle_time};
 use crate::report::ProgressView;
 use crate::run::cluster::RunningCluster;
 use crate::run::recorder::Recorder;
@@ -280,7 +280,8 @@ impl ClientProcess {
     /// Sends about one operation per `period`, until `end` is requested and the process holds no lock.
     async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
-        let mut due = Instant::now() + period.mul_f64(rng.random());
+        let began = Instant::now();
+        let mut due = began + period.mul_f64(rng.random());
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
         while self.wait_until_due(due, &end).await || self.holds().is_some() {
@@ -291,6 +292,7 @@ impl ClientProcess {
             // After a late operation, skip the operations that were due in the meantime, because they would
             // cause a burst of operations after each fault.
             due = (due + period.mul_f64(rng.random_range(0.5..1.5))).max(Instant::now());
+            due += idle_time(self.driver.plan.idle_ms, due - began);
             due = self.holds().map_or(due, |time| Instant::now() + time);
             due += self.driver.generator.lock().silence(self.slot);
         }

@@ -95,6 +95,11 @@ pub async fn run(
         }
     }
     cluster.stop_all();
+    let mut completed = Plan::clone(plan);
+    completed.left_out.set_features(&cluster.unsupported());
+    if completed.left_out != plan.left_out {
+        completed.write(&run.plan()).unwrap_or_else(|error| progress.warn(&error.message));
+    }
     let observed = cluster
         .observer()
         .finish()

@@ -80,6 +80,7 @@ pub(super) struct SimClient {
     /// The start of the current operation, or of the next one.
     due: Time,
     period: Time,
+    idle_ms: Option<u64>,
     timeout: Time,
     rng: Pcg64Mcg,
 }
@@ -123,6 +124,7 @@ impl SimClient {
             replied,
             due,
             period,
+            idle_ms: plan.idle_ms,
             timeout: plan.operation_timeout_ms * MILLISECOND,
             rng,
         }
@@ -241,7 +243,10 @@ impl SimClient {
             Job::Work(slot) | Job::Finish(slot) => {
                 shared.generator.completed(slot, op, &completion);
                 let planned = self.due + self.period / 2 + self.rng.random_range(0..=self.period);
-                shared.generator.holds(slot).map_or(planned.max(earliest), |time| earliest + nanos(time))
+                let planned = planned.max(earliest);
+                let planned = planned
+                    + nanos(crate::plan::idle_time(self.idle_ms, std::time::Duration::from_nanos(planned)));
+                shared.generator.holds(slot).map_or(planned, |time| earliest + nanos(time))
             }
             Job::Probe(slot) => {
                 shared.generator.completed(slot, op, &completion);

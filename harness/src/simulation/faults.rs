@@ -92,6 +92,19 @@ impl World {
                 machine.kill(shared);
                 &mut effect.down
             }
+            FaultModel::Stop => {
+                machine.stop(shared);
+                self.clients
+                    .iter_mut()
+                    .filter(|client| client.node == node)
+                    .for_each(|client| client.run(machine, shared));
+                &mut effect.down
+            }
+            FaultModel::Reset(links) => {
+                shared.network.reset(links);
+                effect.impaired.extend(self.nodes());
+                return;
+            }
             FaultModel::Pause => &mut effect.stopped,
             FaultModel::PauseClients => &mut effect.unreachable,
             FaultModel::Slow(_) => &mut effect.impaired,
@@ -290,7 +303,15 @@ impl World {
         }
     }
 
-    pub(super) fn restart(&mut self, node: NodeId) {
+    /// Repeats the action of a fault.
+    pub(super) fn pulse(&mut self, fault: usize) {
+        match self.faults[fault].as_ref().expect("the fault is not healed yet") {
+            Active { model: FaultModel::Reset(links), .. } => self.shared.network.reset(links),
+            active => active.effect.impaired.clone().into_iter().for_each(|node| self.restart(node)),
+        }
+    }
+
+    fn restart(&mut self, node: NodeId) {
         self.machines[index(node)].kill(&mut self.shared);
         self.revive(node);
     }

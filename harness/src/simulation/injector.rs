@@ -118,7 +118,7 @@ impl Injector for Simulated<'_> {
     }
 
     fn pulse(&mut self, _: &Fault, injected: &mut Injected) -> Result<(), FaultError> {
-        injected.effect.impaired.iter().for_each(|&node| self.0.borrow_mut().restart(node));
+        injected.fault.into_iter().for_each(|fault| self.0.borrow_mut().pulse(fault));
         Ok(())
     }
 

@@ -141,6 +141,12 @@ impl SimMachine {
         self.run(shared);
     }
 
+    /// Lets the node shut down, unless it is paused.
+    pub(super) fn stop(&mut self, shared: &mut SimContext) {
+        self.process.iter_mut().filter(|_| self.cpu_percent > 0).for_each(|process| process.node.stop());
+        self.kill(shared);
+    }
+
     /// Kills the node, if it is running.
     pub(super) fn kill(&mut self, shared: &mut SimContext) {
         if self.process.is_some() {
@@ -235,11 +241,13 @@ impl SimMachine {
     }
 
     fn step(&mut self, shared: &mut SimContext) -> Result<(), NodeError> {
+        let is_alone = shared.network.is_refused_by_all(self.index());
         let (process, devices) =
             (self.process.as_mut().expect("only a running node steps"), &mut self.devices);
         let now = shared.agenda.now;
         process.pass_ticks(devices.monotonic.read(now));
         let SimProcess { node, storage, inputs, requests, messages, .. } = &mut **process;
+        node.is_refused_by_all = is_alone;
         if devices.batch.0 <= now {
             let later = devices.writes.split_off(std::mem::replace(&mut devices.batch, (NEVER, 0)).1);
             let batch = std::mem::replace(&mut devices.writes, later);

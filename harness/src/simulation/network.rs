@@ -19,7 +19,10 @@ use rand_pcg::Pcg64Mcg;
 
 use super::Environment;
 use super::agenda::{Agenda, Due, MICROSECOND, MILLISECOND, SECOND, nanos};
+use super::world::index;
 use crate::plan::Plan;
+use nemesis::net::{Endpoint, Link};
+use std::collections::BTreeSet;
 
 /// The id of every simulated cluster.
 pub(super) const CLUSTER: u64 = 1;
@@ -125,6 +128,24 @@ impl SimNetwork {
             link.rule = Some(link.rule.map_or(rule, |other| other.and(rule)));
         }
         (0..self.links.len()).for_each(|link| self.release(link, agenda));
+    }
+
+    /// Resets the connections over these links. The frames in transit are lost.
+    pub(super) fn reset(&mut self, links: &BTreeSet<Link>) {
+        for link in links {
+            if let (Endpoint::Node(from), Endpoint::Node(to)) = (link.from, link.to) {
+                let number = index(from) * self.nodes + index(to);
+                self.disconnect(number);
+                self.links[number].decoder = None;
+            }
+        }
+    }
+
+    /// Whether all peers of a node refuse its connections.
+    pub(super) fn is_refused_by_all(&self, node: usize) -> bool {
+        let rule = |peer: usize| self.links[node * self.nodes + peer].rule;
+        (0..self.nodes)
+            .all(|peer| peer == node || rule(peer).map_or(!self.is_listening[peer], |rule| rule.refuse))
     }
 
     /// Records that a node has started or ended. Frames that the node has already sent still arrive.
@@ -263,7 +284,9 @@ impl SimNetwork {
         if link.held.is_empty() {
             return;
         }
-        if agenda.now > link.held_since + self.unacknowledged_max && !self.environment.datagrams {
+        let is_refused = link.rule.is_some_and(|rule| rule.refuse);
+        if is_refused || agenda.now > link.held_since + self.unacknowledged_max && !self.environment.datagrams
+        {
             self.disconnect(index);
         } else if !link.is_down(agenda.now) {
             std::mem::take(&mut link.held).into_iter().for_each(|frame| self.transmit(frame, agenda));

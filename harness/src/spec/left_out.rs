@@ -24,6 +24,8 @@ pub enum Omitted {
     Situation,
     /// A bound on a measure that is not checked.
     Bound,
+    /// Something that a node tried during the run, and that the sandbox does not provide.
+    Feature,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,6 +46,12 @@ impl LeftOut {
         self.0.extend(other.0.iter().cloned());
     }
 
+    /// Replaces the features that an earlier run of the same plan has missed.
+    pub fn set_features(&mut self, features: &Self) {
+        self.0.retain(|item| item.kind != Omitted::Feature);
+        self.extend(features);
+    }
+
     /// What both runs leave out, with the reasons of both. A fault that one of them contains is not missing from the series.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
@@ -54,7 +62,9 @@ impl LeftOut {
             self.0
                 .into_iter()
                 .chain(other.0)
-                .filter(|item| both.contains(&(item.kind, item.name.clone())))
+                .filter(|item| {
+                    item.kind == Omitted::Feature || both.contains(&(item.kind, item.name.clone()))
+                })
                 .collect(),
         )
     }

@@ -160,6 +160,13 @@ pub struct RunSpec {
     /// as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub concurrency: Option<u32>,
+    /// Size of large values, up to 64 MiB; so many values of registers are large that they amount to about 1 MB per second
+    /// [default: none, or drawn by --swarm]
+    #[arg(long, value_name = "BYTES", help_heading = CLIENT)]
+    pub value_bytes: Option<u32>,
+    /// Time for which all clients are idle, after each period of three times this length [default: none, or drawn by --swarm]
+    #[arg(long, value_name = "TIME", help_heading = CLIENT)]
+    pub idle: Option<Timeout>,
     /// Time after which a client stops waiting for a response [default: drawn from the seed, 1s to 10s; 2s in scenarios and
     /// in runs of less than 15s]
     #[arg(long, value_name = "TIME", help_heading = CLIENT)]

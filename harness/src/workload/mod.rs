@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 mod counter;
 mod election;
 mod keys;
+mod lease;
 mod leased_lock;
 mod lock;
 mod queue;
@@ -37,6 +38,7 @@ pub const WORKLOADS: &[&Workload] = &[
     &unique::UNGUARDED_APPEND,
     &counter::UNGUARDED_COUNTER,
     &unique::GUARDED_TXN,
+    &lease::LEASE,
     &leased_lock::LEASED_LOCK,
     &unique::LOCKED_APPEND,
     &unique::FENCED_APPEND,
@@ -134,6 +136,8 @@ pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
         vec![Op::Dequeue { key: key() }]
     } else if has(OpKind::Acquire) {
         vec![Op::Acquire { key: key() }, Op::Release { key: key() }]
+    } else if has(OpKind::Renew) {
+        vec![Op::Renew { key: key() }]
     } else if has(OpKind::Campaign) {
         vec![Op::Campaign { key: key() }, Op::Resign { key: key() }]
     } else {
@@ -186,6 +190,7 @@ pub fn has_written(op: &Op, completion: &Completion) -> bool {
         | Op::Acquire { .. }
         | Op::Release { .. }
         | Op::Campaign { .. }
+        | Op::Renew { .. }
         | Op::Resign { .. } => true,
         Op::Drain { .. } | Op::Other(_) => false,
     }

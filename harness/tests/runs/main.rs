@@ -15,6 +15,7 @@ mod etcd;
 mod evidence;
 mod hostile;
 mod index;
+mod machine;
 mod main_job;
 #[cfg(debug_assertions)]
 mod mutants;

@@ -102,11 +102,8 @@ fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
 
 #[test]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
-    for seed in [12_403, 652_033, 4_061_040_407] {
-        let plan = plan("", seed);
-        assert!(plan.schedule.packet_delay_ms() >= 5000, "seed {seed} has another plan now");
-        assert_eq!(findings(&plan), []);
-    }
+    let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.packet_delay_ms() >= 5000);
+    plans.take(3).for_each(|plan| assert_eq!(findings(&plan), []));
 }
 
 /// With this seed, all updates of six seconds go to two removed nodes, and one of them has an old configuration.

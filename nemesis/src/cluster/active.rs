@@ -12,11 +12,13 @@ use checkers::history::{Backup, FaultEffect, NodeId};
 
 use crate::clock::probe::ClockReading;
 use crate::clock::{Clock, ClockChange};
-use crate::cluster::VersionChange;
-use crate::disk::{FileId, Pattern, RuleId};
+use crate::cluster::{Answer, VersionChange};
+use crate::disk::{FileId, Pattern, ProbeResults, RuleId};
 use crate::net::{Endpoint, Link, LinkCounters, Rule, Tcp};
 use crate::os::Throttle;
 use crate::os::proc::Identity;
+use parking_lot::Mutex;
+use std::io;
 
 /// The changes of one injection, and the data with which the heal verifies that the fault stayed in force.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +41,14 @@ pub struct ActiveFault {
     pub(crate) clients: BTreeSet<NodeId>,
     /// Links that are cut, each with its switch counters immediately after the cut.
     pub cut: BTreeMap<Link, LinkCounters>,
+    /// Those of them that refuse connections.
+    pub(crate) refused: BTreeSet<Link>,
+    /// Links whose connections are reset repeatedly.
+    pub(crate) reset: BTreeSet<Link>,
+    /// The connections that were reset so far, and those that stayed open.
+    pub(crate) resets: (usize, usize),
+    /// The probes that wait for a disk that hangs.
+    pub(crate) hanging: BTreeMap<NodeId, Arc<Mutex<Answer<io::Result<ProbeResults>>>>>,
     /// The fault rules that are armed on the nodes' disks, each with its pattern for the paths of the affected files.
     pub disk_rules: BTreeMap<(NodeId, RuleId), Pattern>,
     /// The time by which these rules delay each sync, in milliseconds.
@@ -136,6 +146,7 @@ impl ActiveFault {
             && self.removed.is_empty()
             && self.clients.is_empty()
             && self.cut.is_empty()
+            && self.reset.is_empty()
             && self.impairment.is_empty()
             && self.tcp.is_empty()
             && self.skewed.is_empty()
@@ -174,7 +185,7 @@ impl ActiveFault {
                 (Endpoint::Harness, Endpoint::Harness) => (),
             }
         }
-        let ends = self.impairment.keys().flat_map(|link| [link.from, link.to]);
+        let ends = self.impairment.keys().chain(&self.reset).flat_map(|link| [link.from, link.to]);
         effect.impaired.extend(ends.filter_map(|end| match end {
             Endpoint::Node(node) => Some(node),
             Endpoint::Harness => None,
@@ -195,6 +206,7 @@ impl ActiveFault {
             union.removed.extend(&active.removed);
             union.clients.extend(&active.clients);
             union.cut.extend(&active.cut);
+            union.refused.extend(&active.refused);
             union.tcp.extend(active.tcp.clone());
             union.disk_rules.extend(active.disk_rules.clone());
             union.flips.extend(active.flips.iter().cloned());

@@ -18,6 +18,7 @@ use crate::net::{Burst, BurstResult, Link, LinkCounters, Rule, TcpStacks};
 use crate::os::ListPids;
 
 mod active;
+pub mod machine;
 mod maintenance;
 mod signals;
 
@@ -53,6 +54,14 @@ pub trait Processes {
     /// Sends SIGKILL to all processes of the node, and waits until they have ended. Returns how the main process ended,
     /// as reported by `waitid`: for instance `signal 9 (SIGKILL)`.
     fn kill(&mut self, node: NodeId) -> Result<String, ClusterError>;
+    /// Sends SIGTERM to all processes of the node. Their end is then no death, unless they crash.
+    fn terminate(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        Err(ClusterError::Refused { action: "terminate", node, reason: "it can only be killed".to_owned() })
+    }
+    /// How a node has ended after SIGTERM, as reported by `waitid`; `None` while one of its processes runs.
+    fn terminated(&mut self, _node: NodeId) -> Option<String> {
+        None
+    }
     /// Starts a node that is down. Returns the pid of the new process as soon as the process exists.
     fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError>;
     /// Sends SIGSTOP to all processes of the node. The signal may miss a process that the node starts at the same time,
@@ -65,6 +74,9 @@ pub trait Processes {
     fn control(&mut self, node: NodeId, name: &str, _signal: Signal) -> Result<Vec<Pid>, ClusterError> {
         Err(ClusterError::Refused { action: "signal", node, reason: format!("it has no process `{name}`") })
     }
+
+    /// Deletes what the machine of a node that is down has in memory, such as its temporary directories.
+    fn clear_memory(&mut self, _node: NodeId) {}
 
     /// Deletes the data of a node that is down.
     fn wipe(&mut self, node: NodeId) -> Result<(), ClusterError> {

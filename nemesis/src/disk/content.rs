@@ -106,6 +106,27 @@ impl Content {
         touched
     }
 
+    /// The memory that the pages of this version use, in bytes.
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        self.pages.len() as u64 * PAGE
+    }
+
+    /// Replaces a range by zeros. Returns the numbers of the changed pages.
+    pub(super) fn punch(&mut self, range: std::ops::Range<u64>) -> Vec<u64> {
+        let touched = Vec::from_iter(
+            self.pages.range(range.start / PAGE..range.end.div_ceil(PAGE)).map(|(&number, _)| number),
+        );
+        for number in &touched {
+            let [start, end] =
+                [range.start, range.end].map(|at| at.saturating_sub(number * PAGE).min(PAGE) as usize);
+            match self.pages.get_mut(number) {
+                Some(page) if end - start < PAGE_BYTES => Arc::make_mut(page).bytes[start..end].fill(0),
+                _ => drop(self.pages.remove(number)),
+            }
+        }
+        touched
+    }
+
     /// Copies these pages and the size from another version of the file.
     pub(super) fn copy_pages(&mut self, from: &Self, pages: impl IntoIterator<Item = u64>) {
         for number in pages {

@@ -21,10 +21,12 @@ mod journal;
 mod mount;
 mod power;
 mod probe;
+mod relay;
 mod rules;
 mod self_test;
 mod serve;
 mod state;
+pub(crate) mod syncfs;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -41,13 +43,16 @@ pub use rules::{ArmedRules, DiskAction, DiskOperation, DiskRule, Pattern, RuleId
 pub use self_test::{DEVICE, self_test};
 pub use tree::FileId;
 
+/// The delay of a sync on a disk that hangs, which is longer than any run. The heal ends every delay.
+pub const HANG: Duration = Duration::from_hours(24);
+
 /// The operations with which faults change and check a disk. Paths are relative to the root of the mount. The directory
 /// `data` in this root contains the node's data, and paths in rules are relative to `data`.
 pub trait FaultyDisk: Send + Sync {
     /// Arms a rule.
     fn arm(&self, rule: DiskRule) -> RuleId;
     /// Disarms a rule. Returns the number of operations of the node that the rule has affected. If no other rule delays
-    /// operations, the disk completes all delayed operations now.
+    /// operations as long, the disk completes all delayed operations now.
     fn disarm(&self, id: RuleId) -> u64;
     /// Disarms all rules and returns their number.
     fn disarm_all(&self) -> usize;

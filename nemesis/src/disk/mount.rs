@@ -27,9 +27,10 @@ use super::delay::{DelayEnd, Delays};
 use super::journal::Counts;
 use super::power::{Losses, Mode, Unsynced};
 use super::probe::{self, FileState, ProbeResults};
+use super::relay::{self, TRANSFER_BYTES_MAX};
 use super::rules::{DiskOperation, DiskRule, Pattern, RuleId};
 use super::serve::FuseServer;
-use super::state::{DATA, PROBES, SharedDisk};
+use super::state::{DATA, EVERYTHING, PROBES, SharedDisk};
 use super::tree::{FileId, InodeContent, InodeType, ROOT, Tree};
 use crate::Rng;
 
@@ -88,7 +89,7 @@ impl Disk {
         let opened = File::options().read(true).write(true).open(device);
         let opened = OwnedFd::from(opened.map_err(in_step("open the FUSE device", device))?);
         let options = format!(
-            "fd={},rootmode=40000,user_id={},group_id={},default_permissions",
+            "fd={},rootmode=40000,user_id={},group_id={},default_permissions,allow_other,max_read={TRANSFER_BYTES_MAX}",
             opened.as_raw_fd(),
             geteuid(),
             getegid()
@@ -101,13 +102,10 @@ impl Disk {
         let delays = Delays::start();
         let started = delays.and_then(|delays| {
             let shared = Arc::new(SharedDisk::new(formatted(capacity_bytes), delays));
-            let mut config = Config::default();
-            config.n_threads = Some(2);
-            // With `clone_fd`, fuser would open the device by its path again. If this second opening failed, the mount
-            // would have no server.
-            config.clone_fd = false;
             let server = FuseServer::new(Arc::clone(&shared));
-            let session = Session::from_fd(server, opened, SessionACL::Owner, config)?.spawn()?;
+            let session =
+                Session::from_fd(server, relay::start(opened)?, SessionACL::All, Config::default())?
+                    .spawn()?;
             Ok((shared, session))
         });
         match started {
@@ -117,6 +115,30 @@ impl Disk {
                 Err(in_step("serve the disk at", at)(source))
             }
         }
+    }
+
+    /// Makes each sync of the node take between 50 % and 150 % of this time.
+    pub fn set_sync_time(&self, mean: Duration, rng: Rng) {
+        self.shared.lock().sync_time = (mean, rng);
+    }
+
+    /// Makes everything durable that programs have written.
+    ///
+    /// # Errors
+    ///
+    /// A fault makes the sync fail.
+    pub fn sync(&self) -> io::Result<()> {
+        probe::sync_all(&self.root)
+    }
+
+    /// The calls that programs have made, although the disk does not support them.
+    pub fn unsupported(&self) -> Vec<String> {
+        self.shared.lock().unsupported.iter().cloned().collect()
+    }
+
+    /// The mount point.
+    pub fn root(&self) -> &Path {
+        &self.root
     }
 
     /// The directory on the disk for the node's data.
@@ -136,7 +158,8 @@ impl Disk {
         self.shared.lock().tree.refused_by_capacity
     }
 
-    /// Copies the files of the node into an existing directory. Unsynced data is included.
+    /// Copies the files of the node into an existing directory. Unsynced data is included; symbolic links and special
+    /// files are not.
     ///
     /// # Errors
     ///
@@ -150,6 +173,8 @@ impl Disk {
             let to = directory.join(within);
             match &state.tree.get(number).expect("it was found in the tree").kind {
                 InodeContent::Directory { .. } => fs::create_dir_all(&to)?,
+                // A link could point anywhere, and a run directory is sent to other people.
+                InodeContent::Special(..) => (),
                 InodeContent::File { volatile, .. } => {
                     let size = usize::try_from(volatile.size()).expect("it is in memory");
                     fs::write(&to, volatile.read(0, size))?;
@@ -161,14 +186,15 @@ impl Disk {
 
     /// The journal as text: counts per file, and the latest operations.
     pub fn journal(&self) -> String {
-        self.shared.lock().journal.to_text()
+        let state = self.shared.lock();
+        format!("# mean time of a sync: {:?}\n{}", state.sync_time.0, state.journal.to_text())
     }
 }
 
 /// Creates a tree that contains the initial directories. A power loss does not remove these directories.
 fn formatted(capacity_bytes: u64) -> Tree {
     let mut tree = Tree::new(capacity_bytes);
-    for name in [DATA, PROBES] {
+    for name in [DATA, PROBES, EVERYTHING] {
         tree.create(ROOT, OsStr::new(name), InodeType::Directory, 0o755).expect("the disk is empty");
     }
     tree.sync_directory(ROOT).expect("the root is a directory");
@@ -188,7 +214,8 @@ impl FaultyDisk for Disk {
     fn disarm(&self, id: RuleId) -> u64 {
         let (hits, still_slow) = {
             let mut state = self.shared.lock();
-            (state.rules.disarm(id), state.rules.any_delays())
+            let before = state.rules.delay_ms();
+            (state.rules.disarm(id), state.rules.delay_ms() == before)
         };
         // Complete the delayed operations now, so that the disk works at its normal speed from now on.
         if !still_slow {
@@ -216,7 +243,9 @@ impl FaultyDisk for Disk {
     }
 
     fn lose_power(&self, mode: Mode, unsynced: Unsynced, rng: &mut Rng) -> Losses {
-        self.shared.lock().tree.lose_power(mode, unsynced, rng)
+        let mut state = self.shared.lock();
+        state.write_back();
+        state.tree.lose_power(mode, unsynced, rng)
     }
 
     fn file(&self, path: &str) -> Option<FileId> {
@@ -232,8 +261,10 @@ impl FaultyDisk for Disk {
     fn flip(&self, path: &str, offset: u64, bit: u8) -> Option<u8> {
         let FileId(number) = self.file(path)?;
         let mut state = self.shared.lock();
-        match &mut state.tree.inodes.get_mut(&number)?.kind {
+        let inode = state.tree.inodes.get_mut(&number)?;
+        match &mut inode.kind {
             InodeContent::File { volatile, durable, .. } => {
+                let durable = inode.written_back.as_mut().unwrap_or(durable);
                 let is_durable = durable.read(offset, 1) == volatile.read(offset, 1);
                 let flipped = volatile.flip(offset, bit);
                 if is_durable {
@@ -241,7 +272,7 @@ impl FaultyDisk for Disk {
                 }
                 flipped
             }
-            InodeContent::Directory { .. } => None,
+            _ => None,
         }
     }
 
@@ -250,7 +281,7 @@ impl FaultyDisk for Disk {
         let walked = state.tree.walk();
         let files = walked.into_iter().filter_map(|(path, number)| match &state.tree.inodes[&number].kind {
             InodeContent::File { volatile, .. } => Some((path, volatile.size())),
-            InodeContent::Directory { .. } => None,
+            _ => None,
         });
         files.collect()
     }

@@ -15,7 +15,8 @@ pub enum Mode {
     /// Only a sync of the directory makes a file name durable. POSIX guarantees no more. If a system fails only in this
     /// mode, the system has a portability problem.
     Strict,
-    /// Any sync makes all file names durable, as on ext4 and most other file systems.
+    /// Any sync makes all file names durable, as on ext4 and most other file systems. A file that replaces another one by a
+    /// rename is saved, and so is everything that has been dirty for 30 s.
     Ext4,
 }
 
@@ -108,12 +109,14 @@ impl Tree {
         let before: HashMap<u64, String> = self.walk().into_iter().map(by_number).collect();
         let after = self.walk_by(|inode| match &inode.kind {
             InodeContent::Directory { strict, ext4, .. } => Some(mode.of(strict, ext4)),
-            InodeContent::File { .. } => None,
+            _ => None,
         });
         let after: HashMap<u64, String> = after.into_iter().map(by_number).collect();
         for (number, inode) in &self.inodes {
             match &inode.kind {
                 InodeContent::File { volatile, durable, .. } => {
+                    let durable =
+                        inode.written_back.as_ref().filter(|_| mode == Mode::Ext4).unwrap_or(durable);
                     let path_after = after.get(number);
                     // A file that has no name before and after the power loss exists only because a program has the
                     // file open. The data of this file does not count as lost.
@@ -143,6 +146,7 @@ impl Tree {
                     losses.names_gone.extend(gone);
                     losses.names_back.extend(back);
                 }
+                InodeContent::Special(..) => (),
             }
         }
         losses.files.sort_by(|a, b| (&a.path, a.file).cmp(&(&b.path, b.file)));
@@ -166,8 +170,14 @@ impl Tree {
         numbers.sort_unstable();
         for number in numbers {
             let inode = self.inodes.get_mut(&number).expect("the number is a key of this map");
+            inode.attributes.clone_from(&inode.durable_attributes);
+            inode.links = u32::from(number == ROOT);
             match &mut inode.kind {
+                InodeContent::Special(..) => (),
                 InodeContent::File { volatile, durable, dirty } => {
+                    if let Some(saved) = inode.written_back.take().filter(|_| mode == Mode::Ext4) {
+                        *durable = saved;
+                    }
                     let mut torn = 0;
                     for page in std::mem::take(dirty) {
                         let survivors = unsynced.survivors(rng);
@@ -186,9 +196,13 @@ impl Tree {
                 }
             }
         }
-        self.names_changed = false;
+        self.names_changed = None;
         self.update_paths(ROOT, "".into());
         self.remove_unreachable();
+        let names = self.inodes.keys().filter_map(|&number| self.names(number).ok());
+        for number in Vec::from_iter(names.flat_map(Names::values).copied()) {
+            self.inodes.get_mut(&number).expect("names lead to inodes").links += 1;
+        }
         losses
     }
 }
@@ -262,6 +276,43 @@ mod tests {
         assert_eq!(lost, "log: 1 unsynced page lost, 14 → 6 bytes");
         assert_eq!(shown(&tree), "log=synced");
         assert_eq!(lose(&mut tree, Mode::Ext4), "no unsynced data");
+    }
+
+    #[test]
+    fn the_kernel_saves_replacements_and_old_data_unless_the_mode_is_strict() {
+        for (mode, left) in [(Mode::Ext4, "log=old state=new"), (Mode::Strict, "log= state=")] {
+            let mut tree = tree();
+            let log = file(&mut tree, "log", b"old");
+            tree.write_back(std::time::Instant::now() + super::super::tree::WRITEBACK_AFTER);
+            tree.write(log, 3, b" and recent").expect("there is room");
+            file(&mut tree, "state", b"");
+            file(&mut tree, "state.tmp", b"new");
+            tree.rename((ROOT, OsStr::new("state.tmp")), (ROOT, OsStr::new("state")), true)
+                .expect("both exist");
+            tree.sync_directory(ROOT).expect("a directory");
+            lose(&mut tree, mode);
+            assert_eq!(shown(&tree), left);
+        }
+    }
+
+    #[test]
+    fn links_exchanges_holes_and_attributes_need_a_sync() {
+        for (is_synced, left, links) in [(false, "a=aaa b=b", 1), (true, "a=b b=a\0a c=a\0a", 2)] {
+            let mut tree = tree();
+            let [a, _] =
+                [("a", "aaa"), ("b", "b")].map(|(name, text)| file(&mut tree, name, text.as_bytes()));
+            tree.sync_all();
+            tree.link(a, ROOT, OsStr::new("c")).expect("a new name");
+            tree.exchange((ROOT, OsStr::new("a")), (ROOT, OsStr::new("b"))).expect("both exist");
+            tree.punch(a, 1..2).expect("a file");
+            tree.attributes_mut(a).expect("it exists").insert("user.x".into(), vec![1]);
+            if is_synced {
+                tree.sync(a).expect("a file");
+            }
+            lose(&mut tree, Mode::Ext4);
+            assert_eq!((&*shown(&tree), tree.inodes[&a].links), (left, links));
+            assert_eq!(tree.inodes[&a].attributes.len(), usize::from(is_synced));
+        }
     }
 
     #[test]

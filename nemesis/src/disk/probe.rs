@@ -113,6 +113,17 @@ pub(super) fn write(root: &Path, path: &str, bytes: &[u8], is_synced: bool) -> i
     Ok(in_child(RESPONSE_LIMIT, 1, &mut || report(write().map(|()| [0; 2])))?[0].map(drop)?)
 }
 
+/// Syncs the whole disk, including the changed pages of mapped files. Waits for as long as a fault delays the sync.
+pub(super) fn sync_all(root: &Path) -> io::Result<()> {
+    let name = c_path(&root.join(super::state::EVERYTHING))?;
+    let sync = || {
+        let directory = open(&name, OFlag::O_RDONLY)?;
+        nix::unistd::syncfs(&directory)?;
+        directory.sync_all()
+    };
+    Ok(in_child(super::HANG, 1, &mut || report(sync().map(|()| [0; 2])))?[0].map(drop)?)
+}
+
 /// The descriptor of the pipe in the child.
 const OUTPUT: RawFd = 0;
 

@@ -28,7 +28,7 @@ pub enum DiskOperation {
     Fsync,
     /// `fsync` of a directory.
     FsyncDirectory,
-    /// Creation of a file or directory.
+    /// Creation of a file, directory or link.
     Create,
     /// `rename`. The pattern of a rule is compared with the old path.
     Rename,
@@ -186,8 +186,8 @@ impl ArmedRules {
         self.next += 1;
         let rng = Rng::new(rule.seed, 0);
         self.armed.push(ArmedRule { id, rule, rng, matched: 0, affected: 0 });
-        // The first matching rule decides. A delay matches every time, so it would hide all rules after it.
-        self.armed.sort_by_key(|armed| matches!(armed.rule.action, DiskAction::Delay(_)));
+        // The first matching rule decides. A delay matches every time, so it would hide all rules after it. The longest one counts.
+        self.armed.sort_by_key(|armed| armed.rule.delay_ms().map(std::cmp::Reverse));
         id
     }
 
@@ -196,8 +196,13 @@ impl ArmedRules {
         self.armed.extract_if(.., |armed| armed.id == id).map(|armed| armed.affected).sum()
     }
 
-    pub(super) fn any_delays(&self) -> bool {
-        self.armed.iter().any(|armed| matches!(armed.rule.action, DiskAction::Delay(_)))
+    pub(super) fn is_empty(&self) -> bool {
+        self.armed.is_empty()
+    }
+
+    /// The longest delay of any rule, in milliseconds.
+    pub(super) fn delay_ms(&self) -> Option<u64> {
+        self.armed.iter().filter_map(|armed| armed.rule.delay_ms()).max()
     }
 
     /// Disarms all rules and returns their number.

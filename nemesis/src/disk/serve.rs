@@ -6,73 +6,73 @@
 //! saved. The page cache stays enabled, because shared memory mappings of files need the cache. The kernel handles file
 //! locks.
 //!
-//! No thread of the server waits while it holds the lock on the disk's state. Requests that must wait are put into a
-//! queue, so both threads of the server can handle further requests.
+//! The server never waits while it holds the lock on the disk's state. Requests that must wait are put into a
+//! queue, so the server can handle further requests.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, IoctlFlags,
+    KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use nix::errno::Errno;
-use nix::unistd::{Gid, Uid, getegid, geteuid};
+use rand::RngExt;
 
 use super::content::{PAGE_BYTES, SECTOR_BYTES};
 use super::delay::DelayEnd;
 use super::journal::OperationResult;
+use super::relay::{TRANSFER_BYTES_MAX, UNNAMED};
 use super::rules::{DiskAction, DiskOperation};
-use super::state::{DiskState, NotExecuted, SharedDisk};
-use super::tree::{Inode, InodeContent, InodeType, Tree};
+use super::state::{DiskState, EVERYTHING, NotExecuted, PROBES, SharedDisk};
+use super::tree::{Inode, InodeContent, InodeType, NAME_BYTES_MAX, Tree};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 const NO_CACHING: Duration = Duration::ZERO;
 /// The generation of every inode. The generation is constant, because inode numbers are never reused.
 const GENERATION: Generation = Generation(0);
-const NAME_BYTES_MAX: u32 = 255;
 
 pub(super) struct FuseServer {
     shared: Arc<SharedDisk>,
-    owner: (Uid, Gid),
 }
 
 impl FuseServer {
     pub(super) fn new(shared: Arc<SharedDisk>) -> Self {
-        Self { shared, owner: (geteuid(), getegid()) }
+        Self { shared }
     }
 
-    fn attributes(&self, number: u64, inode: &Inode) -> FileAttr {
-        let (kind, size) = match &inode.kind {
-            InodeContent::File { volatile, .. } => (FileType::RegularFile, volatile.size()),
-            InodeContent::Directory { .. } => (FileType::Directory, PAGE_BYTES as u64),
+    /// Creates an inode for the user of a request.
+    fn make(
+        &self,
+        request: &Request,
+        (parent, name): (INodeNo, &OsStr),
+        (new, mut mode): (InodeType, u32),
+        answer: impl FnOnce(Result<FileAttr, Errno>) + Send + 'static,
+    ) {
+        let make = |tree: &mut Tree| {
+            let directory = tree.get(parent.0)?;
+            let inherits = u32::from(directory.mode) & libc::S_ISGID;
+            let owner = (request.uid(), if inherits == 0 { request.gid() } else { directory.owner.1 });
+            mode |= if new == InodeType::Directory { inherits } else { 0 };
+            let number = match name == UNNAMED {
+                true => tree.create_unnamed(parent.0, new, mode)?,
+                false => tree.create(parent.0, name, new, mode)?,
+            };
+            tree.touch(number)?.owner = owner;
+            // The kernel takes one link away from an unnamed file.
+            Ok(FileAttr { nlink: 1, ..referenced(tree, number)? })
         };
-        FileAttr {
-            ino: INodeNo(number),
-            size,
-            blocks: size.div_ceil(SECTOR_BYTES as u64),
-            atime: inode.modified,
-            mtime: inode.modified,
-            ctime: inode.modified,
-            crtime: inode.modified,
-            kind,
-            perm: inode.mode,
-            nlink: 1,
-            uid: self.owner.0.as_raw(),
-            gid: self.owner.1.as_raw(),
-            rdev: 0,
-            blksize: PAGE_BYTES as u32,
-            flags: 0,
-        }
+        self.change_name(DiskOperation::Create, (parent, name), make, answer);
     }
 
-    /// Returns the attributes of an inode for a reply. Also increments the reference count of the inode, because the
-    /// kernel gets a reference with this reply.
-    fn entry(&self, tree: &mut Tree, number: u64) -> Result<FileAttr, Errno> {
-        let inode = tree.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        inode.lookups += 1;
-        Ok(self.attributes(number, inode))
+    /// Records a call that the disk does not support, so that the run can report it.
+    fn unsupported(&self, call: impl Into<String>, errno: Errno) -> fuser::Errno {
+        self.shared.lock().unsupported.insert(call.into());
+        to_fuse(errno)
     }
 
     /// Executes a request with the locked state, and passes its result to `answer`.
@@ -106,11 +106,16 @@ impl FuseServer {
         let Ok(path) = state.tree.get(number.0).map(|inode| Arc::clone(&inode.path)) else {
             return answer(Err(Errno::ENOENT));
         };
+        let operation = if *path == *EVERYTHING { DiskOperation::Fsync } else { operation };
         let action = match self.shared.admit(&mut state, operation, &path) {
             Ok(action) => action,
             Err(refusal) => return state.answer(Err(refusal), answer),
         };
-        match action {
+        let (mean, rng) = &mut state.sync_time;
+        let usual = (!mean.is_zero() && !path.starts_with(PROBES))
+            .then(|| DiskAction::Delay(mean.mul_f64(rng.random_range(0.5..1.5))));
+        let result = if action.is_some() { OperationResult::Delayed } else { OperationResult::Done };
+        match action.or(usual) {
             Some(DiskAction::Delay(time)) => {
                 let shared = Arc::clone(&self.shared);
                 // The state is still locked, so the rule cannot be disarmed before this delay is in the queue. So
@@ -120,7 +125,7 @@ impl FuseServer {
                     DelayEnd::Due => {
                         let mut state = shared.lock();
                         let done = sync(&mut state.tree, operation, number.0);
-                        state.journal.record(operation, &path, 0, 0, OperationResult::Delayed);
+                        state.journal.record(operation, &path, 0, 0, result);
                         answer(done);
                     }
                 });
@@ -143,6 +148,49 @@ impl FuseServer {
     }
 }
 
+fn stat(number: u64, inode: &Inode) -> FileAttr {
+    let (size, allocated) = match &inode.kind {
+        InodeContent::File { volatile, .. } => (volatile.size(), volatile.allocated_bytes()),
+        InodeContent::Directory { .. } => (PAGE_BYTES as u64, PAGE_BYTES as u64),
+        InodeContent::Special(_, target) => (target.len() as u64, 0),
+    };
+    FileAttr {
+        ino: INodeNo(number),
+        size,
+        blocks: allocated / SECTOR_BYTES as u64,
+        atime: inode.accessed,
+        mtime: inode.modified,
+        ctime: inode.changed,
+        crtime: inode.changed,
+        kind: inode.file_type(),
+        perm: inode.mode,
+        // As on btrfs, subdirectories do not count.
+        nlink: inode.links,
+        uid: inode.owner.0,
+        gid: inode.owner.1,
+        rdev: 0,
+        blksize: PAGE_BYTES as u32,
+        flags: 0,
+    }
+}
+
+/// Returns the attributes of an inode for a reply with which the kernel gets a reference to it.
+fn referenced(tree: &mut Tree, number: u64) -> Result<FileAttr, Errno> {
+    let inode = tree.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
+    inode.lookups += 1;
+    Ok(stat(number, inode))
+}
+
+/// Answers with the value of an extended attribute or with their list. With the size 0, the caller asks for the length.
+fn xattr(reply: ReplyXattr, size: u32, bytes: Option<Vec<u8>>) {
+    match bytes {
+        None => reply.error(to_fuse(Errno::ENODATA)),
+        Some(bytes) if size == 0 => reply.size(bytes.len() as u32),
+        Some(bytes) if bytes.len() > size as usize => reply.error(to_fuse(Errno::ERANGE)),
+        Some(bytes) => reply.data(&bytes),
+    }
+}
+
 /// Executes an operation that was admitted, and records it in the journal.
 fn execute<T>(
     state: &mut DiskState,
@@ -160,6 +208,10 @@ fn execute<T>(
 fn sync(tree: &mut Tree, operation: DiskOperation, number: u64) -> Result<(), Errno> {
     match operation {
         DiskOperation::FsyncDirectory => tree.sync_directory(number),
+        _ if *tree.get(number)?.path == *EVERYTHING => {
+            tree.sync_all();
+            Ok(())
+        }
         _ => tree.sync(number),
     }
 }
@@ -190,9 +242,14 @@ fn attributes(reply: ReplyAttr) -> impl FnOnce(Result<FileAttr, Errno>) + Send +
 }
 
 impl Filesystem for FuseServer {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
+        config.set_max_write(TRANSFER_BYTES_MAX).expect("fuser accepts much longer writes");
+        Ok(())
+    }
+
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let mut state = self.shared.lock();
-        let found = state.tree.lookup(parent.0, name).and_then(|number| self.entry(&mut state.tree, number));
+        let found = state.tree.lookup(parent.0, name).and_then(|number| referenced(&mut state.tree, number));
         entry(reply)(found);
     }
 
@@ -202,7 +259,7 @@ impl Filesystem for FuseServer {
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let state = self.shared.lock();
-        let found = state.tree.get(number.0).map(|inode| self.attributes(number.0, inode));
+        let found = state.tree.get(number.0).map(|inode| stat(number.0, inode));
         attributes(reply)(found);
     }
 
@@ -211,10 +268,10 @@ impl Filesystem for FuseServer {
         _: &Request,
         number: INodeNo,
         mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
         size: Option<u64>,
-        _accessed: Option<TimeOrNow>,
+        accessed: Option<TimeOrNow>,
         modified: Option<TimeOrNow>,
         _changed: Option<SystemTime>,
         _: Option<FileHandle>,
@@ -225,49 +282,153 @@ impl Filesystem for FuseServer {
         reply: ReplyAttr,
     ) {
         self.handle(attributes(reply), |state| {
-            let inode = state.tree.inodes.get_mut(&number.0).ok_or(Errno::ENOENT)?;
-            if let Some(mode) = mode {
-                inode.mode = (mode & 0o7777) as u16;
-            }
-            match modified {
-                Some(TimeOrNow::SpecificTime(time)) => inode.modified = time,
-                Some(TimeOrNow::Now) => inode.modified = SystemTime::now(),
-                None => (),
-            }
             if let Some(size) = size {
-                let path = Arc::clone(&inode.path);
+                let path = Arc::clone(&state.tree.get(number.0)?.path);
                 self.shared.admit(state, DiskOperation::Truncate, &path)?;
                 execute(state, DiskOperation::Truncate, &path, (size, 0), |tree| {
                     tree.resize(number.0, size)
                 })?;
             }
-            Ok(self.attributes(number.0, state.tree.get(number.0)?))
+            let inode = state.tree.touch(number.0)?;
+            inode.mode = mode.map_or(inode.mode, |mode| (mode & 0o7777) as u16);
+            inode.owner = (uid.unwrap_or(inode.owner.0), gid.unwrap_or(inode.owner.1));
+            for (time, new) in [(&mut inode.accessed, accessed), (&mut inode.modified, modified)] {
+                match new {
+                    Some(TimeOrNow::SpecificTime(new)) => *time = new,
+                    Some(TimeOrNow::Now) => *time = inode.changed,
+                    None => (),
+                }
+            }
+            Ok(stat(number.0, inode))
         });
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        let make = |tree: &mut Tree| {
-            let number = tree.create(parent.0, name, InodeType::Directory, mode & !umask)?;
-            self.entry(tree, number)
+    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
+        self.make(request, (parent, name), (InodeType::Directory, mode), entry(reply));
+    }
+
+    fn mknod(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: u32,
+        _: u32,
+        _: u32,
+        reply: ReplyEntry,
+    ) {
+        let new = match mode & libc::S_IFMT {
+            libc::S_IFREG => InodeType::File,
+            libc::S_IFIFO => InodeType::Special(FileType::NamedPipe, "".into()),
+            libc::S_IFSOCK => InodeType::Special(FileType::Socket, "".into()),
+            _ => return reply.error(self.unsupported("mknod of a device", Errno::EPERM)),
         };
-        self.change_name(DiskOperation::Create, (parent, name), make, entry(reply));
+        self.make(request, (parent, name), (new, mode), entry(reply));
+    }
+
+    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+        self.make(
+            request,
+            (parent, name),
+            (InodeType::Special(FileType::Symlink, target.into()), 0o777),
+            entry(reply),
+        );
+    }
+
+    fn readlink(&self, _: &Request, number: INodeNo, reply: ReplyData) {
+        match self.shared.lock().tree.get(number.0) {
+            Ok(Inode { kind: InodeContent::Special(_, target), .. }) => reply.data(target.as_bytes()),
+            other => reply.error(to_fuse(other.err().unwrap_or(Errno::EINVAL))),
+        }
+    }
+
+    fn link(&self, _: &Request, number: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let link =
+            |tree: &mut Tree| tree.link(number.0, parent.0, name).and_then(|()| referenced(tree, number.0));
+        self.change_name(DiskOperation::Create, (parent, name), link, entry(reply));
+    }
+
+    fn setxattr(
+        &self,
+        _: &Request,
+        number: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _: u32,
+        reply: ReplyEmpty,
+    ) {
+        if name.as_bytes().starts_with(b"system.") {
+            return reply.error(self.unsupported("access control lists", Errno::EOPNOTSUPP));
+        }
+        if !["user.", "trusted.", "security."]
+            .iter()
+            .any(|space| name.as_bytes().starts_with(space.as_bytes()))
+        {
+            return reply.error(to_fuse(Errno::EOPNOTSUPP));
+        }
+        self.handle(empty(reply), |state| {
+            let attributes = state.tree.attributes_mut(number.0)?;
+            match (attributes.contains_key(name), flags) {
+                (true, libc::XATTR_CREATE) => return Err(Errno::EEXIST.into()),
+                (false, libc::XATTR_REPLACE) => return Err(Errno::ENODATA.into()),
+                _ => attributes.insert(name.to_owned(), value.to_vec()),
+            };
+            Ok(())
+        });
+    }
+
+    fn getxattr(&self, _: &Request, number: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        let state = self.shared.lock();
+        xattr(
+            reply,
+            size,
+            state.tree.get(number.0).ok().and_then(|inode| inode.attributes.get(name).cloned()),
+        );
+    }
+
+    fn listxattr(&self, _: &Request, number: INodeNo, size: u32, reply: ReplyXattr) {
+        let list = |inode: &Inode| {
+            inode.attributes.keys().flat_map(|name| [name.as_bytes(), b"\0"].concat()).collect()
+        };
+        xattr(reply, size, self.shared.lock().tree.get(number.0).ok().map(list));
+    }
+
+    fn removexattr(&self, _: &Request, number: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.handle(empty(reply), |state| {
+            Ok(state.tree.attributes_mut(number.0)?.remove(name).map(drop).ok_or(Errno::ENODATA)?)
+        });
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        command: u32,
+        _: &[u8],
+        _: u32,
+        reply: ReplyIoctl,
+    ) {
+        // The types `f` and `X` belong to file systems. Others, such as those of terminals, fail on any file.
+        reply.error(match (command >> 8) as u8 {
+            b'f' | b'X' => self.unsupported(format!("ioctl {command:#x}"), Errno::ENOTTY),
+            _ => to_fuse(Errno::ENOTTY),
+        });
     }
 
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        umask: u32,
-        _flags: i32,
+        _: u32,
+        _: i32,
         reply: ReplyCreate,
     ) {
-        let make = |tree: &mut Tree| {
-            let number = tree.create(parent.0, name, InodeType::File, mode & !umask)?;
-            self.entry(tree, number)
-        };
-        self.change_name(DiskOperation::Create, (parent, name), make, |result| match result {
+        self.make(request, (parent, name), (InodeType::File, mode), |result| match result {
             Ok(attributes) => {
                 reply.created(&NO_CACHING, &attributes, GENERATION, FileHandle(0), FopenFlags::empty());
             }
@@ -295,11 +456,14 @@ impl Filesystem for FuseServer {
         flags: RenameFlags,
         reply: ReplyEmpty,
     ) {
-        if flags.contains(RenameFlags::RENAME_EXCHANGE) {
-            return reply.error(fuser::Errno::EINVAL);
+        if flags.contains(RenameFlags::RENAME_WHITEOUT) {
+            return reply.error(self.unsupported("RENAME_WHITEOUT", Errno::EINVAL));
         }
-        let may_replace = !flags.contains(RenameFlags::RENAME_NOREPLACE);
-        let rename = |tree: &mut Tree| tree.rename((parent.0, name), (new_parent.0, new_name), may_replace);
+        let (from, to) = ((parent.0, name), (new_parent.0, new_name));
+        let rename = |tree: &mut Tree| match flags.contains(RenameFlags::RENAME_EXCHANGE) {
+            true => tree.exchange(from, to),
+            false => tree.rename(from, to, !flags.contains(RenameFlags::RENAME_NOREPLACE)),
+        };
         self.change_name(DiskOperation::Rename, (parent, name), rename, empty(reply));
     }
 
@@ -365,19 +529,23 @@ impl Filesystem for FuseServer {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        if mode & !libc::FALLOC_FL_KEEP_SIZE != 0 {
-            return reply.error(fuser::Errno::EOPNOTSUPP);
-        }
+        // The kernel refuses the other modes by itself.
+        let zeroes = mode & (libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_ZERO_RANGE) != 0;
         self.handle(empty(reply), |state| {
             let Inode { path, kind: InodeContent::File { volatile, .. }, .. } = state.tree.get(number.0)?
             else {
                 return Err(Errno::EISDIR.into());
             };
             // Pages that were never written use no memory, so no space has to be reserved.
-            let (path, grows) = (Arc::clone(path), mode == 0 && offset + length > volatile.size());
+            let grows = mode & libc::FALLOC_FL_KEEP_SIZE == 0 && offset + length > volatile.size();
+            let path = Arc::clone(path);
             self.shared.admit(state, DiskOperation::Write, &path)?;
-            let allocate =
-                |tree: &mut Tree| if grows { tree.resize(number.0, offset + length) } else { Ok(()) };
+            let allocate = |tree: &mut Tree| {
+                if zeroes {
+                    tree.punch(number.0, offset..offset + length)?;
+                }
+                if grows { tree.resize(number.0, offset + length) } else { Ok(()) }
+            };
             Ok(execute(state, DiskOperation::Write, &path, (offset, 0), allocate)?)
         });
     }
@@ -401,17 +569,16 @@ impl Filesystem for FuseServer {
             Ok(names) => names,
             Err(errno) => return reply.error(to_fuse(errno)),
         };
-        // The offset of `readdir` is an inode number, not a position. With positions, the next call would skip a file
-        // if another file was removed between two calls. The entries are sorted by their inode numbers, so no entry is
-        // returned twice.
-        let mut entries = names.iter().filter(|(_, child)| **child > offset).collect::<Vec<_>>();
-        entries.sort_unstable_by_key(|(_, child)| **child);
-        for (name, &child) in entries {
-            let kind = match state.tree.get(child) {
-                Ok(Inode { kind: InodeContent::Directory { .. }, .. }) => FileType::Directory,
-                Ok(_) | Err(_) => FileType::RegularFile,
-            };
-            if reply.add(INodeNo(child), child, kind, name) {
+        // The offset of an entry is a hash of its name. With positions, the next call would skip a file if another file was
+        // removed between two calls.
+        let position = |name: &OsStr| BuildHasherDefault::<DefaultHasher>::new().hash_one(name) >> 2 | 4;
+        let dots = [(1, OsStr::new("."), number.0), (2, OsStr::new(".."), number.0)];
+        let entries =
+            dots.into_iter().chain(names.iter().map(|(name, &child)| (position(name), &**name, child)));
+        let mut entries = Vec::from_iter(entries.filter(|(position, ..)| *position > offset));
+        entries.sort_unstable();
+        for (position, name, child) in entries {
+            if reply.add(INodeNo(child), position, state.tree.inodes[&child].file_type(), name) {
                 break;
             }
         }
@@ -424,6 +591,6 @@ impl Filesystem for FuseServer {
         let total = state.tree.capacity_bytes / page;
         let free = total.saturating_sub(state.tree.account.used_bytes() / page);
         let files = state.tree.inodes.len() as u64;
-        reply.statfs(total, free, free, files + free, free, page as u32, NAME_BYTES_MAX, page as u32);
+        reply.statfs(total, free, free, files + free, free, page as u32, NAME_BYTES_MAX as u32, page as u32);
     }
 }

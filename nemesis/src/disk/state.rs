@@ -1,7 +1,9 @@
 //! The state that the FUSE server shares with the disk faults: the files, the rules, the journal, and the waiting
 //! operations.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -10,11 +12,15 @@ use super::delay::{DelayEnd, Delays};
 use super::journal::{Journal, OperationResult};
 use super::rules::{ArmedRules, DiskAction, DiskOperation};
 use super::tree::Tree;
+use crate::Rng;
 
 /// The directory for the node's data, relative to the root of the disk.
 pub(super) const DATA: &str = "data";
 /// The directory in which probes create their files. The node does not use this directory.
 pub(super) const PROBES: &str = "probe";
+
+/// An empty directory. Its sync stands for `syncfs`, which the kernel does not pass to a FUSE server.
+pub(super) const EVERYTHING: &str = "everything";
 
 pub(super) struct SharedDisk {
     state: Mutex<DiskState>,
@@ -31,6 +37,11 @@ pub(super) struct DiskState {
     /// frozen.
     pub(super) frozen_at: Option<(DiskOperation, String)>,
     held: Vec<FailReply>,
+    next_writeback: Instant,
+    /// The mean time of a sync without a fault, and the random stream for each sync.
+    pub(super) sync_time: (Duration, Rng),
+    /// The calls that programs have made, although the disk does not support them.
+    pub(super) unsupported: BTreeSet<String>,
 }
 
 /// A function that makes a waiting operation fail with an error.
@@ -55,7 +66,16 @@ impl From<Errno> for NotExecuted {
 impl SharedDisk {
     pub(super) fn new(tree: Tree, delays: Arc<Delays>) -> Self {
         let (rules, journal) = (ArmedRules::default(), Journal::new());
-        let state = DiskState { tree, rules, journal, frozen_at: None, held: Vec::new() };
+        let state = DiskState {
+            tree,
+            rules,
+            journal,
+            frozen_at: None,
+            held: Vec::new(),
+            next_writeback: Instant::now(),
+            sync_time: (Duration::ZERO, Rng::new(0, 0)),
+            unsupported: BTreeSet::new(),
+        };
         Self { state: Mutex::new(state), frozen: Condvar::new(), delays }
     }
 
@@ -102,6 +122,7 @@ impl SharedDisk {
     ) -> Admission {
         let by_probe = path.starts_with(PROBES);
         let changes = operation != DiskOperation::Read;
+        state.write_back();
         if state.frozen_at.is_some() && changes && !by_probe {
             return Err(NotExecuted::Held);
         }
@@ -126,6 +147,15 @@ impl SharedDisk {
 }
 
 impl DiskState {
+    /// Saves old data, as the kernel does about once per second, unless a fault affects the disk.
+    pub(super) fn write_back(&mut self) {
+        let now = Instant::now();
+        if now >= self.next_writeback && self.rules.is_empty() {
+            self.next_writeback = now + Duration::from_secs(1);
+            self.tree.write_back(now);
+        }
+    }
+
     /// Passes the result of an operation to `answer`. An operation that is held fails when the disk is thawed.
     pub(super) fn answer<T>(
         &mut self,

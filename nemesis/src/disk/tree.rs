@@ -15,21 +15,33 @@
 //! A directory always has both durable versions of its names, strict and ext4. So each simulated power loss can use
 //! either mode.
 //!
-//! This module does no I/O and starts no threads. Timestamps and permissions have only one version. Hard links and
-//! symbolic links are not supported, because no known database needs them in its data directory.
+//! In ext4 mode, the kernel also saves data that no program has synced: a file that replaces another one by a rename
+//! (`auto_da_alloc` in ext4(5)), and everything that has been dirty for [`WRITEBACK_AFTER`].
+//!
+//! Links and special files are durable with their names, and extended attributes with any sync. Owners, timestamps and
+//! permissions have only one version. This module does no I/O and starts no threads.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
+use fuser::FileType;
 use nix::errno::Errno;
 
 use super::content::{Account, Content};
+use nix::unistd::{getegid, geteuid};
 
 /// The inode number of the root, as defined by FUSE.
 pub(super) const ROOT: u64 = 1;
 
+/// The maximum length of a name, in bytes.
+pub(super) const NAME_BYTES_MAX: usize = 255;
+
+/// The age at which Linux writes dirty data back: the default of `vm.dirty_expire_centisecs`.
+pub(super) const WRITEBACK_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) type Attributes = BTreeMap<OsString, Vec<u8>>;
 pub(super) type Names = BTreeMap<OsString, u64>;
 
 /// Identifies a file on its disk, independently of its path. Ids are never reused.
@@ -44,9 +56,8 @@ pub(super) struct Tree {
     pub(super) capacity_bytes: u64,
     /// The number of writes that failed because the disk was full. Failures caused by a fault are not counted.
     pub(super) refused_by_capacity: u64,
-    /// Whether any name has changed since the last sync. If a name has changed, the next sync makes all names durable
-    /// in ext4 mode.
-    pub(super) names_changed: bool,
+    /// The time of the first change of a name or an extended attribute since the last sync.
+    pub(super) names_changed: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -56,33 +67,56 @@ pub(super) struct Inode {
     /// after the file was unlinked.
     pub(super) path: Arc<str>,
     pub(super) mode: u16,
+    /// The user and the group.
+    pub(super) owner: (u32, u32),
+    pub(super) accessed: SystemTime,
     pub(super) modified: SystemTime,
+    pub(super) changed: SystemTime,
+    /// The number of volatile names.
+    pub(super) links: u32,
+    pub(super) attributes: Attributes,
+    pub(super) durable_attributes: Attributes,
+    /// The content that the kernel has written back since the last sync. It is durable in ext4 mode.
+    pub(super) written_back: Option<Content>,
+    /// The time of the first change of the content since it was last saved.
+    dirty_since: Option<Instant>,
     /// The number of references to the inode that the kernel holds.
     pub(super) lookups: u64,
 }
 
 #[derive(Debug)]
 pub(super) enum InodeContent {
-    File { volatile: Content, durable: Content, dirty: BTreeSet<u64> },
-    Directory { volatile: Names, strict: Names, ext4: Names },
+    File {
+        volatile: Content,
+        durable: Content,
+        dirty: BTreeSet<u64>,
+    },
+    Directory {
+        volatile: Names,
+        strict: Names,
+        ext4: Names,
+    },
+    /// A symbolic link with its target, a FIFO or a socket. The kernel implements the last two.
+    Special(FileType, OsString),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InodeType {
     File,
     Directory,
+    Special(FileType, OsString),
 }
 
 impl Tree {
     pub(super) fn new(capacity_bytes: u64) -> Self {
-        let root = Inode::new(InodeType::Directory, Arc::from(""), 0o755);
+        let root = Inode { links: 1, ..Inode::new(InodeType::Directory, Arc::from(""), 0o755) };
         Self {
             inodes: HashMap::from([(ROOT, root)]),
             next: ROOT + 1,
             account: Account::default(),
             capacity_bytes,
             refused_by_capacity: 0,
-            names_changed: false,
+            names_changed: None,
         }
     }
 
@@ -90,7 +124,17 @@ impl Tree {
         self.inodes.get(&number).ok_or(Errno::ENOENT)
     }
 
+    /// Returns an inode that is about to change.
+    pub(super) fn touch(&mut self, number: u64) -> Result<&mut Inode, Errno> {
+        let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
+        inode.changed = SystemTime::now();
+        Ok(inode)
+    }
+
     pub(super) fn lookup(&self, parent: u64, name: &OsStr) -> Result<u64, Errno> {
+        if name.len() > NAME_BYTES_MAX {
+            return Err(Errno::ENAMETOOLONG);
+        }
         self.names(parent)?.get(name).copied().ok_or(Errno::ENOENT)
     }
 
@@ -98,7 +142,7 @@ impl Tree {
     pub(super) fn names(&self, directory: u64) -> Result<&Names, Errno> {
         match &self.get(directory)?.kind {
             InodeContent::Directory { volatile, .. } => Ok(volatile),
-            InodeContent::File { .. } => Err(Errno::ENOTDIR),
+            _ => Err(Errno::ENOTDIR),
         }
     }
 
@@ -115,15 +159,54 @@ impl Tree {
         new: InodeType,
         mode: u32,
     ) -> Result<u64, Errno> {
-        if self.names(parent)?.contains_key(name) {
-            return Err(Errno::EEXIST);
-        }
-        let inode = Inode::new(new, self.path_in(parent, name)?, (mode & 0o7777) as u16);
-        let number = self.next;
+        let number = self.create_unnamed(parent, new, mode)?;
+        self.link(number, parent, name).map(|()| number)
+    }
+
+    /// Creates an inode without a name, as `O_TMPFILE` does.
+    pub(super) fn create_unnamed(&mut self, parent: u64, new: InodeType, mode: u32) -> Result<u64, Errno> {
+        let path = self.path_in(parent, OsStr::new(&format!("#{}", self.next)))?;
+        self.inodes.insert(self.next, Inode::new(new, path, (mode & 0o7777) as u16));
         self.next += 1;
-        self.inodes.insert(number, inode);
-        self.names_mut(parent)?.insert(name.to_owned(), number);
-        Ok(number)
+        Ok(self.next - 1)
+    }
+
+    /// Gives an inode a further name.
+    pub(super) fn link(&mut self, number: u64, parent: u64, name: &OsStr) -> Result<(), Errno> {
+        match self.lookup(parent, name) {
+            Err(Errno::ENOENT) => self.set_name((parent, name), Some(number)),
+            found => found.and(Err(Errno::EEXIST)),
+        }
+    }
+
+    /// Makes a name refer to an inode, or removes the name.
+    fn set_name(&mut self, (parent, name): (u64, &OsStr), number: Option<u64>) -> Result<(), Errno> {
+        let names = self.names_mut(parent)?;
+        let old = match number {
+            Some(number) => names.insert(name.to_owned(), number),
+            None => names.remove(name),
+        };
+        if let Some(old) = old {
+            self.touch(old)?.links -= 1;
+        }
+        if let Some(number) = number {
+            self.touch(number)?.links += 1;
+            self.update_paths(number, self.path_in(parent, name)?);
+        }
+        Ok(())
+    }
+
+    /// Swaps the inodes of two names, as `RENAME_EXCHANGE` does. ext4 saves neither file.
+    pub(super) fn exchange(&mut self, one: (u64, &OsStr), other: (u64, &OsStr)) -> Result<(), Errno> {
+        let numbers = (self.lookup(one.0, one.1)?, self.lookup(other.0, other.1)?);
+        self.set_name(one, Some(numbers.1))?;
+        self.set_name(other, Some(numbers.0))
+    }
+
+    /// The extended attributes of an inode, which are about to change.
+    pub(super) fn attributes_mut(&mut self, number: u64) -> Result<&mut Attributes, Errno> {
+        self.names_changed.get_or_insert_with(Instant::now);
+        Ok(&mut self.touch(number)?.attributes)
     }
 
     pub(super) fn unlink(&mut self, parent: u64, name: &OsStr) -> Result<(), Errno> {
@@ -131,8 +214,7 @@ impl Tree {
         if matches!(self.get(number)?.kind, InodeContent::Directory { .. }) {
             return Err(Errno::EISDIR);
         }
-        self.names_mut(parent)?.remove(name);
-        Ok(())
+        self.set_name((parent, name), None)
     }
 
     pub(super) fn rmdir(&mut self, parent: u64, name: &OsStr) -> Result<(), Errno> {
@@ -140,8 +222,7 @@ impl Tree {
         if !self.names(number)?.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
-        self.names_mut(parent)?.remove(name);
-        Ok(())
+        self.set_name((parent, name), None)
     }
 
     pub(super) fn rename(
@@ -156,25 +237,23 @@ impl Tree {
             Ok(replaced) if replaced == number => return Ok(()),
             Ok(_) if !may_replace => return Err(Errno::EEXIST),
             Ok(replaced) => match (moves_directory, &self.get(replaced)?.kind) {
-                (false, InodeContent::File { .. }) => (),
                 (true, InodeContent::Directory { volatile, .. }) if volatile.is_empty() => (),
                 (true, InodeContent::Directory { .. }) => return Err(Errno::ENOTEMPTY),
-                (true, InodeContent::File { .. }) => return Err(Errno::ENOTDIR),
+                (true, _) => return Err(Errno::ENOTDIR),
                 (false, InodeContent::Directory { .. }) => return Err(Errno::EISDIR),
+                (false, _) => self.touch(number)?.write_back(),
             },
             Err(Errno::ENOENT) => (),
             Err(errno) => return Err(errno),
         }
-        self.names_mut(from.0)?.remove(from.1);
-        self.names_mut(to.0)?.insert(to.1.to_owned(), number);
-        self.update_paths(number, self.path_in(to.0, to.1)?);
-        Ok(())
+        self.set_name(from, None)?;
+        self.set_name(to, Some(number))
     }
 
     pub(super) fn read(&self, number: u64, offset: u64, length: usize) -> Result<Vec<u8>, Errno> {
         match &self.get(number)?.kind {
             InodeContent::File { volatile, .. } => Ok(volatile.read(offset, length)),
-            InodeContent::Directory { .. } => Err(Errno::EISDIR),
+            _ => Err(Errno::EISDIR),
         }
     }
 
@@ -196,13 +275,36 @@ impl Tree {
         Ok(())
     }
 
+    /// Replaces a range of a file by zeros, and frees its pages. The size does not change.
+    pub(super) fn punch(&mut self, number: u64, range: std::ops::Range<u64>) -> Result<(), Errno> {
+        let (volatile, dirty) = self.file_mut(number)?;
+        dirty.extend(volatile.punch(range));
+        Ok(())
+    }
+
+    /// Makes everything durable, as `syncfs` does.
+    pub(super) fn sync_all(&mut self) {
+        self.inodes.values_mut().for_each(Inode::sync);
+        self.commit_names();
+        self.remove_unreachable();
+    }
+
+    /// Saves what has been dirty for too long at this time. Must be called before each change and each power loss.
+    pub(super) fn write_back(&mut self, now: Instant) {
+        let is_old = |since: Option<Instant>| since.is_some_and(|since| now >= since + WRITEBACK_AFTER);
+        let mut has_saved = false;
+        for inode in self.inodes.values_mut().filter(|inode| is_old(inode.dirty_since)) {
+            inode.write_back();
+            has_saved = true;
+        }
+        if has_saved || is_old(self.names_changed) {
+            self.commit_names();
+        }
+    }
+
     /// Makes the content of a file durable. In ext4 mode, the sync also makes all names durable.
     pub(super) fn sync(&mut self, number: u64) -> Result<(), Errno> {
-        let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        let InodeContent::File { volatile, durable, dirty } = &mut inode.kind else {
-            return Err(Errno::EISDIR);
-        };
-        durable.copy_pages(volatile, std::mem::take(dirty));
+        self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?.sync();
         self.commit_names();
         Ok(())
     }
@@ -217,12 +319,7 @@ impl Tree {
 
     /// Makes the names in a directory durable.
     pub(super) fn sync_directory(&mut self, number: u64) -> Result<(), Errno> {
-        let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        let InodeContent::Directory { volatile, strict, .. } = &mut inode.kind else {
-            return Err(Errno::ENOTDIR);
-        };
-        strict.clone_from(volatile);
-        self.commit_names();
+        self.sync(number)?;
         self.remove_unreachable();
         Ok(())
     }
@@ -242,7 +339,9 @@ impl Tree {
     pub(super) fn forget(&mut self, number: u64, lookups: u64) {
         let Some(inode) = self.inodes.get_mut(&number) else { return };
         inode.lookups = inode.lookups.saturating_sub(lookups);
-        if inode.lookups == 0 {
+        // The search visits all inodes. In a large tree, small files wait for the next sync.
+        let is_large = matches!(&inode.kind, InodeContent::File { volatile, .. } if volatile.allocated_bytes() >= 1 << 16);
+        if inode.lookups == 0 && inode.links == 0 && (is_large || self.inodes.len() < 256) {
             self.remove_unreachable();
         }
     }
@@ -252,7 +351,7 @@ impl Tree {
     pub(super) fn walk(&self) -> Vec<(String, u64)> {
         self.walk_by(|inode| match &inode.kind {
             InodeContent::Directory { volatile, .. } => Some(volatile),
-            InodeContent::File { .. } => None,
+            _ => None,
         })
     }
 
@@ -262,13 +361,16 @@ impl Tree {
         &'a self,
         names: impl Fn(&'a Inode) -> Option<&'a Names>,
     ) -> Vec<(String, u64)> {
-        let mut found = Vec::new();
+        // In strict mode, renamed directories can contain each other.
+        let (mut found, mut entered) = (Vec::new(), BTreeSet::new());
         let mut pending = vec![(String::new(), ROOT)];
         while let Some((path, directory)) = pending.pop() {
             for (name, &number) in names(&self.inodes[&directory]).expect("only directories are pending") {
                 let name = name.to_string_lossy();
                 let path = if path.is_empty() { name.into_owned() } else { format!("{path}/{name}") };
-                if matches!(self.inodes[&number].kind, InodeContent::Directory { .. }) {
+                if matches!(self.inodes[&number].kind, InodeContent::Directory { .. })
+                    && entered.insert(number)
+                {
                     pending.push((path.clone(), number));
                 }
                 found.push((path, number));
@@ -297,9 +399,9 @@ impl Tree {
 
     /// Sets the path of an inode, and updates the paths of everything below it.
     pub(super) fn update_paths(&mut self, number: u64, path: Arc<str>) {
-        let mut pending = vec![(number, path)];
+        let (mut pending, mut entered) = (vec![(number, path)], BTreeSet::new());
         while let Some((number, path)) = pending.pop() {
-            if let Ok(names) = self.names(number) {
+            if let (Ok(names), true) = (self.names(number), entered.insert(number)) {
                 let child =
                     |name: &OsString| if path.is_empty() { String::new() } else { format!("{path}/") }
                         + &name.to_string_lossy();
@@ -310,10 +412,11 @@ impl Tree {
     }
 
     fn commit_names(&mut self) {
-        if !std::mem::take(&mut self.names_changed) {
+        if self.names_changed.take().is_none() {
             return;
         }
         for inode in self.inodes.values_mut() {
+            inode.durable_attributes.clone_from(&inode.attributes);
             if let InodeContent::Directory { volatile, ext4, .. } = &mut inode.kind {
                 ext4.clone_from(volatile);
             }
@@ -322,21 +425,22 @@ impl Tree {
     }
 
     fn names_mut(&mut self, directory: u64) -> Result<&mut Names, Errno> {
-        self.names_changed = true;
-        let inode = self.inodes.get_mut(&directory).ok_or(Errno::ENOENT)?;
-        inode.modified = SystemTime::now();
+        self.names_changed.get_or_insert_with(Instant::now);
+        let inode = self.touch(directory)?;
+        inode.modified = inode.changed;
         match &mut inode.kind {
             InodeContent::Directory { volatile, .. } => Ok(volatile),
-            InodeContent::File { .. } => Err(Errno::ENOTDIR),
+            _ => Err(Errno::ENOTDIR),
         }
     }
 
     fn file_mut(&mut self, number: u64) -> Result<(&mut Content, &mut BTreeSet<u64>), Errno> {
-        let inode = self.inodes.get_mut(&number).ok_or(Errno::ENOENT)?;
-        inode.modified = SystemTime::now();
+        let inode = self.touch(number)?;
+        inode.modified = inode.changed;
+        inode.dirty_since.get_or_insert_with(Instant::now);
         match &mut inode.kind {
             InodeContent::File { volatile, dirty, .. } => Ok((volatile, dirty)),
-            InodeContent::Directory { .. } => Err(Errno::EISDIR),
+            _ => Err(Errno::EISDIR),
         }
     }
 }
@@ -351,7 +455,54 @@ impl Inode {
             InodeType::Directory => {
                 InodeContent::Directory { volatile: Names::new(), strict: Names::new(), ext4: Names::new() }
             }
+            InodeType::Special(kind, target) => InodeContent::Special(kind, target),
         };
-        Self { kind, path, mode, modified: SystemTime::now(), lookups: 0 }
+        let (now, (attributes, durable_attributes)) = (SystemTime::now(), Default::default());
+        Self {
+            kind,
+            path,
+            mode,
+            owner: (geteuid().as_raw(), getegid().as_raw()),
+            accessed: now,
+            modified: now,
+            changed: now,
+            links: 0,
+            attributes,
+            durable_attributes,
+            written_back: None,
+            dirty_since: None,
+            lookups: 0,
+        }
+    }
+
+    pub(super) fn file_type(&self) -> FileType {
+        match self.kind {
+            InodeContent::File { .. } => FileType::RegularFile,
+            InodeContent::Directory { .. } => FileType::Directory,
+            InodeContent::Special(kind, _) => kind,
+        }
+    }
+
+    fn sync(&mut self) {
+        self.dirty_since = None;
+        match &mut self.kind {
+            InodeContent::File { volatile, durable, dirty } => {
+                if let Some(saved) = self.written_back.take() {
+                    *durable = saved;
+                }
+                durable.copy_pages(volatile, std::mem::take(dirty));
+            }
+            InodeContent::Directory { volatile, strict, .. } => strict.clone_from(volatile),
+            InodeContent::Special(..) => (),
+        }
+    }
+
+    fn write_back(&mut self) {
+        self.dirty_since = None;
+        if let InodeContent::File { volatile, durable, dirty } = &self.kind {
+            self.written_back
+                .get_or_insert_with(|| durable.clone())
+                .copy_pages(volatile, dirty.iter().copied());
+        }
     }
 }

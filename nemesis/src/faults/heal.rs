@@ -16,7 +16,7 @@ use super::partitions::{self, all_links, client_links, require_open};
 use super::process::kill::start;
 use super::process::pause::resume;
 use super::process::{self, running};
-use super::{clock, disk, maintenance, members, packets};
+use super::{clock, connections, disk, maintenance, members, packets};
 use crate::cluster::{ActiveFault, Cluster};
 use crate::disk::Pattern;
 use crate::net::Rule;
@@ -37,6 +37,7 @@ pub fn changes(
 ) -> FaultResult<Receipt> {
     // Disks are repaired and failpoints are disarmed before nodes start. Members are added when their nodes run.
     const PARTS: &[fn(&mut FaultContext<'_>, &ActiveFault) -> FaultResult] = &[
+        connections::restore,
         partitions::restore,
         packets::restore,
         packets::slow_tcp::restore,

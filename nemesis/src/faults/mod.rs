@@ -8,6 +8,7 @@
 //! To add a fault, write a [`Fault`] constant in the folder of its group and add a line to [`FAULTS`].
 
 mod clock;
+mod connections;
 mod context;
 mod disk;
 mod error;
@@ -46,6 +47,7 @@ pub use process::named::NAMED_PROCESS;
 /// All faults, in the order in which `harness list` shows them.
 pub const FAULTS: &[&Fault] = &[
     &process::kill::KILL,
+    &process::kill::STOP,
     &process::pause::PAUSE,
     &process::pause_clients::PAUSE_CLIENTS,
     &process::kill::RESTART_STORM,
@@ -64,6 +66,8 @@ pub const FAULTS: &[&Fault] = &[
     &partitions::shapes::PARTITION_ISLAND,
     &partitions::shapes::PARTITION_CLIENTS,
     &partitions::constrained_election::CONSTRAINED_ELECTION,
+    &connections::PARTITION_REFUSE,
+    &connections::RESET_CONNECTIONS,
     &packets::impairments::DELAY,
     &packets::impairments::LOSS,
     &packets::impairments::DUPLICATE,
@@ -86,6 +90,7 @@ pub const FAULTS: &[&Fault] = &[
     &disk::rules::FSYNC_ERROR,
     &disk::rules::DISK_FULL,
     &disk::rules::SLOW_FSYNC,
+    &disk::rules::DISK_HANG,
     &disk::broken::LOST_WRITE,
     &disk::broken::BIT_FLIP,
     &maintenance::COMPACT,

@@ -14,6 +14,10 @@ use crate::net::{self, Link};
 pub enum FaultModel {
     /// The targets are killed.
     Kill,
+    /// The targets shut down.
+    Stop,
+    /// The connections over these links are reset, and again with each [pulse](super::Fault::pulse).
+    Reset(BTreeSet<Link>),
     /// The targets are paused.
     Pause,
     /// The clients of the targets are paused.

@@ -178,11 +178,11 @@ mod tests {
     fn a_group_selects_all_its_faults() {
         let partitions = "partition partition-one-way partition-deaf partition-ring partition-bridge \
                           partition-chain partition-hub partition-star partition-halves partition-island \
-                          partition-clients constrained-election";
+                          partition-clients constrained-election partition-refuse";
         check("partitions", partitions);
-        check("packets", "delay loss duplicate reorder corrupt bandwidth flap");
+        check("packets", "reset-connections delay loss duplicate reorder corrupt bandwidth flap");
         check("clock", "clock-step clock-rate clock-freeze clock-strobe");
-        check("process", "kill pause restart-storm slow crash-at");
+        check("process", "kill stop pause restart-storm slow crash-at");
         check("maintenance", "compact change-version");
         check("members", "remove-member transfer-leadership");
         for choice in parse("clock,disk").expect("groups") {

@@ -76,7 +76,7 @@ fn disable_ipv6() {
 fn configure(address: Ipv4Addr, mtu: u16) -> nix::Result<()> {
     let socket = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     let fd = socket.as_raw_fd();
-    let up = (libc::IFF_UP | libc::IFF_RUNNING) as libc::c_short;
+    let up = (libc::IFF_UP | libc::IFF_RUNNING | libc::IFF_MULTICAST) as libc::c_short;
     let set_up = |name| request(name, |r| r.ifru_flags = up);
     // SAFETY: each call reads one ifreq. The ifreq outlives the call, and its union contains the member that the call
     // uses.

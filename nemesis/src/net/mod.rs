@@ -37,4 +37,4 @@ pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
 pub use sandbox::{Privileges, Request, Sandbox, SandboxError, enter};
 pub use step::{SetupStep, StepError};
-pub use tcp::{Tcp, TcpStacks, TcpState};
+pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

@@ -3,9 +3,10 @@
 //! A [`Network`] is a handle that can be cloned and used from any thread. When the last handle is dropped, the switch
 //! stops and the network interfaces are removed.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -25,8 +26,8 @@ use super::rule::Rule;
 use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
 use super::step::{InStep, SetupStep, StepError};
 use super::switch::{Port, Switch};
-use super::tcp::{Tcp, TcpStacks, TcpState};
-use super::{interface, namespace};
+use super::tcp::{self, Resets, Tcp, TcpStacks, TcpState};
+use super::{interface, namespace, packet};
 use crate::os::NodeProcesses;
 
 /// The highest node number. The number of a node is the last byte of its address. Higher addresses are reserved for the
@@ -36,6 +37,9 @@ const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// The permitted range of the MTU, in bytes. IPv4 requires at least 576. The largest IPv4 packet has 65,535 bytes, so
 /// the maximum MTU is the largest multiple of 8 below this number.
 const MTU_RANGE: std::ops::RangeInclusive<u16> = 576..=65_528;
+
+/// The time within which the switch answers with a reset, even on a busy machine.
+const RESETS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The options of the network.
 #[derive(Clone, Debug)]
@@ -117,6 +121,8 @@ struct EndpointNetwork {
     endpoint: Endpoint,
     address: Ipv4Addr,
     namespace: File,
+    /// The device through which the endpoint receives packets.
+    tun: OwnedFd,
 }
 
 impl Network {
@@ -139,7 +145,11 @@ impl Network {
                 .step(SetupStep::NodeNamespace)
                 .flatten()
                 .map_err(|source| NetworkError::Step { endpoint, source })?;
-            networks.push(EndpointNetwork { endpoint, address, namespace });
+            let tun = port
+                .try_clone()
+                .step(SetupStep::AttachTun)
+                .map_err(|source| NetworkError::Step { endpoint, source })?;
+            networks.push(EndpointNetwork { endpoint, address, namespace, tun });
             ports.push(Port { address, tun: port });
         }
 
@@ -283,6 +293,49 @@ impl Network {
         self.inner.switch.lock().as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
+    /// Makes the source of each link send a segment on each of its connections over the link, until the switch has reset them.
+    fn challenge(&self, links: &[Link]) -> io::Result<Resets> {
+        let deadline = Instant::now() + RESETS_WITHIN;
+        let mut open = self.connections(links)?;
+        let found = open.len();
+        while !open.is_empty() && Instant::now() < deadline {
+            for &(endpoint, local, remote) in &open {
+                nix::unistd::write(&self.network(endpoint).tun, &packet::challenge(remote, local))?;
+            }
+            thread::sleep(Duration::from_millis(2));
+            let now = self.connections(links)?;
+            open.retain(|connection| now.contains(connection));
+        }
+        Ok(Resets { found, left: open.len() })
+    }
+
+    /// The open connections over these links, as the kernel of each source lists them: local and remote address.
+    fn connections(&self, links: &[Link]) -> io::Result<Vec<(Endpoint, SocketAddrV4, SocketAddrV4)>> {
+        let mut all = Vec::new();
+        for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
+            let is_over = |remote: &SocketAddrV4| {
+                links.iter().any(|link| link.from == from && self.network(link.to).address == *remote.ip())
+            };
+            let open = self.inside(from, tcp::connections)??.into_iter();
+            all.extend(
+                open.filter(|(_, remote)| is_over(remote)).map(|(local, remote)| (from, local, remote)),
+            );
+        }
+        Ok(all)
+    }
+
+    /// Whether a process of the node has tried to reach an IPv6 address other than its own.
+    pub fn has_tried_ipv6(&self, node: NodeId) -> bool {
+        let counters = self
+            .inside(node, || std::fs::read_to_string("/proc/thread-self/net/snmp6"))
+            .flatten()
+            .unwrap_or_default();
+        counters
+            .lines()
+            .filter_map(|line| line.strip_prefix("Ip6OutNoRoutes"))
+            .any(|count| count.trim() != "0")
+    }
+
     fn open_udp(&self, endpoint: Endpoint) -> io::Result<UdpSocket> {
         let address = self.network(endpoint).address;
         self.inside(endpoint, || UdpSocket::bind((address, 0))).flatten()
@@ -319,7 +372,40 @@ impl TcpStacks for Network {
         const WITHIN: Duration = Duration::from_secs(10);
         let listener = self.inside(Endpoint::Harness, || TcpListener::bind((HARNESS, 0)))??;
         let address = listener.local_addr()?;
+        self.inner.table.probe_port.store(address.port(), Ordering::Relaxed);
         TcpState::of(&self.inside(node, || TcpStream::connect_timeout(&address, WITHIN))??)
+    }
+
+    fn is_refused(&self, link: Link) -> io::Result<bool> {
+        let listener = self.inside(link.to, || TcpListener::bind((self.network(link.to).address, 0)))??;
+        let address = listener.local_addr()?;
+        let connected = self.inside(link.from, || TcpStream::connect_timeout(&address, RESETS_WITHIN))?;
+        Ok(connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
+    }
+
+    fn reset(&self, links: &[Link]) -> io::Result<Resets> {
+        let refuse = |refuse: &dyn Fn(usize) -> bool| {
+            for (nth, link) in links.iter().enumerate() {
+                self.set(link.from, link.to, Rule { refuse: refuse(nth), ..self.rule(link.from, link.to) });
+            }
+        };
+        let before = Vec::from_iter(links.iter().map(|link| self.rule(link.from, link.to).refuse));
+        refuse(&|_| true);
+        let resets = self.challenge(links);
+        refuse(&|nth| before[nth]);
+        resets
+    }
+
+    fn set_power(&self, node: NodeId, is_on: bool) {
+        let (table, port) = (&self.inner.table, self.number(node.into()));
+        if table.is_off[port].swap(!is_on, Ordering::SeqCst) && is_on {
+            table.ease((0..self.inner.networks.len()).map(|from| table.link(from, port)));
+        }
+    }
+
+    fn forget(&self, node: NodeId) -> io::Result<Resets> {
+        let others = self.inner.networks.iter().filter(|network| network.endpoint != node.into());
+        self.challenge(&Vec::from_iter(others.map(|network| Link::new(node, network.endpoint))))
     }
 }
 

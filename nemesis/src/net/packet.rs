@@ -1,12 +1,17 @@
-//! Reads addresses and TCP headers of IPv4 packets, and flips bits in packets.
+//! Reads addresses and TCP headers of IPv4 packets, flips bits in packets, and creates TCP segments.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 /// The size of an IPv4 header without options, in bytes.
 const HEADER_BYTES_MIN: usize = 20;
 /// The protocol numbers of TCP and UDP in the IP header.
 const TCP: u8 = 6;
 const UDP: u8 = 17;
+/// The flags of TCP.
+const SYN: u8 = 0x02;
+const SYN_OR_FIN: u8 = 0x03;
+const RST: u8 = 0x04;
+const ACK: u8 = 0x10;
 
 /// Returns the source and destination addresses of a packet, or `None` if the packet is not IPv4.
 pub(super) fn addresses(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr)> {
@@ -46,8 +51,6 @@ pub(super) struct Segment {
 
 /// Reads the TCP segment in a packet; `None` for other protocols and for IP fragments.
 pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
-    const SYN_OR_FIN: u8 = 0x03;
-    const RST: u8 = 0x04;
     let (protocol, body) = body(packet)?;
     if protocol != TCP || body.len() < 20 {
         return None;
@@ -55,6 +58,41 @@ pub(super) fn segment(packet: &[u8]) -> Option<Segment> {
     let header = usize::from(body[12] >> 4) * 4;
     let is_retransmitted = body.len() > header || body[13] & SYN_OR_FIN != 0;
     Some(Segment { ports: (word(body, 0), word(body, 2)), is_retransmitted, is_reset: body[13] & RST != 0 })
+}
+
+/// Whether the packet is a UDP datagram, or a fragment of one.
+pub(super) fn is_udp(packet: &[u8]) -> bool {
+    packet[9] == UDP
+}
+
+/// Returns the reset with which a host answers a segment of a connection that it does not know (RFC 9293, section 3.10.7.1).
+pub(super) fn reset_for(packet: &[u8]) -> Option<Vec<u8>> {
+    let (ports, (source, destination)) =
+        (segment(packet).filter(|segment| !segment.is_reset)?.ports, addresses(packet)?);
+    let body = body(packet)?.1;
+    let number = |at| u32::from(word(body, at)) << 16 | u32::from(word(body, at + 2));
+    let (numbers, flags) =
+        if body[13] & ACK == 0 { ([0, number(4).wrapping_add(1)], RST | ACK) } else { ([number(8), 0], RST) };
+    Some(tcp(SocketAddrV4::new(destination, ports.1), SocketAddrV4::new(source, ports.0), numbers, flags))
+}
+
+/// Returns a segment that the end of an open connection answers with an acknowledgement (RFC 5961, section 4).
+pub(super) fn challenge(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
+    tcp(from, to, [0; 2], SYN)
+}
+
+/// Returns a packet with an empty TCP segment. `numbers` are its sequence and acknowledgement numbers.
+fn tcp(from: SocketAddrV4, to: SocketAddrV4, numbers: [u32; 2], flags: u8) -> Vec<u8> {
+    let addresses = [from.ip().octets(), to.ip().octets()].concat();
+    let mut packet = [&[0x45, 0, 0, 40, 0, 0, 0x40, 0, 64, TCP, 0, 0][..], &addresses].concat();
+    packet.extend([from.port(), to.port()].into_iter().flat_map(u16::to_be_bytes));
+    packet.extend(numbers.into_iter().flat_map(u32::to_be_bytes).chain([0x50, flags, 0, 0, 0, 0, 0, 0]));
+    // The checksum of TCP also covers the addresses, the protocol and the length.
+    for (covered, initial, at) in [(0..20, 0, 10), (12..40, u16::from(TCP) + 20, 36)] {
+        let sum = covered.step_by(2).fold(!initial, |sum, at| replace_in_checksum(sum, 0, word(&packet, at)));
+        packet[at..at + 2].copy_from_slice(&sum.to_be_bytes());
+    }
+    packet
 }
 
 /// Flips one bit in the data of a TCP or UDP packet, and corrects the checksum. The random number `draw` selects the

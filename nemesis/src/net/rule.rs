@@ -14,6 +14,8 @@ use std::time::Duration;
 pub struct Rule {
     /// Whether the link drops all packets, including packets that are already delayed.
     pub block: bool,
+    /// Whether the sender of a TCP segment gets a reset instead, as from a firewall that rejects packets.
+    pub refuse: bool,
     /// If set, the link goes down and up again repeatedly.
     pub flap: Option<Flap>,
     /// The probability that a packet is lost.
@@ -79,6 +81,7 @@ impl Rule {
     /// The rule that forwards every packet without delay.
     pub const OPEN: Self = Self {
         block: false,
+        refuse: false,
         flap: None,
         loss: 0.0,
         loss_burst: 0,
@@ -107,6 +110,7 @@ impl Rule {
         let either = |a: f64, b: f64| a + b - a * b;
         Self {
             block: self.block || other.block,
+            refuse: self.refuse || other.refuse,
             flap: self.flap.into_iter().chain(other.flap).max_by_key(|flap| flap.down),
             loss: either(self.loss, other.loss),
             loss_burst: self.loss_burst.max(other.loss_burst),
@@ -163,6 +167,7 @@ mod tests {
     #[test]
     fn the_open_rule_changes_nothing() {
         let rough = Rule {
+            refuse: true,
             flap: Some(Flap { down: Duration::from_millis(1), up: Duration::from_millis(2) }),
             loss: 0.2,
             loss_burst: 3,

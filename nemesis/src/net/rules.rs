@@ -5,6 +5,7 @@
 //! [`Table::set`] returns, and the counters include every packet that has arrived.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicU16};
 
 use checkers::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
@@ -97,12 +98,14 @@ pub struct LinkCounters {
     pub write_errors: u64,
     /// TCP segments that were dropped, and sent again by the switch when the link was healed.
     pub redelivered: u64,
+    /// The resets that the switch has returned to the source. Their causes count as `blocked`.
+    pub refused: u64,
 }
 
 /// The numbers of packets that belong to no link, since the network was created. The switch drops all of these packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnroutedPackets {
-    /// Packets whose destination address belongs to no endpoint. Multicast packets are included.
+    /// Packets whose destination address belongs to no endpoint.
     pub unknown: u64,
     /// Packets whose source address is not the address of the endpoint that sent them.
     pub spoofed: u64,
@@ -121,6 +124,10 @@ pub(super) struct Table {
     pub(super) wake: EventFd,
     counted: Vec<Mutex<LinkCounters>>,
     unrouted: Mutex<UnroutedPackets>,
+    /// Whether the machine at each port is without power.
+    pub(super) is_off: Vec<AtomicBool>,
+    /// The TCP port of the harness that a machine reaches even then, so that its TCP parameters can be read.
+    pub(super) probe_port: AtomicU16,
 }
 
 impl Table {
@@ -133,6 +140,8 @@ impl Table {
             wake: EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?,
             counted: (0..links).map(|_| Mutex::default()).collect(),
             unrouted: Mutex::default(),
+            is_off: (0..ports).map(|_| AtomicBool::default()).collect(),
+            probe_port: AtomicU16::default(),
         })
     }
 
@@ -169,7 +178,7 @@ impl Table {
         std::mem::take(&mut *self.eased.lock())
     }
 
-    fn ease(&self, links: impl IntoIterator<Item = usize>) {
+    pub(super) fn ease(&self, links: impl IntoIterator<Item = usize>) {
         self.eased.lock().extend(links);
         if let Err(errno) = self.wake.write(1) {
             tracing::warn!(%errno, "failed to wake the switch; connections recover only with the next TCP retransmission");

@@ -10,6 +10,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -24,6 +25,7 @@ use super::capture::{Capture, CaptureState};
 use super::kept::KeptSegments;
 use super::link::{Fate, LinkMemory, Passage};
 use super::packet;
+use super::rule::Rule;
 use super::rules::{LinkCounters, Table};
 
 /// The maximum number of packets that are read from one port before the next port is served.
@@ -157,10 +159,23 @@ impl Switch {
             self.table.unrouted().spoofed += 1;
             return;
         }
-        let Some(to) = self.ports.iter().position(|port| port.address == destination) else {
-            self.table.unrouted().unknown += 1;
-            return;
-        };
+        // The last address of the subnet is that of its broadcasts.
+        if destination.is_multicast()
+            || destination.is_broadcast()
+            || destination == source | Ipv4Addr::new(0, 0, 0, 255)
+        {
+            return (0..self.ports.len())
+                .filter(|&to| to != from)
+                .for_each(|to| self.pass(from, to, &mut packet.to_vec()));
+        }
+        match self.ports.iter().position(|port| port.address == destination) {
+            Some(to) => self.pass(from, to, packet),
+            None => self.table.unrouted().unknown += 1,
+        }
+    }
+
+    /// Applies the rule of a link to a packet.
+    fn pass(&mut self, from: usize, to: usize, packet: &mut [u8]) {
         let number = self.table.link(from, to);
         let now = self.now();
         let table = Arc::clone(&self.table);
@@ -168,6 +183,24 @@ impl Switch {
         let rules = table.rules();
         let counted = &mut *table.counted(number);
         counted.seen += 1;
+        // The kernel of a machine without power still runs, but nobody must hear it. Datagrams pass for the probes of other faults.
+        let is_silenced = |port: usize| {
+            let probe = table.probe_port.load(Ordering::Relaxed);
+            let is_probe = |segment: packet::Segment| segment.ports.0 == probe || segment.ports.1 == probe;
+            table.is_off[port].load(Ordering::SeqCst)
+                && !packet::is_udp(packet)
+                && !packet::segment(packet).is_some_and(is_probe)
+        };
+        if is_silenced(from) || (rules[number].refuse && !packet::is_udp(packet)) {
+            counted.blocked += 1;
+            let reset = packet::reset_for(packet).and_then(|reset| write(&self.ports[from].tun, &reset).ok());
+            counted.refused += u64::from(reset.is_some());
+            return;
+        }
+        if is_silenced(to) {
+            counted.blocked += 1;
+            return self.links[number].kept.dropped(packet);
+        }
         if self.links[number].kept.is_provoked_reset(packet, now) {
             counted.blocked += 1;
             return;
@@ -189,6 +222,12 @@ impl Switch {
         self.links[number].kept.dropped(packet);
     }
 
+    /// Whether a link is down, or leads to a machine without power.
+    fn is_down(&mut self, link: usize, rule: &Rule, now: Duration) -> bool {
+        self.links[link].link.is_down(rule, now)
+            || self.table.is_off[self.table.end(link)].load(Ordering::SeqCst)
+    }
+
     /// Delivers the TCP segments that a link dropped while the link was faulty. Called after links were healed.
     fn redeliver(&mut self) {
         let table = Arc::clone(&self.table);
@@ -197,7 +236,7 @@ impl Switch {
             let rule = &rules[number];
             let now = self.now();
             // If the link is down again, keep its segments until the next heal.
-            if self.links[number].link.is_down(rule, now) {
+            if self.is_down(number, rule, now) {
                 continue;
             }
             let counted = &mut *table.counted(number);
@@ -246,13 +285,18 @@ impl Switch {
             && let Some((_, (link, packet))) = self.waiting.pop_first()
         {
             let now = self.now();
-            let state = &mut self.links[link];
-            state.waiting_bytes -= packet.len();
-            let rules = self.table.rules();
-            let counted = &mut *self.table.counted(link);
-            if state.link.is_down(&rules[link], now) {
+            self.links[link].waiting_bytes -= packet.len();
+            let table = Arc::clone(&self.table);
+            let rules = table.rules();
+            let counted = &mut *table.counted(link);
+            let is_down = if packet::is_udp(&packet) {
+                self.links[link].link.is_down(&rules[link], now)
+            } else {
+                self.is_down(link, &rules[link], now)
+            };
+            if is_down {
                 counted.blocked += 1;
-                state.kept.dropped(&packet);
+                self.links[link].kept.dropped(&packet);
             } else {
                 deliver(&self.ports[self.table.end(link)], counted, &packet);
             }

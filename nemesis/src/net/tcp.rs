@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{getsockopt, sockopt};
 use serde::{Deserialize, Serialize};
 
+use super::Link;
 use super::interface;
 use super::netlink::{self, attribute};
 
@@ -71,17 +72,22 @@ impl Tcp {
             metric(RTAX_INITRWND, self.initial_window.max(RECEIVE_WINDOW)),
             attribute(RTAX_CC_ALGO, self.congestion.as_bytes()),
         ];
-        let route = [
-            // struct rtmsg: family, prefix lengths of destination and source, TOS; table, protocol, scope, type; flags.
-            vec![libc::AF_INET as u8, 24, 0, 0],
-            vec![libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST],
-            vec![0; 4],
-            attribute(libc::RTA_DST, &(address & Ipv4Addr::new(255, 255, 255, 0)).octets()),
-            attribute(libc::RTA_PREFSRC, &address.octets()),
-            attribute(libc::RTA_OIF, &if_nametoindex(interface::NAME)?.to_ne_bytes()),
-            attribute(libc::RTA_METRICS, &metrics.concat()),
-        ];
-        netlink::request(libc::RTM_NEWROUTE, libc::NLM_F_REPLACE, &route.concat())?;
+        // The second route leads multicasts and broadcasts to the switch.
+        for (network, prefix) in
+            [(address & Ipv4Addr::new(255, 255, 255, 0), 24), (Ipv4Addr::new(224, 0, 0, 0), 3)]
+        {
+            let route = [
+                // struct rtmsg: family, prefix lengths of destination and source, TOS; table, protocol, scope, type; flags.
+                vec![libc::AF_INET as u8, prefix, 0, 0],
+                vec![libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, libc::RT_SCOPE_LINK, libc::RTN_UNICAST],
+                vec![0; 4],
+                attribute(libc::RTA_DST, &network.octets()),
+                attribute(libc::RTA_PREFSRC, &address.octets()),
+                attribute(libc::RTA_OIF, &if_nametoindex(interface::NAME)?.to_ne_bytes()),
+                attribute(libc::RTA_METRICS, &metrics.concat()),
+            ];
+            netlink::request(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, &route.concat())?;
+        }
         // Containers often mount `/proc/sys` read-only, so the sysctl is written only if it must change.
         let wanted = if self.slow_start_after_idle { "1" } else { "0" };
         if fs::read_to_string(SLOW_START)?.trim() != wanted {
@@ -135,4 +141,41 @@ pub trait TcpStacks {
     fn configure(&self, node: NodeId, tcp: &Tcp) -> io::Result<()>;
     /// Opens a connection from the node to the harness, and returns its state after the handshake.
     fn connect(&self, node: NodeId) -> io::Result<TcpState>;
+    /// Whether a connection over the link is refused, although its destination listens.
+    fn is_refused(&self, link: Link) -> io::Result<bool>;
+    /// Resets the connections over each link at its source, including idle ones.
+    fn reset(&self, links: &[Link]) -> io::Result<Resets>;
+    /// Without power, the node neither sends nor answers, so its peers keep their connections.
+    fn set_power(&self, node: NodeId, is_on: bool);
+    /// Removes the connections that the kernel of a node without power still has. Its peers learn nothing.
+    fn forget(&self, node: NodeId) -> io::Result<Resets>;
+}
+
+/// The numbers of open connections in `/proc/net/tcp`, before and after they were reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resets {
+    /// The connections before.
+    pub found: usize,
+    /// Those of them that are still open.
+    pub left: usize,
+}
+
+/// Returns the local and remote addresses of the connections over IPv4 in the namespace of the current thread that can
+/// still send data or a FIN. The format is described in the kernel's `Documentation/networking/proc_net_tcp.rst`.
+pub(super) fn connections() -> io::Result<Vec<(SocketAddrV4, SocketAddrV4)>> {
+    /// `ESTABLISHED`, `FIN_WAIT1`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`.
+    const OPEN: [&str; 5] = ["01", "04", "08", "09", "0B"];
+    let address = |text: &str| {
+        let (host, port) = text.split_once(':')?;
+        let host =
+            u32::from_str_radix(host.strip_prefix("0000000000000000FFFF0000").unwrap_or(host), 16).ok()?;
+        Some(SocketAddrV4::new(host.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
+    };
+    let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}"));
+    let table = read("tcp")? + &read("tcp6").unwrap_or_default();
+    let connection = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, local, remote, state, ..] if OPEN.contains(&state) => address(local).zip(address(remote)),
+        _ => None,
+    };
+    Ok(table.lines().filter_map(connection).collect())
 }

@@ -348,6 +348,11 @@ impl Processes for TestCluster {
         Ok("signal 9 (SIGKILL)".to_owned())
     }
 
+    /// The nodes ignore SIGTERM, so they are killed at the deadline.
+    fn terminate(&mut self, _: NodeId) -> Result<(), ClusterError> {
+        Ok(())
+    }
+
     fn start(&mut self, node: NodeId) -> Result<Pid, ClusterError> {
         if self.flaw == Flaw::StartIgnored {
             return Ok(Pid::this());

@@ -32,7 +32,7 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
                 if rule.block {
                     effect.cut.insert((from, to));
                 }
-                if (Rule { block: false, ..rule }) != Rule::OPEN {
+                if (Rule { block: false, refuse: false, ..rule }) != Rule::OPEN {
                     effect.impaired.extend([from, to]);
                 }
             }
@@ -48,9 +48,11 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
 #[test]
 fn every_fault_records_the_effect_that_the_cluster_shows() {
     // Skip the clock faults, because they need processes with a clock hook. `tests/sandbox/clock` tests the clock
-    // faults. `slow-tcp` needs network namespaces, so `tests/sandbox/net` tests it.
+    // faults. `slow-tcp` and `reset-connections` need network namespaces, so `tests/sandbox/net` tests them.
     in_parallel(
-        FAULTS.iter().filter(|fault| fault.needs != Needs::Clocks && fault.name != "slow-tcp"),
+        FAULTS.iter().filter(|fault| {
+            fault.needs != Needs::Clocks && !["slow-tcp", "reset-connections"].contains(&fault.name)
+        }),
         |fault| {
             let mut cluster = TestCluster::new(5).with_disks();
             let name = fault.name;
@@ -65,7 +67,7 @@ fn every_fault_records_the_effect_that_the_cluster_shows() {
                 "lose-majority" => {
                     assert_eq!(effect, FaultEffect { backup: Some(BACKUP), ..shown(&cluster) });
                 }
-                "slow-fsync" => {
+                "slow-fsync" | "disk-hang" => {
                     assert!(effect.sync_delay_ms >= Some(10));
                     assert_eq!(FaultEffect { sync_delay_ms: None, ..effect }, shown(&cluster));
                 }

@@ -244,6 +244,7 @@ impl Converter<'_> {
             (_, Op::Campaign { .. }) => Reply::Elected { token: self.values.held(reply)? },
             (_, Op::Resign { .. }) if reply.word() == Some(DEPOSED) => Reply::Deposed,
             (_, Op::Resign { .. }) => Reply::Resigned,
+            (_, Op::Renew { .. }) => return None,
             (_, Op::Write { .. }) => Reply::Write,
             (_, Op::Cas { .. }) => Reply::Swapped,
             (_, Op::Delete { .. }) => Reply::Delete,

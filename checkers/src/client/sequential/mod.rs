@@ -46,6 +46,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Counter => judge::<Counter>,
         Object::Queue => judge::<Queue>,
         Object::Lock => judge::<Lock>,
+        Object::Lease => return Finding::skipped("a lease depends on time, and has its own checker"),
         Object::Election => judge::<Election>,
     };
     // Leave out failed operations, because they had no effect.

@@ -24,6 +24,25 @@ pub(super) const BUGS: &[Bug] = &[
         exposed_by: "--faults slow-fsync:all:delay_ms=200 --param request_timeout_ms=100",
         rules: Rules { timeouts_are_indefinite: false, ..BASE },
     },
+    // The entries of these requests may already be in the logs of other nodes, which commit them later.
+    Bug {
+        name: "stop-means-failure",
+        about: "a node that shuts down reports that its waiting writes had no effect (Raft §8)",
+        source: "Raft §8",
+        breaks: &["linearizable"],
+        exposed_by: "--faults stop --rate 2000 --concurrency 60",
+        rules: Rules { rejects_waiting_requests_at_stop: true, ..BASE },
+    },
+    // The conclusion is right after a kill, and a partition that drops packets never leads to it. But a firewall can
+    // refuse connections too.
+    Bug {
+        name: "refusal-means-death",
+        about: "a leader serves reads without a majority if all peers refuse its connections (Raft thesis §6.4)",
+        source: "Alquraan and others, OSDI 2018",
+        breaks: &["linearizable"],
+        exposed_by: "--faults partition-refuse:leader --check-quorum off --operation-timeout 1s",
+        rules: Rules { refusal_proves_death: true, ..BASE },
+    },
     // A node reports success when any entry is applied at the index of a request. A deposed leader acknowledges writes
     // whose entries its successor has replaced.
     Bug {
@@ -68,7 +87,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "the transport sends its last messages again after it has reconnected (Raft thesis §6.3)",
         source: "Raft thesis §6.3",
         breaks: &["at-most-once"],
-        exposed_by: "--faults corrupt-data:follower",
+        exposed_by: "--faults reset-connections",
         rules: Rules { messages_resent_after_reconnect: 32, ..BASE },
     },
     // The transport does not verify the checksums of messages, although Raft tolerates no corrupted message. A flipped

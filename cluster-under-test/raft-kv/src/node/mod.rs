@@ -92,6 +92,8 @@ enum NodeEffect {
 
 /// A running node.
 pub struct Node {
+    /// Whether all peers refuse connections. The host keeps this value current, and only a planted bug uses it.
+    pub is_refused_by_all: bool,
     raft: Raft,
     kv: Kv,
     rules: &'static Rules,
@@ -160,6 +162,7 @@ impl Node {
         failpoints.hit(failpoint::AFTER_RECOVERY);
         let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
         let mut node = Self {
+            is_refused_by_all: false,
             logged: Leadership { role: raft.role(), term: raft.term(), leader: raft.leader() },
             recovered_index: raft.last_index(),
             raft,

@@ -72,6 +72,7 @@ pub async fn run(
         tokio::select! {
             _ = ticks.tick() => {
                 node.failpoints.refresh();
+                node.is_refused_by_all = process.transport.is_refused_by_all();
                 inputs.push(Input::Tick);
             }
             Some(envelope) = received.recv() => inputs.push(Input::Message(envelope)),
@@ -98,6 +99,9 @@ pub async fn run(
         node.step(&mut inputs, &mut process)?;
     }
     tracing::info!("stopping");
+    node.stop();
+    // The connections of the clients send the last answers meanwhile.
+    let _ = tokio::time::timeout(TICK, &mut server).await;
     if let Some(snapshot) = process.snapshot_task.take() {
         // Waiting for the snapshot task cannot fail: a panic in the task would have ended the process.
         let _ = snapshot.await;

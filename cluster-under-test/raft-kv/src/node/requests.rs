@@ -35,9 +35,11 @@ impl Node {
                 drop(reply.send(Ok(Done { outcome: self.kv.read(&txn), term: self.raft.term() })));
             }
             ApiRequest::Txn { txn, reply }
-                if self.applied_index < self.recovered_index
-                    && !self.rules.reads_wait_for_replay
-                    && txn.is_read_only() =>
+                if txn.is_read_only()
+                    && (self.applied_index < self.recovered_index && !self.rules.reads_wait_for_replay
+                        || self.is_refused_by_all
+                            && self.rules.refusal_proves_death
+                            && self.raft.role() == crate::raft::Role::Leader) =>
             {
                 return self.accept(ApiRequest::Local { txn, reply });
             }
@@ -58,6 +60,15 @@ impl Node {
             }
         }
         None
+    }
+
+    /// Prepares the end of the node. Waiting requests get no answer, because they may still take effect.
+    pub fn stop(&mut self) {
+        if self.rules.rejects_waiting_requests_at_stop {
+            std::mem::take(&mut self.waiting)
+                .into_values()
+                .for_each(|waiting| drop(waiting.reply.send(Err(RejectReason::Busy))));
+        }
     }
 
     fn next_request(&mut self) -> RequestId {

@@ -280,6 +280,10 @@ pub struct Rules {
     pub detects_duplicates: bool,
     /// Whether the API reports that a write that has timed out may still take effect (§8).
     pub timeouts_are_indefinite: bool,
+    /// Whether a node that shuts down tells its clients that their waiting requests had no effect.
+    pub rejects_waiting_requests_at_stop: bool,
+    /// Whether a leader concludes from refused connections that no other node runs, and serves reads without a majority.
+    pub refusal_proves_death: bool,
     /// Whether a node answers a client only when the applied entry contains the request of this client (§8).
     pub answers_by_request_id: bool,
     /// Whether a node repeats a write under the id of the original request (thesis §6.3).
@@ -362,6 +366,8 @@ pub const PAPER: Rules = Rules {
     keeps_damaged_directory: true,
     detects_duplicates: true,
     timeouts_are_indefinite: true,
+    rejects_waiting_requests_at_stop: false,
+    refusal_proves_death: false,
     answers_by_request_id: true,
     retries_keep_request_id: true,
     messages_resent_after_reconnect: 0,

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rand::RngExt;
@@ -80,6 +81,8 @@ pub struct Transport {
 struct Peer {
     queue: mpsc::Sender<Envelope>,
     dropped: u64,
+    /// Whether the peer has refused the last connection attempt.
+    refuses: Arc<AtomicBool>,
 }
 
 /// Returns the time after which a connection with unacknowledged data is closed: two election timeouts, but at least 2
@@ -145,7 +148,9 @@ impl Transport {
         }
         let (queue, waiting) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let PeerAddresses { id, cluster, .. } = self.membership;
+        let refuses = Arc::<AtomicBool>::default();
         let sender = Sender {
+            refuses: Arc::clone(&refuses),
             to,
             encoder: Encoder::new(cluster, id, to, self.rules),
             address,
@@ -156,7 +161,12 @@ impl Transport {
             backoff_scale: self.rng.random_range(0.8..1.2),
         };
         self.tasks.push(tokio::spawn(sender.run()));
-        self.peers.insert(to, Peer { queue, dropped: 0 });
+        self.peers.insert(to, Peer { queue, dropped: 0, refuses });
+    }
+
+    /// Whether all peers have refused their last connection attempt.
+    pub fn is_refused_by_all(&self) -> bool {
+        self.peers.values().all(|peer| peer.refuses.load(Ordering::Relaxed))
     }
 
     /// Sends a message if this is possible without waiting. Otherwise drops the message.
@@ -192,6 +202,7 @@ impl Drop for Transport {
 
 /// A task that keeps a connection to one peer open.
 struct Sender {
+    refuses: Arc<AtomicBool>,
     to: NodeId,
     encoder: Encoder,
     address: SocketAddr,
@@ -209,7 +220,11 @@ impl Sender {
         let mut dropped = 0;
         loop {
             let attempt = connect(self.address, self.unacknowledged_max);
-            let error = match drop_messages_until(&mut self.waiting, &mut dropped, attempt).await {
+            let attempt = drop_messages_until(&mut self.waiting, &mut dropped, attempt).await;
+            let is_refused =
+                attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+            self.refuses.store(is_refused, Ordering::Relaxed);
+            let error = match attempt {
                 Ok(stream) => {
                     if unreachable {
                         tracing::info!("connected to n{to} again, {dropped} messages dropped meanwhile");

@@ -84,6 +84,10 @@ fn facts(file: &'static DescriptionFile) -> Facts {
         // If a server with the API of etcd has no leases, it rejects the first request, and the boot fails with its error.
         has_leases: uses_etcd_api,
         compares_ranges: uses_etcd_api,
+        takes_large_values: match client {
+            Protocol::HttpKv(store) => store.large_values,
+            other => !matches!(other, Protocol::Lines(_)),
+        },
         has_unguarded_updates: !matches!(client, Protocol::ZooKeeper { .. }),
         client_endpoint: client.port().map(if is_http { ClientEndpoint::Http } else { ClientEndpoint::Tcp }),
         is_dense: description.defaults.as_ref().is_some_and(|defaults| defaults.dense),
@@ -267,17 +271,20 @@ impl System for Described {
 
     fn supports(&self, kind: OpKind) -> bool {
         match &self.description.client {
-            Protocol::EtcdV3 { .. } => kind == OpKind::Watch || gateway::supports(kind),
-            Protocol::ZooKeeper { .. } => kind != OpKind::Watch,
+            Protocol::EtcdV3 { .. } => {
+                matches!(kind, OpKind::Watch | OpKind::Renew) || gateway::supports(kind)
+            }
+            Protocol::ZooKeeper { .. } => !matches!(kind, OpKind::Watch | OpKind::Renew),
             Protocol::HttpKv(store) => store.supports(kind),
             Protocol::Redis(options) => {
                 redis::OPERATIONS.contains(&kind)
                     && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
             }
-            // Few systems have watches, so a client program must declare them.
-            Protocol::Lines(options) => {
-                options.operations.as_ref().map_or(kind != OpKind::Watch, |all| all.contains(&kind))
-            }
+            // Few systems have watches or leases, so a client program must declare them.
+            Protocol::Lines(options) => options
+                .operations
+                .as_ref()
+                .map_or(!matches!(kind, OpKind::Watch | OpKind::Renew), |all| all.contains(&kind)),
         }
     }
 

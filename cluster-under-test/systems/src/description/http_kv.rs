@@ -68,6 +68,8 @@ pub struct HttpKvOptions {
     pub refused: Pattern,
     /// The leader in a response that names it in its body: its address, name or number.
     pub redirect: Option<Pattern>,
+    /// Whether `{value}` and `{from}` may have many leading zeros, which makes values large.
+    pub large_values: bool,
 }
 
 impl Default for HttpKvOptions {
@@ -90,6 +92,7 @@ impl Default for HttpKvOptions {
             conflict: Pattern::known("^(409|412) "),
             refused: Pattern::known("^(400|404|405|413) "),
             redirect: None,
+            large_values: false,
         }
     }
 }
@@ -116,7 +119,8 @@ impl HttpKvOptions {
         [(&self.write, &self.body), (&self.read, &self.read_body)].map(command).into()
     }
 
-    fn value(&self, response: &Subject<'_>) -> OpResult<Option<Value>> {
+    fn value(&self, Response { text, is_success, .. }: &Response) -> OpResult<Option<Value>> {
+        let response = &Subject::new(text);
         if self.absent.is_match(response) {
             return Ok(None);
         }
@@ -124,10 +128,7 @@ impl HttpKvOptions {
         match self.value.extract(response).and_then(|text| text.parse().ok().or_else(|| decoded(&text))) {
             Some(value) => Ok(Some(value)),
             // Some servers report errors with the status 200.
-            None if response.text.starts_with('2')
-                && !is_error(response.text)
-                && !self.refused.is_match(response) =>
-            {
+            None if *is_success && !is_error(response.text) && !self.refused.is_match(response) => {
                 let help = "matches none of the patterns `value`, `absent` and `refused`";
                 fail(FailureReason::invalid_response(&format!("`{}` {help}", shortened(response.text))))
             }
@@ -195,7 +196,7 @@ impl HttpKv {
             None => (&store.read, &*store.read_body),
         };
         let response = self.send(request, own, None, true).await.or_else(|error| fail(error.reason))?;
-        Ok((store.value(&Subject::new(&response.text))?, response))
+        Ok((store.value(&response)?, response))
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
@@ -214,10 +215,8 @@ impl HttpKv {
                 return fail(format!("[client.http-kv] has no request for the operation `{}`", other.kind()));
             }
         };
-        own.extend([
-            ("value".to_owned(), value.to_string()),
-            ("from".to_owned(), from.unwrap_or(0).to_string()),
-        ]);
+        let text = |value| self.options.padding.text(op.key().unwrap_or_default(), value);
+        own.extend([("value".to_owned(), text(value)), ("from".to_owned(), text(from.unwrap_or(0)))]);
         let (revision, mut to) = (store.revision.as_ref().filter(|_| from.is_some()), None);
         if revision.is_some() || self.reads_first {
             let (seen, response) = self.read(&own, Reads::ReadIndex).await?;

@@ -288,6 +288,7 @@ mod tests {
                 object: Object::Register,
                 guard: crate::Guard::Revision,
                 lease: None,
+                padding: crate::Padding::default(),
             },
         )
     }

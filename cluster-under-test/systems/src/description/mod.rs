@@ -162,6 +162,9 @@ pub struct NodeTable {
     /// Whether a removed node may exit, and can return only with an empty disk. This is implied without `actions.add`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rejoins_empty: bool,
+    /// Which of `/tmp` and `/dev/shm` the nodes share with each other and with the host, or which entries in them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<PathBuf>,
     /// The time limit for the boot, in seconds. The boot fails if a node does not serve clients within this time.
     #[serde(default = "default_boot_limit_s")]
     pub boot_limit_s: u64,

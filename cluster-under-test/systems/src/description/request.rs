@@ -53,6 +53,8 @@ impl TryFrom<String> for RequestLine {
 pub(super) struct Response {
     /// The status and the body, such as `404 no such key`.
     pub(super) text: String,
+    /// Whether the status is 2xx.
+    pub(super) is_success: bool,
     /// The node that has answered.
     pub(super) from: SocketAddr,
     /// Whether the response is a redirect that was not followed.
@@ -124,7 +126,12 @@ impl Session {
             let node = host.and_then(|host| values.node.member_in(&host)).filter(|_| self.follows_redirects);
             let Some((_, address)) = node.filter(|_| (may_repeat || is_refused) && redirects < REDIRECTS_MAX)
             else {
-                return Ok(Response { is_redirect: node.is_some(), from: to, text });
+                return Ok(Response {
+                    is_redirect: node.is_some(),
+                    from: to,
+                    text,
+                    is_success: head.status.is_success(),
+                });
             };
             to = (address, location.as_ref().and_then(Uri::port_u16).unwrap_or(port)).into();
             path = location.and_then(|uri| Some(uri.path_and_query()?.to_string())).unwrap_or(path);

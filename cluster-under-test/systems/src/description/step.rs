@@ -133,7 +133,7 @@ impl Step {
         // The calling thread may belong to a runtime, which cannot wait for another one.
         let response =
             std::thread::scope(|scope| scope.spawn(exchange).join().expect("a request does not panic"))?;
-        Ok((response.text.starts_with('2'), response.text, String::new()))
+        Ok((response.is_success, response.text, String::new()))
     }
 }
 

@@ -305,6 +305,7 @@ async fn perform(client: &str, answers: Answers, ops: &[Op]) -> (String, String)
         object: Object::Register,
         guard: Guard::Revision,
         lease: None,
+        padding: crate::Padding::default(),
     };
     let (mut client, mut completions) =
         (crate::of("", Some(&file)).expect("it is valid").client(&nodes[0], options), Vec::new());

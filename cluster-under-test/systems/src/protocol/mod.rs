@@ -10,6 +10,7 @@ use checkers::model::Object;
 use checkers::trace::SecondResponse;
 
 use crate::node::settings::Reads;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 pub(crate) mod etcd;
 pub(crate) mod http;
@@ -63,6 +64,27 @@ pub struct ClientOptions {
     pub guard: Guard,
     /// How updates depend on a lease. `None` if the client uses no leases.
     pub lease: Option<Lease>,
+    /// Which values of registers are large.
+    pub padding: Padding,
+}
+
+/// Makes some values of registers large. The size depends only on the value, so a compare-and-set can repeat the text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Padding {
+    /// The size of a large value; 0 if there are none.
+    pub bytes: usize,
+    /// One of this many values is large.
+    pub one_in: u64,
+}
+
+impl Padding {
+    /// The decimal digits of a value, after as many zeros as its size requires.
+    pub(crate) fn text(self, key: &str, value: Value) -> String {
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((key, value));
+        let (digits, bytes) =
+            (value.to_string(), if hash.is_multiple_of(self.one_in) { self.bytes } else { 0 });
+        "0".repeat(bytes.saturating_sub(digits.len())) + &digits
+    }
 }
 
 /// The condition under which an update takes effect.

@@ -27,11 +27,12 @@ use checkers::history::OpKind;
 /// The duration of a trial, in election timeouts. The wait for a successor can double it.
 const TRIAL_TIMEOUTS: u64 = 8;
 /// The checkers that judge only workloads with a certain operation.
-const OPERATIONS: [(&str, OpKind); 4] = [
+const OPERATIONS: [(&str, OpKind); 5] = [
     ("transactions", OpKind::Txn),
     ("watch", OpKind::Watch),
     ("delivery", OpKind::Enqueue),
     ("exclusion", OpKind::Campaign),
+    ("leases", OpKind::Renew),
 ];
 const EXAMPLE_CHARS: usize = 72;
 const LINE_CHARS: usize = 105;

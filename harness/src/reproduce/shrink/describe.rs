@@ -118,6 +118,8 @@ pub(crate) fn options(plan: &Plan) -> String {
             ..ClusterSpec::default()
         },
         workload: Some(plan.workload.clone()).filter(|name| name != "register"),
+        value_bytes: plan.value_bytes,
+        idle: plan.idle_ms.map(Span),
         other_version: other.filter(|other| other.package.is_some()).map(|other| other.version.clone()),
         other_binary: other
             .filter(|other| other.package.is_none())

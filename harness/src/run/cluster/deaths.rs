@@ -96,13 +96,17 @@ impl RunningCluster {
     /// fault that armed the failpoint gets the exit status. Otherwise, the death is recorded in the history, unless the
     /// node ended because it was removed from the cluster.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
-        let NodeEnd { status, in_background } = end;
+        let NodeEnd { status, in_background, was_stopped } = end;
         let may_abort = self.errors(node).end();
-        if self.exited_because_removed(node, status) {
+        let crash = is_crash(status, self.shared.system.facts().panic_status, may_abort);
+        if was_stopped {
+            self.states().terminated.insert(node, describe_status(status));
+        }
+        if (was_stopped && !crash) || self.exited_because_removed(node, status) {
             return;
         }
         let at_point = self.shared.system.facts().failpoints.map(|points| points.exit_status);
-        if self.shared.system.facts().restarts {
+        if self.shared.system.facts().restarts && !was_stopped {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
         }
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
@@ -115,7 +119,6 @@ impl RunningCluster {
                     describe_status(status)
                 ),
             };
-            let crash = is_crash(status, self.shared.system.facts().panic_status, may_abort);
             let death =
                 Death { node, status: status_seen, crash, after_disk_error: may_abort, log: Vec::new() };
             // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.

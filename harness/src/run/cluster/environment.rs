@@ -22,9 +22,14 @@ use super::RunningCluster;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
 use crate::results::run_dir::RunDir;
+use crate::spec::left_out::{LeftOut, Omitted};
+use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY};
+use std::path::PathBuf;
 
 /// Maximum time until the hook that skews clocks is active in a newly executed program, even on a busy machine.
 const HOOK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The mean times of a sync from which the seed draws, in microseconds: from a local SSD to a volume in a cloud.
+const SYNC_US: [u64; 4] = [500, 1000, 2000, 4000];
 const HOOK_POLL: Duration = Duration::from_millis(5);
 
 impl Disks for RunningCluster {
@@ -128,10 +133,37 @@ impl RunningCluster {
     /// loss at the beginning of a run could delete a whole directory that a node created at its first start. A run
     /// should test a cluster that has been up for a while, in which Linux has already written old data to the disk.
     pub fn sync_disks(&self) -> Result<()> {
-        self.shared.disks.keys().try_for_each(|node| {
-            let data = &self.shared.specs[node].data_dir;
-            sync_below(data).map_err(|error| Error::io("sync", data, &error))
-        })
+        self.shared
+            .disks
+            .values()
+            .try_for_each(|disk| disk.sync().map_err(|error| Error::io("sync", &disk.data(), &error)))
+    }
+
+    /// What the nodes have tried, but the sandbox does not provide.
+    pub fn unsupported(&self) -> LeftOut {
+        let (mut all, network) = (LeftOut::default(), self.network());
+        for call in self.shared.disks.values().flat_map(|disk| disk.unsupported()) {
+            all.add(
+                Omitted::Feature,
+                &call,
+                "a node used it, but the disk of the harness does not support it",
+            );
+        }
+        if self.node_ids().into_iter().any(|node| network.has_tried_ipv6(node)) {
+            all.add(
+                Omitted::Feature,
+                "IPv6",
+                "a node tried it, but the network of the harness has only IPv4",
+            );
+        }
+        if network.strays().unknown + network.strays().spoofed > 0 {
+            all.add(
+                Omitted::Feature,
+                "other addresses",
+                "the switch dropped packets from or to an address of no node",
+            );
+        }
+        all
     }
 
     /// Copies the files and journals of all disks with fault injection into the run directory, because the disks are
@@ -181,28 +213,51 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
     let mount = |node: NodeId| {
         let at = run.mount_point(node);
         std::fs::create_dir(&at).map_err(|error| Error::io("create", &at, &error))?;
+        let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
         let disk = Disk::mount(Path::new(disk::DEVICE), &at, disk::CAPACITY_BYTES)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
+        let mean_us = SYNC_US[plan.streams.nodes as usize % SYNC_US.len()];
+        disk.set_sync_time(
+            Duration::from_micros(mean_us),
+            nemesis::Rng::new(plan.streams.nodes, node.0.into()),
+        );
         Ok((node, Arc::new(disk)))
     };
     plan.node_ids().into_iter().map(mount).collect()
 }
 
-fn sync_below(path: &Path) -> std::io::Result<()> {
-    let sync = || File::open(path)?.sync_all();
-    match sync() {
-        // The node has renamed or removed the file meanwhile. If the file must be durable, the node syncs it itself.
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        synced => synced?,
-    }
-    if path.is_dir() {
-        for entry in std::fs::read_dir(path)? {
-            sync_below(&entry?.path())?;
-        }
-    }
-    Ok(())
-}
-
 pub(super) fn os(action: &'static str, node: NodeId, source: std::io::Error) -> ClusterError {
     ClusterError::Os { action, node, source }
+}
+
+/// Returns the temporary directories that the nodes do not share. An entry stays visible if the run, a program or the
+/// description is in it, or if the description names it.
+pub(super) fn private_directories(plan: &Plan, run: &RunDir) -> Vec<PrivateDirectory> {
+    let file = plan.described.as_ref();
+    let here = file.and_then(|file| file.path.parent());
+    let programs = plan.program.iter().chain(&plan.other_program);
+    let mut paths =
+        Vec::from_iter(programs.flat_map(|program| program.others.keys().chain([&program.path])).cloned());
+    paths.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    paths.extend(
+        std::env::current_exe()
+            .into_iter()
+            .chain(std::path::absolute(run.path()))
+            .chain(here.map(Into::into)),
+    );
+    paths.extend(Vec::from_iter(paths.iter().filter_map(|path| path.canonicalize().ok())));
+    let text = file.map(|file| serde_json::json!(file).to_string()).unwrap_or_default();
+    let is_shared = |path: &Path| {
+        here == Some(path)
+            || file.is_some_and(|file| file.description.node.shares.iter().any(|shared| shared == path))
+    };
+    let directory = |path: &Path| {
+        let entries = std::fs::read_dir(path).ok()?.flatten().map(|entry| entry.path());
+        let is_needed = |entry: &PathBuf| {
+            paths.iter().any(|path| path.starts_with(entry)) || text.contains(&*entry.to_string_lossy())
+        };
+        let kept = entries.filter(is_needed).filter_map(|entry| Some(entry.file_name()?.into())).collect();
+        Some(PrivateDirectory { path: path.to_owned(), kept })
+    };
+    TEMPORARY.into_iter().map(Path::new).filter(|path| !is_shared(path)).filter_map(directory).collect()
 }

@@ -29,6 +29,9 @@ use parking_lot::Mutex;
 /// a disk with injected faults.
 const REAP_POLL_PERIOD: Duration = Duration::from_millis(1);
 
+/// The time within which a sync ends without a fault, even on a busy machine.
+const USUAL_SYNC_MAX: Duration = Duration::from_millis(500);
+
 /// The processes of a node that is up.
 pub(super) struct RunningNode {
     /// The processes that the harness has started, by name, beginning with the main process.
@@ -43,6 +46,8 @@ pub(super) struct RunningNode {
     disk: Option<Arc<Disk>>,
     /// Whether the node continued to run after its main process had ended.
     in_background: bool,
+    /// Whether the node has got SIGTERM. It is then up until all its processes have ended.
+    pub(super) is_stopping: bool,
 }
 
 /// How a node ended.
@@ -53,6 +58,8 @@ pub(super) struct NodeEnd {
     /// Whether the node continued to run after the main process had ended. The exit status of the node's last process
     /// is then unknown.
     pub(super) in_background: bool,
+    /// Whether the node was asked to end.
+    pub(super) was_stopped: bool,
 }
 
 impl RunningNode {
@@ -64,6 +71,7 @@ impl RunningNode {
             all,
             disk,
             in_background: false,
+            is_stopping: false,
         }
     }
 
@@ -118,10 +126,13 @@ impl RunningNode {
     /// Returns how the node ended, or `None` while the node is up. If the node has ended, this function also kills its
     /// remaining processes.
     pub(super) fn try_wait(&mut self) -> io::Result<Option<NodeEnd>> {
+        if self.is_stopping && !self.all.list()?.is_empty() {
+            return Ok(None);
+        }
         let statuses = self.expected().map(Child::try_wait).collect::<io::Result<Vec<_>>>()?;
         if let Some(&status) = statuses.iter().skip(1).flatten().next() {
             self.end()?;
-            return Ok(Some(NodeEnd { status, in_background: false }));
+            return Ok(Some(NodeEnd { status, in_background: false, was_stopped: self.is_stopping }));
         }
         let Some(&Some(status)) = statuses.first() else { return Ok(None) };
         if status.success() && self.left_behind()?.is_some() {
@@ -150,6 +161,7 @@ impl RunningNode {
         Ok(NodeEnd {
             status: statuses.first().copied().unwrap_or_default(),
             in_background: self.in_background,
+            was_stopped: self.is_stopping,
         })
     }
 
@@ -162,8 +174,12 @@ impl RunningNode {
 
 fn reap(process: &mut Child, disk: Option<&Disk>) -> io::Result<ExitStatus> {
     let Some(disk) = disk else { return process.wait() };
+    let began = std::time::Instant::now();
     loop {
-        disk.abandon();
+        // This would also fail the ordinary syncs of the node's other processes.
+        if began.elapsed() > USUAL_SYNC_MAX {
+            disk.abandon();
+        }
         if let Some(status) = process.try_wait()? {
             return Ok(status);
         }

@@ -32,6 +32,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::RunDir;
 use crate::run::observer::{ObservedFiles, Observer};
+use nemesis::cluster::machine::{Machine, PrivateDirectory};
 
 mod audit;
 mod clients;
@@ -61,6 +62,9 @@ struct ClusterParts {
     /// The clocks that the nemesis can skew, one per node. If the plan contains no clock faults, this map is empty and
     /// the nodes use the system clock.
     clocks: BTreeMap<NodeId, NodeClock>,
+    /// The machines on which nodes have run since their last power loss. They end before the disks, which they keep mounted.
+    hosts: Mutex<BTreeMap<NodeId, Machine>>,
+    private: Vec<PrivateDirectory>,
     /// The disks on which the nemesis can inject faults, one per node. If the plan contains no disk faults, this map is
     /// empty. The disks are unmounted after the processes of the nodes have ended.
     disks: BTreeMap<NodeId, Arc<Disk>>,
@@ -83,6 +87,8 @@ struct NodeStates {
     boot_crashes: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
     restarts: BTreeMap<NodeId, Instant>,
+    /// The nodes that have ended after SIGTERM, each with its exit status.
+    terminated: BTreeMap<NodeId, String>,
     /// The nodes with armed failpoints.
     armed: BTreeSet<NodeId>,
     /// The nodes that exited at a failpoint, each with its exit status.
@@ -109,6 +115,11 @@ impl RunningCluster {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
         let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
+        if let Err(error) =
+            nemesis::cluster::machine::publish_names(&members, &run.path().join("nodes/hosts"))
+        {
+            tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
+        }
         let disks = environment::disks(plan, run)?;
         let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
         // Nodes read a failpoint file only if a fault of the plan needs failpoints.
@@ -155,6 +166,8 @@ impl RunningCluster {
                 specs,
                 network,
                 clocks,
+                hosts: Mutex::default(),
+                private: environment::private_directories(plan, run),
                 disks,
                 observer,
                 machines: Mutex::default(),

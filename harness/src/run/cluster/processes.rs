@@ -17,6 +17,9 @@ use systems::{MAIN_PROCESS, NodeSpec};
 
 use super::deaths::describe_status;
 use super::{RunningCluster, RunningNode};
+use nemesis::cluster::machine::Machine;
+use nemesis::net::TcpStacks;
+use std::collections::btree_map::Entry;
 
 /// The description of the failed action in error messages, if the processes of a node cannot be listed.
 const LIST_ACTION: &str = "list the processes of";
@@ -85,9 +88,25 @@ impl Processes for RunningCluster {
             return Err(ClusterError::Up(node));
         }
         machines.remove(&node);
+        self.shared.network.set_power(node, true);
         let (machine, pid) = self.spawn(node).map_err(os)?;
         machines.insert(node, machine);
         Ok(pid)
+    }
+
+    fn terminate(&mut self, node: NodeId) -> Result<(), ClusterError> {
+        self.states().terminated.remove(&node);
+        self.shared.machines.lock().get_mut(&node).ok_or(ClusterError::Down(node))?.is_stopping = true;
+        self.signal(node, Signal::SIGTERM, "terminate")
+    }
+
+    fn terminated(&mut self, node: NodeId) -> Option<String> {
+        self.reap();
+        self.states().terminated.remove(&node)
+    }
+
+    fn clear_memory(&mut self, node: NodeId) {
+        self.shared.hosts.lock().remove(&node);
     }
 
     fn pause(&mut self, node: NodeId) -> Result<(), ClusterError> {
@@ -177,11 +196,22 @@ impl RunningCluster {
             self.shared.observer.up(node, is_empty);
         }
         for (name, command) in commands.into_iter().filter(|(name, _)| only.is_none_or(|only| only == name)) {
-            let process = match (self.shared.clocks.get(&node), self.placed(&spec, command)?) {
-                (Some(clock), command) if first.is_none() && only.is_none() => clock.spawn(command)?,
-                (Some(clock), command) => clock.spawn_with_same_clocks(command)?,
-                (None, mut command) => Child::plain(&mut command)?,
+            let (cluster, mut command) = (self.clone(), self.placed(&spec, command)?);
+            let is_boot = first.is_none() && only.is_none();
+            let mut hosts = self.shared.hosts.lock();
+            let host = match hosts.entry(node) {
+                Entry::Occupied(host) => host.into_mut(),
+                Entry::Vacant(none) => none.insert(Machine::boot(
+                    node,
+                    self.shared.private.clone(),
+                    self.shared.disks.get(&node).map(|disk| &**disk),
+                )?),
             };
+            let process = host.run(move || match cluster.shared.clocks.get(&node) {
+                Some(clock) if is_boot => clock.spawn(command),
+                Some(clock) => clock.spawn_with_same_clocks(command),
+                None => Child::plain(&mut command),
+            })?;
             first.get_or_insert(process.pid());
             machine.add(name, process);
         }

@@ -49,6 +49,8 @@ scenarios! {
     "constrained-election",
     "half-split",
     "snapshot-to-laggard",
+    "rolling-restart",
+    "leader-disk-hangs",
     "rolling-upgrade",
     "rolling-downgrade",
     "upgrade-after-member-change",

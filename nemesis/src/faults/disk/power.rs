@@ -18,12 +18,18 @@ use checkers::history::Source::{DiskJournal, DiskLoss, Mount};
 use super::{DISK, MODE, NTH, PATH, View, arm, changes, disk, from_nth, look, mode, operation};
 use crate::Rng;
 use crate::cluster::Cluster;
+use crate::disk::FaultyDisk;
+use crate::disk::FileId;
 use crate::disk::{DiskAction, DiskOperation, DiskRule, Losses, Mode, Unsynced};
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 use crate::faults::process::kill::kill;
+use crate::faults::process::running;
 use crate::faults::{Fault, Mechanism, Param, Params};
+use crate::faults::{FaultError, Needs};
+use crate::net::Resets;
 use crate::target::Target;
+use checkers::history::Source::File;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
 /// files are renamed only with snapshots, which are several seconds apart.
@@ -121,7 +127,11 @@ pub(in crate::faults) fn inject(
         return Ok(());
     }
     cx.acts_now();
-    let mut result = nodes.iter().try_for_each(|&node| kill(cx, node));
+    let mut result = if cut.unsynced.is_some() {
+        switch_off(cx, &nodes)
+    } else {
+        nodes.iter().try_for_each(|&node| kill(cx, node))
+    };
     if let (Ok(()), Some(unsynced)) = (&result, cut.unsynced) {
         result = nodes.iter().try_for_each(|&node| lose_power(cx, node, cut.mode, unsynced, rng));
     }
@@ -130,6 +140,28 @@ pub(in crate::faults) fn inject(
         disk(cx.cluster, node)?.thaw();
     }
     result
+}
+
+/// Kills the nodes so that their peers do not notice: no FIN or reset leaves a machine until its node is started again.
+pub(super) fn switch_off(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
+    for &node in nodes {
+        let is_running = running(cx.cluster, node)?.is_some();
+        if let Some(tcp) = cx.cluster.links().and_then(|links| links.tcp()).filter(|_| is_running) {
+            tcp.set_power(node, false);
+        }
+        kill(cx, node)?;
+    }
+    for &node in nodes.iter().filter(|node| cx.active.killed.contains_key(node)) {
+        cx.cluster.processes().clear_memory(node);
+        let Some(tcp) = cx.cluster.links().and_then(|links| links.tcp()) else { continue };
+        let Resets { found, left } = tcp.forget(node).map_err(FaultError::examining(Needs::Links, node))?;
+        let seen = format!(
+            "connections that ended without a packet to the peer: {}, still open: {left}",
+            found - left
+        );
+        cx.proof.require(left == 0, File.saw(seen).of("/proc/net/tcp").on(node));
+    }
+    Ok(())
 }
 
 /// Freezes the disk of each target before the chosen operation. Returns the nodes that reached this operation.
@@ -178,7 +210,7 @@ pub(super) fn lose_power(
     } else {
         changed.values().cloned().collect::<Vec<_>>().join("; ")
     };
-    let shown = agrees(&losses, &changed.into_keys().collect(), &after);
+    let shown = agrees(&*disk, &losses, &changed.into_keys().collect(), &after);
     cx.proof.require(shown, Mount.saw(seen).on(node));
     if losses.is_empty() {
         cx.proof.note(DiskJournal.saw("the power loss had the same effect as a kill").on(node));
@@ -195,22 +227,26 @@ pub(super) fn lose_power(
 
 /// Whether the changed files agree with the losses that the disk reports. Each change must be explained by a reported
 /// loss. If the disk reports losses, at least one file must have changed.
-fn agrees(losses: &Losses, changed: &BTreeSet<String>, after: &View) -> bool {
+fn agrees(disk: &dyn FaultyDisk, losses: &Losses, changed: &BTreeSet<String>, after: &View) -> bool {
     // If all pages of a torn write reached the disk, no file has changed.
     let all_may_have_survived = losses.files.iter().any(|file| file.torn > 0);
-    let explained = changed.iter().all(|path| explains(losses, path, after));
-    explained && (losses.is_empty() || !changed.is_empty() || all_may_have_survived)
+    // Only regular files are compared.
+    let mut names = losses.names_gone.iter().chain(&losses.names_back);
+    let is_visible = !losses.files.is_empty()
+        || names.any(|name| after.contains_key(name) || disk.files().contains_key(name));
+    let explained = changed.iter().all(|path| explains(losses, path, disk.file(path), after));
+    explained && (!is_visible || !changed.is_empty() || all_may_have_survived)
 }
 
 /// Whether the reported losses explain the change at this path. A change is explained if the name of the file or of a
 /// parent directory was removed or restored. A change is also explained if the file lost pages and has the reported
 /// size.
-fn explains(losses: &Losses, path: &str, after: &View) -> bool {
+fn explains(losses: &Losses, path: &str, id: Option<FileId>, after: &View) -> bool {
     let mut names = losses.names_gone.iter().chain(&losses.names_back);
     let bytes = after.get(path).copied().flatten().map(|seen| seen.bytes);
     names.any(|name| Path::new(path).starts_with(name))
-        || losses
-            .files
-            .iter()
-            .any(|file| file.path_after.as_deref() == Some(path) && bytes == Some(file.size_after))
+        || losses.files.iter().any(|file| {
+            (file.path_after.as_deref() == Some(path) || Some(file.file) == id)
+                && bytes == Some(file.size_after)
+        })
 }

@@ -16,10 +16,14 @@ use rand::RngExt;
 use super::{DISK, NTH, PATH, always, arm, disk, from_nth, operation};
 use crate::Rng;
 use crate::cluster::{ActiveFault, Answer};
+use crate::disk::HANG;
 use crate::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern, ProbeResults};
 use crate::faults::context::{FaultContext, Proof};
 use crate::faults::error::{FaultError, FaultResult};
 use crate::faults::{Fault, Mechanism, Needs, Param, Params};
+use crate::faults::{FaultModel, InjectionParams};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// The minimum of the parameter `delay_ms`.
 const DELAY_MIN: Duration = Duration::from_millis(10);
@@ -74,6 +78,17 @@ pub(crate) const SLOW_FSYNC: Fault = Fault {
     ..DISK
 };
 
+pub(crate) const DISK_HANG: Fault = Fault {
+    name: "disk-hang",
+    about: "make each sync of the target nodes wait until the fault ends",
+    params: &[PATH],
+    mechanism: Mechanism::Custom(hang, Some(|_, injection, _| FaultModel::Disk(hanging(injection.params)))),
+    ..SLOW_FSYNC
+};
+
+/// The time for which a sync must wait to show that the disk hangs.
+const HANG_MIN: Duration = Duration::from_millis(100);
+
 // `read` is not drawn, because running nodes rarely read from the disk, so the fault would have no effect.
 const OPERATION: Param = Param::choice("operation", &["read", "write", "fsync"], &["write", "fsync"])
     .about("the operation that fails");
@@ -124,6 +139,41 @@ pub(in crate::faults) fn inject(
     Ok(())
 }
 
+fn hanging(params: &Params) -> DiskRule {
+    let operations = vec![DiskOperation::Fsync, DiskOperation::FsyncDirectory];
+    DiskRule { operations, ..always(params, DiskOperation::Fsync, DiskAction::Delay(HANG)) }
+}
+
+/// Starts a probe on each disk, whose sync must not return before the heal.
+fn hang(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+    let rule = hanging(injection.params);
+    cx.active.sync_delay_ms = rule.delay_ms();
+    for (node, _) in arm(cx, injection.targets, &rule)? {
+        let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
+        let probe = Answer::of(move || Ok(disk.probe(&path, HANG)));
+        cx.active.hanging.insert(node, Arc::new(Mutex::new(probe)));
+    }
+    cx.wait(HANG_MIN);
+    require_waiting(cx);
+    Ok(())
+}
+
+fn require_waiting(cx: &mut FaultContext<'_>) {
+    cx.active.hanging.retain(|&node, probe| {
+        let (shows, seen) = match probe.lock().take() {
+            None => {
+                cx.proof.note(DiskProbe.saw("has not returned from its fsync").on(node));
+                return true;
+            }
+            // When a node ends, all delayed syncs on its disk fail.
+            Some(Ok(Ok(probe))) => (probe.sync.is_err() || probe.sync_time >= HANG_MIN, in_words(&probe)),
+            Some(failed) => (false, format!("{failed:?}")),
+        };
+        cx.proof.require(shows, DiskProbe.saw(seen).on(node));
+        false
+    });
+}
+
 /// Whether the result of a probe shows that the rule is in force.
 fn shows(rule: &DiskRule, probe: &ProbeResults) -> bool {
     match rule.action {
@@ -161,6 +211,8 @@ fn in_words(probe: &ProbeResults) -> String {
 
 /// Removes the rules of a fault, and verifies with probes that the disks work normally.
 pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    require_waiting(cx);
+    let mut hanging = std::mem::take(&mut cx.active.hanging);
     let mut paths = BTreeMap::new();
     while let Some(((node, id), path)) = cx.active.disk_rules.pop_first() {
         let disk = disk(cx.cluster, node)?;
@@ -175,6 +227,12 @@ pub(super) fn disarm(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultRe
         if others.disk_rules.keys().any(|&(other, _)| other == node) {
             cx.proof.note(Nemesis.saw("the disk is still affected by another fault").on(node));
             continue;
+        }
+        // The next probe uses the same file.
+        if let Some(probe) = hanging.remove(&node) {
+            while probe.lock().take().is_none() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
         }
         require_sound(&*disk(cx.cluster, node)?, node, &path, &mut cx.proof)?;
     }

@@ -30,9 +30,7 @@ pub(crate) const PARTITION: Fault = Fault {
     name: "partition",
     about: "cut the target nodes off from all other nodes, in both directions; clients still reach all nodes",
     takes_links: true,
-    mechanism: Mechanism::Cut(ExpectedService::Majority, |nodes, targets, _| {
-        all_links(nodes).filter(|link| is_among(targets, link.from) != is_among(targets, link.to)).collect()
-    }),
+    mechanism: Mechanism::Cut(ExpectedService::Majority, crate::faults::connections::around),
     ..SHAPE
 };
 

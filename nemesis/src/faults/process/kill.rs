@@ -1,6 +1,7 @@
-//! Kills nodes with SIGKILL and restarts them, once or repeatedly.
+//! Stops or kills nodes and restarts them, once or repeatedly.
 
 use std::mem::take;
+use std::time::Duration;
 
 use checkers::history::NodeId;
 use checkers::history::Source::{Processes, Waitid};
@@ -30,6 +31,40 @@ pub(crate) const KILL: Fault = Fault {
     mechanism: Mechanism::Custom(kill_targets, Some(|_, _, _| FaultModel::Kill)),
     ..PROCESS
 };
+
+/// Stops nodes as a service manager does. Only this fault runs the code with which a node shuts down.
+pub(crate) const STOP: Fault = Fault {
+    name: "stop",
+    about: "stop the target nodes with SIGTERM, and with SIGKILL after a deadline, then restart them",
+    params: &[Param::number("deadline_ms", [1, 600_000], &[3_000]).about("the time from SIGTERM to SIGKILL")],
+    mechanism: Mechanism::Custom(stop_targets, Some(|_, _, _| FaultModel::Stop)),
+    ..KILL
+};
+
+fn stop_targets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _: &mut Rng) -> FaultResult {
+    let (began, mut stopping) = (cx.cluster.now(), Vec::new());
+    for &node in injection.targets {
+        let Some((process, _)) = running_target(cx, node)? else { continue };
+        cx.active.killed.insert(node, process);
+        cx.cluster.processes().terminate(node)?;
+        stopping.push((node, process));
+    }
+    for (node, process) in stopping {
+        let left = (began + injection.params.millis("deadline_ms")).saturating_sub(cx.cluster.now());
+        let status =
+            cx.wait_for(left, Duration::from_millis(5), |cluster| Ok(cluster.processes().terminated(node)))?;
+        let after = format!("{} ms after SIGTERM", cx.cluster.now().saturating_sub(began).as_millis());
+        let status = match status.map_or_else(|| cx.cluster.processes().kill(node), Ok) {
+            Err(ClusterError::Down(_)) => {
+                cx.cluster.processes().terminated(node).unwrap_or("ended".to_owned())
+            }
+            status => status?,
+        };
+        cx.proof.note(Waitid.saw(format!("{status}, {after}")).on(node));
+        require_ended(node, &[process], &mut cx.proof)?;
+    }
+    Ok(())
+}
 
 /// Kills nodes repeatedly and restarts them immediately.
 ///

@@ -485,7 +485,7 @@ fn disk_faults_need_disks(_: &Sandbox) {
     let mut cluster = TestCluster::new(1, SYNCS, Flaw::None);
     cluster.has_disks = false;
     let on_disks = FAULTS.iter().filter(|fault| fault.needs == Needs::Disks).collect::<Vec<_>>();
-    assert_eq!(on_disks.len(), 9);
+    assert_eq!(on_disks.len(), 10);
     for fault in on_disks {
         let (result, _) = inject(&mut cluster, fault.name, &[1]);
         assert!(matches!(result, Err(FaultError::Unsupported(Needs::Disks))), "{}", fault.name);

@@ -20,6 +20,8 @@ use nemesis::net::{
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};
 use crate::runner::tests;
 use crate::support::again;
+use nemesis::net::Resets;
+use std::net::UdpSocket;
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -39,6 +41,9 @@ tests!(
 tests!(
     TESTS = Links, InSandbox:
     every_partition_takes_effect_and_heals,
+    idle_connections_are_reset_at_both_ends,
+    a_connection_stays_half_open_until_the_machine_is_back,
+    multicasts_and_broadcasts_reach_other_nodes,
     every_impairment_is_tested,
     connections_have_the_tcp_parameters_of_the_network,
     slow_tcp_is_installed_only_if_the_kernel_shows_it,
@@ -189,6 +194,22 @@ impl TcpStacks for Nodes {
     fn connect(&self, node: NodeId) -> io::Result<TcpState> {
         self.network.connect(node)
     }
+
+    fn is_refused(&self, link: Link) -> io::Result<bool> {
+        self.network.is_refused(link)
+    }
+
+    fn reset(&self, links: &[Link]) -> io::Result<Resets> {
+        if self.flaw == Flaw::Ignored { Ok(Resets { found: 2, left: 2 }) } else { self.network.reset(links) }
+    }
+
+    fn set_power(&self, node: NodeId, is_on: bool) {
+        self.network.set_power(node, is_on);
+    }
+
+    fn forget(&self, node: NodeId) -> io::Result<Resets> {
+        self.network.forget(node)
+    }
 }
 
 impl Links for Nodes {
@@ -257,6 +278,71 @@ fn every_partition_takes_effect_and_heals(sandbox: &Sandbox) {
         let receipt = healed(&mut nodes, &mut active);
         assert_outcome(&receipt, Outcome::Installed, "");
         assert_eq!(nodes.changed_links(), "", "{}", fault.name);
+    }
+}
+
+/// Returns the ends of a connection between n1 and n2.
+fn connection(network: &Network) -> [TcpStream; 2] {
+    let listener =
+        network.inside(NodeId(2), || TcpListener::bind("0.0.0.0:0")).flatten().expect("a port is free");
+    let port = listener.local_addr().expect("a socket").port();
+    let first = network.inside(N1, || TcpStream::connect((network.address(NodeId(2)), port))).flatten();
+    let ends = [first.expect("the link is open"), listener.accept().expect("n1 has connected").0];
+    ends.iter().for_each(|end| end.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket"));
+    ends
+}
+
+fn read_error(mut end: &TcpStream) -> Option<io::ErrorKind> {
+    end.read(&mut [0]).err().map(|error| error.kind())
+}
+
+fn idle_connections_are_reset_at_both_ends(sandbox: &Sandbox) {
+    let mut nodes = Nodes::new(sandbox, 2);
+    assert_outcome(&injected(&mut nodes, "reset-connections", &[1]).0, Outcome::Skipped, "no connections");
+    let ends = connection(&nodes.network);
+    assert_outcome(
+        &injected(&mut nodes, "reset-connections", &[1]).0,
+        Outcome::Installed,
+        "were reset: 2, still open: 0",
+    );
+    assert!(ends.iter().all(|end| read_error(end) == Some(io::ErrorKind::ConnectionReset)));
+    let _new = connection(&nodes.network);
+    nodes.flaw = Flaw::Ignored;
+    assert_outcome(
+        &injected(&mut nodes, "reset-connections", &[1]).0,
+        Outcome::Indeterminate,
+        "still open: 2",
+    );
+}
+
+fn a_connection_stays_half_open_until_the_machine_is_back(sandbox: &Sandbox) {
+    let network = Nodes::new(sandbox, 2).network.clone();
+    let [own, mut peer] = connection(&network);
+    network.set_power(N1, false);
+    drop(own);
+    assert_eq!(network.forget(N1).expect("the kernel lists connections").left, 0);
+    peer.write_all(b"anyone there?").expect("the peer has learned nothing");
+    while network.counters(NodeId(2), N1).blocked == 0 {
+        std::thread::yield_now();
+    }
+    peer.set_nonblocking(true).expect("a socket");
+    assert_eq!(read_error(&peer), Some(io::ErrorKind::WouldBlock));
+    network.set_power(N1, true);
+    peer.set_nonblocking(false).expect("a socket");
+    assert_eq!(read_error(&peer), Some(io::ErrorKind::ConnectionReset));
+}
+
+fn multicasts_and_broadcasts_reach_other_nodes(sandbox: &Sandbox) {
+    let network = Nodes::new(sandbox, 2).network.clone();
+    let [sender, receiver] = [1, 2].map(|id| {
+        network.inside(NodeId(id), || UdpSocket::bind("0.0.0.0:7000")).flatten().expect("a socket")
+    });
+    sender.set_broadcast(true).expect("a socket");
+    receiver.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket");
+    receiver.join_multicast_v4(&[239, 1, 2, 3].into(), &[0; 4].into()).expect("there is a route");
+    for to in ["239.1.2.3", "10.77.0.255", "255.255.255.255"] {
+        sender.send_to(b"x", (to, 7000)).expect(to);
+        assert_eq!(receiver.recv(&mut [0; 8]).expect(to), 1);
     }
 }
 

@@ -15,7 +15,7 @@ use checkers::history::{Completion, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{EtcdGateway, OpResult, RANGE, TXN, fail, post, wire};
+use super::{EtcdGateway, OpResult, RANGE, TXN, fail, info, post, wire};
 
 const GRANT: &str = "/v3/lease/grant";
 const KEEP_ALIVE: &str = "/v3/lease/keepalive";
@@ -103,6 +103,27 @@ impl EtcdGateway {
                 Err(Completion::Info { reason: error.reason.into() })
             }
             Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Renews the lease with this key, or obtains it.
+    pub(super) async fn renew(&mut self, key: &str) -> OpResult<Reply> {
+        // A request that is stuck at a former leader must not use up the lease.
+        self.deadline = self.deadline.min(Instant::now() + Duration::from_secs(TTL_S) / 4);
+        let ttl_ms = |lease: &Json| Some(lease["TTL"].as_str()?.parse::<u64>().ok()? * 1000);
+        let Some((_, id)) = self.lease.as_ref().filter(|(known, _)| known == key) else {
+            let granted = |answer: &Json| Some((answer.get("ID")?.clone(), ttl_ms(answer)?));
+            let (id, ttl_ms) = self.ask(GRANT, json!({ "TTL": TTL_S.to_string() }), granted).await?;
+            self.lease = Some((key.to_owned(), id));
+            return Ok(Reply::Renewed { ttl_ms });
+        };
+        match post(&mut self.connection, KEEP_ALIVE, json!({ "ID": id }), self.deadline).await {
+            Ok(answer) if answer["result"].is_object() => {
+                Ok(ttl_ms(&answer["result"]).map_or(Reply::Expired, |ttl_ms| Reply::Renewed { ttl_ms }))
+            }
+            Ok(answer) => info(answer.to_string()),
+            Err(error) if error.may_have_effect => info(error.reason),
+            Err(error) => fail(error.reason),
         }
     }
 

@@ -63,7 +63,7 @@ const DELETE: &str = "/v3/kv/deleterange";
 
 /// Returns whether every implementation of the gateway supports this kind of operation.
 pub(crate) fn supports(kind: OpKind) -> bool {
-    !matches!(kind, OpKind::Campaign | OpKind::Resign | OpKind::Watch | OpKind::Other)
+    !matches!(kind, OpKind::Campaign | OpKind::Resign | OpKind::Renew | OpKind::Watch | OpKind::Other)
 }
 
 /// Returns `curl` commands with which a user can try out the node at this address.
@@ -85,6 +85,8 @@ pub(crate) struct EtcdGateway {
     tokens: HashMap<String, u64>,
     /// The lock that this client holds with a lease.
     held_lock: Option<HeldLock>,
+    /// The key and the ID of the lease that this client renews.
+    lease: Option<(String, Json)>,
     /// The open watch of this client.
     stream: Option<watch::Stream>,
 }
@@ -109,7 +111,15 @@ impl EtcdGateway {
 
     fn over(connection: GatewayConnection, options: ClientOptions) -> Self {
         let deadline = Instant::now();
-        Self { connection, options, deadline, tokens: HashMap::new(), held_lock: None, stream: None }
+        Self {
+            connection,
+            options,
+            deadline,
+            tokens: HashMap::new(),
+            held_lock: None,
+            lease: None,
+            stream: None,
+        }
     }
 
     async fn perform(&mut self, op: &Op) -> OpResult<Reply> {
@@ -124,7 +134,10 @@ impl EtcdGateway {
                 self.write_guarded(key, *value).await
             }
             Op::Write { key, value } => {
-                self.update(PUT, wire::put(key, &value.to_string()), |_| Some(Reply::Write)).await
+                self.update(PUT, wire::put(key, &self.options.padding.text(key, *value)), |_| {
+                    Some(Reply::Write)
+                })
+                .await
             }
             Op::Cas { key, from, to } => self.swap(key, *from, *to).await,
             Op::Delete { key } => self.update(DELETE, wire::range(key), |_| Some(Reply::Delete)).await,
@@ -139,6 +152,7 @@ impl EtcdGateway {
             Op::Release { key } if self.options.lease.is_some() => self.release_leased(key).await,
             Op::Acquire { key } => self.acquire(key).await,
             Op::Release { key } => self.release(key).await,
+            Op::Renew { key } => self.renew(key).await,
             Op::Txn { ops } => self.transact(ops).await,
             Op::Watch { from } => self.watch(*from).await,
             // The harness rejects workloads with other operations before a run, because `supports` excludes them.
@@ -198,7 +212,7 @@ impl EtcdGateway {
         let (range, object) = (self.with_consistency(range), self.options.object);
         self.ask(RANGE, range, |answer| {
             Some(match object {
-                Object::Register | Object::Counter | Object::Lock | Object::Election => {
+                Object::Register | Object::Counter | Object::Lock | Object::Election | Object::Lease => {
                     Reply::Read { value: wire::held(answer)?.number()? }
                 }
                 Object::List | Object::Queue => Reply::ReadList { values: wire::held(answer)?.list()? },
@@ -210,8 +224,8 @@ impl EtcdGateway {
 
     async fn swap(&mut self, key: &str, from: Value, to: Value) -> OpResult<Reply> {
         let body = json!({
-            "compare": [wire::holds(key, &from.to_string())],
-            "success": [wire::step("request_put", wire::put(key, &to.to_string()))],
+            "compare": [wire::holds(key, &self.options.padding.text(key, from))],
+            "success": [wire::step("request_put", wire::put(key, &self.options.padding.text(key, to)))],
             "failure": [wire::step("request_range", wire::range(key))],
         });
         self.update(TXN, body, |answer| {
@@ -225,7 +239,7 @@ impl EtcdGateway {
     }
 
     async fn write_guarded(&mut self, key: &str, value: Value) -> OpResult<Reply> {
-        let write = wire::step("request_put", wire::put(key, &value.to_string()));
+        let write = wire::step("request_put", wire::put(key, &self.options.padding.text(key, value)));
         if self.guarded(vec![wire::guards_exist()], vec![write]).await? {
             return Ok(Reply::Write);
         }

@@ -26,7 +26,14 @@ impl Script {
 
 pub(super) fn client(address: SocketAddr, object: Object, reads: Reads) -> EtcdGateway {
     let timeout = Duration::from_secs(5);
-    let options = ClientOptions { timeout, reads, object, guard: crate::Guard::Revision, lease: None };
+    let options = ClientOptions {
+        timeout,
+        reads,
+        object,
+        guard: crate::Guard::Revision,
+        lease: None,
+        padding: crate::Padding::default(),
+    };
     EtcdGateway::new(address, options)
 }
 
@@ -196,6 +203,7 @@ async fn a_timeout_after_sending_is_info_for_a_write_and_fail_for_a_read() {
         object: Object::Register,
         guard: crate::Guard::Revision,
         lease: None,
+        padding: crate::Padding::default(),
     };
     let mut client = EtcdGateway::new(address, options);
     assert!(matches!(client.invoke(&cas()).await, Completion::Info { .. }));

@@ -155,11 +155,13 @@ impl RedisClient {
         match op {
             Op::Read { key } => self.read(key).await,
             Op::Write { key, value } => {
-                self.update(&["SET", key, &value.to_string()], |_| Some(Reply::Write)).await
+                self.update(&["SET", key, &self.options.padding.text(key, *value)], |_| Some(Reply::Write))
+                    .await
             }
             Op::Delete { key } => self.update(&["DEL", key], |_| Some(Reply::Delete)).await,
             Op::Cas { key, from, to } => {
-                let words = ["EVAL", SWAP, "1", key, &from.to_string(), &to.to_string()];
+                let [from, to] = [from, to].map(|value| self.options.padding.text(key, *value));
+                let words = ["EVAL", SWAP, "1", key, &from, &to];
                 self.update(&words, swapped).await
             }
             Op::Add { key, value } => {
@@ -181,6 +183,7 @@ impl RedisClient {
             | Op::Release { .. }
             | Op::Campaign { .. }
             | Op::Resign { .. }
+            | Op::Renew { .. }
             | Op::Watch { .. }
             | Op::Txn { .. }
             | Op::Drain { .. }
@@ -190,7 +193,7 @@ impl RedisClient {
 
     async fn read(&mut self, key: &str) -> OpResult<Reply> {
         let answer = match self.options.object {
-            Object::Register | Object::Counter | Object::Lock | Object::Election => {
+            Object::Register | Object::Counter | Object::Lock | Object::Election | Object::Lease => {
                 self.ask(&["GET", key]).await?
             }
             Object::Set => self.ask(&["SMEMBERS", key]).await?,
@@ -402,6 +405,7 @@ mod tests {
             object,
             guard: crate::Guard::Revision,
             lease: None,
+            padding: crate::Padding::default(),
         };
         let mut client = RedisClient::new(
             Ipv4Addr::LOCALHOST,

@@ -146,7 +146,7 @@ impl ZooKeeperClient {
             Op::Resign { key } => self.resign(key).await,
             Op::Txn { ops } => self.transact(ops).await,
             // The harness rejects workloads with these operations before a run.
-            Op::Watch { .. } | Op::Drain { .. } | Op::Other(_) => {
+            Op::Watch { .. } | Op::Renew { .. } | Op::Drain { .. } | Op::Other(_) => {
                 fail("the ZooKeeper client does not support this operation")
             }
         }
@@ -190,7 +190,7 @@ impl ZooKeeperClient {
 
     async fn read_object(&mut self, key: &str) -> OpResult<Reply> {
         match self.options.object {
-            Object::Register | Object::Counter | Object::Lock | Object::Election => {
+            Object::Register | Object::Counter | Object::Lock | Object::Election | Object::Lease => {
                 Ok(Reply::Read { value: self.get(key).await?.value })
             }
             Object::List | Object::Queue => {
@@ -212,7 +212,10 @@ impl ZooKeeperClient {
     }
 
     async fn write(&mut self, key: &str, value: Option<Value>) -> OpResult<()> {
-        match self.ask(&ZkRequest::set(&path(key), &json(&value), None)).await {
+        // JSON permits no leading zeros, but trailing spaces.
+        let mut bytes = json(&value);
+        bytes.resize(value.map_or(bytes.len(), |value| self.options.padding.text(key, value).len()), b' ');
+        match self.ask(&ZkRequest::set(&path(key), &bytes, None)).await {
             Ok(_) => Ok(()),
             Err(SessionError::Rejected(Rejection::NoNode)) => self.replace(key, None, &value).await,
             Err(error) => Err(write_failure(error)),

@@ -116,6 +116,7 @@ fn client_with_timeout(address: SocketAddr, reads: Reads, timeout: Duration) -> 
             object: Object::Register,
             guard: crate::Guard::Revision,
             lease: None,
+            padding: crate::Padding::default(),
         },
     )
 }
@@ -207,6 +208,7 @@ fn candidate(address: SocketAddr) -> ZooKeeperClient {
         object,
         guard: crate::Guard::Revision,
         lease: None,
+        padding: crate::Padding::default(),
     };
     ZooKeeperClient::new(address, options)
 }

@@ -1,0 +1,57 @@
+//! A lease lasts for its time to live after each renewal (Gray and Cheriton 1989).
+//!
+//! The time counts from the invocation of the renewal until the client learns of the end, so no delay can cause a violation.
+
+use std::collections::HashMap;
+
+use crate::evidence::Evidence;
+use crate::evidence::disturbance::disturbances;
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::history::{Completion, Object, Recorded, Reply};
+use crate::text::{count, seconds};
+
+pub(crate) const CHECKER: Checker = Checker {
+    name: "leases",
+    about: "a lease that was renewed does not end before its time to live has passed",
+    applies: |evidence| evidence.history.object() == Object::Lease,
+    needs_plan: false,
+    ..Checker::new(check)
+};
+
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let (history, faults) = (&evidence.history, disturbances(evidence));
+    let (mut last, mut renewals, mut skewed, mut anomalies) = (HashMap::new(), 0, 0, Vec::new());
+    let mut invoked = HashMap::new();
+    for (index, event) in history.recorded() {
+        let now = event.time();
+        match event {
+            Recorded::Invoke(operation) => drop(invoked.insert(operation.process, now)),
+            Recorded::Complete(renewal, &Completion::Ok(Reply::Renewed { ttl_ms })) => {
+                renewals += usize::from(
+                    last.insert(renewal.op.key(), (index, invoked[&renewal.process], ttl_ms)).is_some(),
+                );
+            }
+            Recorded::Complete(operation, Completion::Ok(Reply::Expired)) => {
+                let Some((renewal, from, ttl_ms)) = last.remove(&operation.op.key()) else { continue };
+                if now - from >= ttl_ms.saturating_mul(1_000_000) {
+                    continue;
+                }
+                if faults.iter().any(|fault| !fault.effect.skewed.is_empty() && fault.touches(from, now)) {
+                    skewed += 1;
+                    continue;
+                }
+                let (key, [from, now]) = (operation.op.key().unwrap_or_default(), [from, now].map(seconds));
+                let text = format!("{key} was renewed at {from} for {ttl_ms} ms, but had ended at {now}");
+                let events = [renewal, index].map(|event| history.locate(event)).into();
+                anomalies.push(Anomaly::new(AnomalyKind::LeaseEndedEarly, vec![text], events));
+            }
+            _ => {}
+        }
+    }
+    let valid = format!("{}, and no lease ended early", count(renewals, "renewal"));
+    let finding = Finding::from_all(anomalies, valid).with_checked("renewals", renewals);
+    match skewed {
+        0 => finding.skipped_if(renewals == 0, "no lease was renewed"),
+        _ => finding.without("leases under skewed clocks", "a fast clock may end a lease early"),
+    }
+}

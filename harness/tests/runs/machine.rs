@@ -1,0 +1,85 @@
+//! Tests that a node behaves like a machine of its own. The nodes are shell scripts beside raft-kv.
+
+use crate::common::{Scratch, harness, object, shown};
+
+/// `FIRST` runs at the first start of a node, in its data directory, and `AGAIN` after a restart. Both write to standard output.
+const DESCRIPTION: &str = r#"
+    name = "machine"
+    about = "a script beside raft-kv"
+    client.etcd-v3.port = 2379
+    node.member = "{id}={address}:2380"
+    node.command = ["sh", "-ec", """
+        mkdir -p {data}/own; cd {data}/own
+        if [ -e {files}/started ]; then AGAIN; else touch {files}/started; FIRST; fi
+        exec harness raft-kv --id {id} --peers {members} --listen-client {address}:2379 --data-dir {data}/kv"""]"#;
+
+/// Runs a fault once on n1. Returns the output of n1, the history, and what the report has left out.
+fn run(name: &str, (first, again): (&str, &str), fault: &str, options: &str) -> [String; 3] {
+    let scratch = Scratch::new(name);
+    let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
+    let steps = format!(
+        "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 3\ntime_limit_s = 6\nrate = 20\n\
+         steps = [{{ at_ms = 500, duration_ms = 3500, fault = '{fault}', target = 'n1' }}]"
+    );
+    std::fs::write(&system, DESCRIPTION.replace("FIRST", first).replace("AGAIN", again))
+        .expect("our own file");
+    std::fs::write(&scenario, steps).expect("our own file");
+    let mut test = harness(scratch.path(), &["test", "--json", "--seed=1"]);
+    test.args(options.split_whitespace()).arg("--system").arg(system).arg("--scenario").arg(scenario);
+    let output = test.output().expect("the harness starts");
+    assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
+    let read = |path: &str| std::fs::read_to_string(scratch.path().join("latest").join(path)).expect(path);
+    [read("nodes/n1/stdout.log"), read("history.jsonl"), object(&output)["left_out"].to_string()]
+}
+
+#[test]
+fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
+    let first = "echo a > file; ln file hard; ln -s file soft; mkfifo fifo; mknod device c 0 0 2>&- || true; \
+                 [ ! -e /tmp/mine ]; touch /tmp/mine /dev/shm/mine; uname -n; getent hosts n2 | tr -s ' '";
+    let again = "cat hard soft; stat -c '%h %F' file fifo; ls /tmp/mine /dev/shm/mine 2>&- || echo gone";
+    let [output, history, left_out] = run("machine-files", (first, again), "power-loss", "");
+    assert_eq!(output, "n1\n10.77.0.2 n2\na\na\n2 regular file\n1 fifo\ngone\n");
+    assert!(history.contains("connections that ended without a packet to the peer"), "{history}");
+    assert!(left_out.contains("mknod of a device"), "{left_out}");
+}
+
+#[test]
+fn sync_and_syncfs_reach_the_disk() {
+    // The harness syncs the disks after the boot. So the power loss waits for a second start, at which the script writes.
+    for (command, expected) in [("sync", "kept\n"), ("sync -f .", "kept\n"), ("true", "")] {
+        let scratch = Scratch::new("machine-sync");
+        let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
+        let again = format!(
+            "if [ -e {{files}}/written ]; then cat file; else echo kept > file; {command}; touch {{files}}/written; fi"
+        );
+        let steps = "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 1\ntime_limit_s = 6\nrate = 20\nsteps = [\n\
+            { at_ms = 100, duration_ms = 100, fault = 'kill', target = 'n1' },\n\
+            { at_ms = 300, duration_ms = 100, fault = 'power-loss', target = 'n1', \
+              trigger = { when = { all = [{ healed = 1 }, { serves = 'all' }] }, within_ms = 60000 } }]";
+        std::fs::write(&system, DESCRIPTION.replace("FIRST", "touch file").replace("AGAIN", &again))
+            .expect("our own file");
+        std::fs::write(&scenario, steps).expect("our own file");
+        let mut test = harness(scratch.path(), &["test", "--seed=1"]);
+        let output =
+            test.arg("--system").arg(system).arg("--scenario").arg(scenario).output().expect("it starts");
+        let read = std::fs::read_to_string(scratch.path().join("latest/nodes/n1/stdout.log"));
+        assert_eq!(read.expect("n1 has run"), expected, "{command}: {}", shown(&output));
+    }
+}
+
+#[test]
+fn a_stop_sends_sigterm_to_all_processes() {
+    let first = "(trap 'echo terminated; exit' TERM; sleep 600 & wait) & true";
+    let [output, history, _] = run("machine-stop", (first, "true"), "stop", "");
+    assert!(
+        output == "terminated\n" && history.contains("ms after SIGTERM") && !history.contains(r#""death""#),
+        "{history}"
+    );
+}
+
+#[test]
+fn a_disk_hangs_until_the_heal_under_large_values_and_idle_clients() {
+    let [_, history, _] =
+        run("machine-hang", ("true", "true"), "disk-hang", "--value-bytes 20000 --idle 200ms");
+    assert_eq!(history.matches("has not returned from its fsync").count(), 2, "{history}");
+}

@@ -1,0 +1,92 @@
+//! What a node has for itself, as a separate machine would: its name, its temporary directories, and its System V objects.
+//!
+//! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit them.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Sender, channel};
+use std::thread::Builder;
+
+use checkers::history::NodeId;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::disk::{Disk, syncfs};
+
+/// The directories of which each node has its own.
+pub const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
+
+/// A directory that is replaced by an empty one in memory.
+#[derive(Clone, Debug)]
+pub struct PrivateDirectory {
+    /// Its path.
+    pub path: PathBuf,
+    /// The names in it that stay visible, because the run needs them.
+    pub kept: Vec<PathBuf>,
+}
+
+/// The machine of a node, from one boot until the next power loss.
+pub struct Machine(Sender<Box<dyn FnOnce() + Send>>);
+
+impl Machine {
+    /// Creates the machine of a node. If it has a faulty disk, `sync` and `syncfs` reach this disk.
+    ///
+    /// # Errors
+    ///
+    /// The kernel refuses a namespace, a mount or the seccomp filter.
+    pub fn boot(node: NodeId, private: Vec<PrivateDirectory>, disk: Option<&Disk>) -> io::Result<Self> {
+        let (sender, work) = channel::<Box<dyn FnOnce() + Send>>();
+        Builder::new().name(node.to_string()).spawn(move || work.into_iter().for_each(|work| work()))?;
+        let machine = Self(sender);
+        machine.run(move || {
+            unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
+            nix::unistd::sethostname(node.to_string())?;
+            private.iter().try_for_each(replace)
+        })?;
+        if let Some(disk) = disk {
+            let (listener, root) = (machine.run(syncfs::intercept)?, disk.root().to_owned());
+            Builder::new().name("disk-syncfs".into()).spawn(move || syncfs::serve(listener, root))?;
+        }
+        Ok(machine)
+    }
+
+    /// Runs `work` on the thread of the machine. The processes that it starts belong to the machine.
+    pub fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let (sender, result) = channel();
+        self.0
+            .send(Box::new(move || drop(sender.send(work()))))
+            .expect("the thread lives as long as the machine");
+        result.recv().expect("the work does not panic")
+    }
+}
+
+fn replace(PrivateDirectory { path, kept }: &PrivateDirectory) -> io::Result<()> {
+    // Only this thread changes its working directory, through which it reaches the files below the new mount.
+    let before = File::open(".");
+    std::env::set_current_dir(path)?;
+    mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some("mode=1777"))?;
+    for name in kept.iter().filter(|name| name.exists()) {
+        let target = path.join(name);
+        if name.is_dir() { fs::create_dir(&target) } else { fs::write(&target, "") }?;
+        bind(name, &target)?;
+    }
+    before.map_or(Ok(()), |before| Ok(nix::unistd::fchdir(before)?))
+}
+
+fn bind(source: &Path, target: &Path) -> nix::Result<()> {
+    mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
+}
+
+/// Makes the names of the nodes resolve in the sandbox, and on machines that boot later: `file` replaces `/etc/hosts`.
+///
+/// # Errors
+///
+/// The file cannot be written or mounted.
+pub fn publish_names(nodes: &[(NodeId, Ipv4Addr)], file: &Path) -> io::Result<()> {
+    let lines = nodes.iter().map(|(node, address)| format!("{address} {node}\n")).collect::<String>();
+    let own = nix::unistd::gethostname()?;
+    fs::write(file, format!("{lines}127.0.0.1 localhost {}\n::1 localhost\n", own.display()))?;
+    Ok(bind(file, Path::new("/etc/hosts"))?)
+}

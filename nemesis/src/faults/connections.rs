@@ -1,0 +1,117 @@
+//! Faults that end TCP connections with resets. A node then learns at once that something is wrong, but not what: a refused
+//! connection does not prove that the peer is down, and a reset does not tell how much of the last message has arrived.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::mem::take;
+
+use checkers::history::NodeId;
+use checkers::history::Source::{File, Nemesis, TcpInfo};
+
+use super::context::FaultContext;
+use super::error::FaultResult;
+use super::partitions::shapes::PARTITION;
+use super::partitions::{self, ExpectedService, all_links, is_among, nodes_outside_core, sample};
+use super::{Fault, FaultModel, InjectionParams, Mechanism, Needs, Param};
+use crate::Rng;
+use crate::cluster::{ActiveFault, ClusterError};
+use crate::net::{Link, Resets, Rule};
+use crate::target::Target;
+
+pub(crate) const PARTITION_REFUSE: Fault = Fault {
+    name: "partition-refuse",
+    about: "cut the target nodes off as a firewall that rejects packets does: connections are reset and refused",
+    affected_nodes: |size, targets| nodes_outside_core(around, size, targets),
+    mechanism: Mechanism::Custom(
+        refuse,
+        Some(|nodes, injection, rng| {
+            FaultModel::Links(injection.cuts(around, nodes, rng), Rule { refuse: true, ..Rule::BLOCK })
+        }),
+    ),
+    ..PARTITION
+};
+
+pub(crate) const RESET_CONNECTIONS: Fault = Fault {
+    name: "reset-connections",
+    about: "reset the connections between the target nodes and the other nodes, repeatedly; new ones succeed",
+    group: "packets",
+    targets: &[Target::Leader, Target::One, Target::Minority],
+    nodes_min: 2,
+    params: &[
+        Param::number("period_ms", [50, 600_000], &[300, 1_000, 3_000]).about("the time between two resets")
+    ],
+    mechanism: Mechanism::Custom(
+        begin_resets,
+        Some(|nodes, injection, rng| FaultModel::Reset(around(nodes, injection.targets, rng))),
+    ),
+    repeat: Some(|cx| reset(cx).map(drop)),
+    ..Fault::on(Needs::Links)
+};
+
+/// The links between the targets and the other nodes.
+pub(super) fn around(nodes: &[NodeId], targets: &[NodeId], _: &mut Rng) -> BTreeSet<Link> {
+    all_links(nodes).filter(|link| is_among(targets, link.from) != is_among(targets, link.to)).collect()
+}
+
+fn refuse(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
+    let cuts = injection.cuts(around, &cx.cluster.nodes(), rng);
+    let links = cx.cluster.links().ok_or(Needs::Links)?;
+    cuts.iter().for_each(|&link| links.set(link, Rule { refuse: true, ..links.rule(link) }));
+    cx.active.refused.clone_from(&cuts);
+    partitions::inject(cx, injection, ExpectedService::Majority, &cuts)?;
+    let Some(tcp) = cx.cluster.links().and_then(|links| links.tcp()) else { return Ok(()) };
+    for link in sample(cuts.into_iter().collect(), 4) {
+        let is_refused = tcp.is_refused(link).map_err(failed(link))?;
+        let seen = if is_refused {
+            "a connection to a listening socket was refused"
+        } else {
+            "a connection was not refused"
+        };
+        cx.proof.require(is_refused, TcpInfo.saw(seen).of(link));
+    }
+    Ok(())
+}
+
+fn begin_resets(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
+    cx.active.reset = around(&cx.cluster.nodes(), injection.targets, rng);
+    if !reset(cx)? {
+        cx.active.reset.clear();
+        cx.proof.note(Nemesis.saw("the targets have no connections to other nodes"));
+    }
+    Ok(())
+}
+
+/// Resets both ends of the connections. Returns whether there were any.
+fn reset(cx: &mut FaultContext<'_>) -> FaultResult<bool> {
+    let links = Vec::from_iter(cx.active.reset.iter().copied());
+    let tcp = cx.cluster.links().and_then(|links| links.tcp());
+    let Some((tcp, &first)) = tcp.zip(links.first()) else { return Ok(false) };
+    let Resets { found, left } = tcp.reset(&links).map_err(failed(first))?;
+    cx.active.resets = (cx.active.resets.0 + found, cx.active.resets.1 + left);
+    report(cx);
+    Ok(found > 0)
+}
+
+fn report(cx: &mut FaultContext<'_>) {
+    let (found, left) = cx.active.resets;
+    cx.proof.require(
+        left == 0,
+        File.saw(format!("sockets that were reset: {}, still open: {left}", found - left))
+            .of("/proc/net/tcp"),
+    );
+}
+
+pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultResult {
+    if !take(&mut cx.active.reset).is_empty() {
+        report(cx);
+    }
+    for &link in take(&mut cx.active.refused).difference(&others.refused) {
+        let links = cx.cluster.links().ok_or(Needs::Links)?;
+        links.set(link, Rule { refuse: false, ..links.rule(link) });
+    }
+    Ok(())
+}
+
+fn failed(link: Link) -> impl Fn(io::Error) -> ClusterError {
+    move |source| ClusterError::Link { link, source }
+}
