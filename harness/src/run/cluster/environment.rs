@@ -1,7 +1,6 @@
 //! The links, clocks and disks of the nodes, on which the nemesis injects faults.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
