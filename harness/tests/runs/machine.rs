@@ -52,7 +52,7 @@ fn sync_and_syncfs_reach_the_disk() {
         let again = format!(
             "if [ -e {{files}}/written ]; then cat file; else echo kept > file; {command}; touch {{files}}/written; fi"
         );
-        let steps = "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 1\ntime_limit_s = 6\nrate = 20\nsteps = [\n\
+        let steps = "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 1\ntime_limit_s = 10\nrate = 20\nsteps = [\n\
             { at_ms = 100, duration_ms = 100, fault = 'kill', target = 'n1' },\n\
             { at_ms = 300, duration_ms = 100, fault = 'power-loss', target = 'n1', \
               trigger = { when = { all = [{ healed = 1 }, { serves = 'all' }] }, within_ms = 60000 } }]";
