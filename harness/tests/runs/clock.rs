@@ -11,7 +11,8 @@ use crate::common::{Scratch, harness, object, shown};
 fn correct_raft_is_valid_under_clock_faults() {
     let scratch = Scratch::new("clock");
     let faults = "clock-step:clock=both,clock-rate:clock=both,clock-freeze:clock=both,clock-strobe";
-    let mut args = vec!["test", "--seed", "5", "--nodes", "3", "--time-limit", "16", "--faults", faults];
+    // Each fault is due in the first half, because the last step of a run is skipped if earlier ones were late.
+    let mut args = vec!["test", "--seed", "5", "--nodes", "3", "--time-limit", "32", "--faults", faults];
     args.extend(["--rate", "100", "--json"]);
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));

@@ -66,7 +66,9 @@ fn the_lock_workload_is_valid() {
 #[test]
 fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
     assert_valid("counter", &["linearizable"]);
-    let (status, object) = run("counter-bug", &["--workload", "counter", "--bug", "ack-before-commit"]);
+    // Without the delay, a read falls between an acknowledgement and its commit only by chance.
+    let args = "--workload counter --bug ack-before-commit --faults delay:leader:delay_ms=100 --time-limit 8";
+    let (status, object) = run("counter-bug", &args.split(' ').collect::<Vec<_>>());
     assert_eq!((status, verdict(&object, "linearizable")), (1, &Json::from("invalid")), "{object}");
 }
 
