@@ -104,10 +104,9 @@ fn without_a_quorum_an_error_reports_whether_the_request_may_have_an_effect() {
     let (_, answer) = ok(cluster.node(leader), "/v3/kv/range", &local);
     assert_eq!(answer["kvs"][0]["value"], encode("1"));
 
-    // The put that timed out is in the leader's log and is committed when the other nodes are running again.
-    for &id in &others {
-        cluster.node(id).start();
-    }
+    // The put that timed out is in the leader's log and is committed when a majority runs again.
+    // Only one node returns, because two could elect one of themselves, which would discard the put.
+    cluster.node(others[0]).start();
     until("the put that timed out", || cluster.node(others[0]).get("a").filter(|value| value == "2"));
 }
 
