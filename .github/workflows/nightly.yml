@@ -97,9 +97,11 @@ jobs:
       - run: ./harness suite bugs --simulated
       - if: ${{ !cancelled() }}
         run: ./harness test --simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
-      # Status 2 means survivors: some bugs need reordered messages or exact timing.
+      # Status 2 means survivors: some bugs need a trace, reordered messages or exact timing.
       - if: ${{ !cancelled() }}
-        run: sudo ./harness suite bugs --budget 2h || [ $? -eq 2 ]
+        run: sudo ./harness suite bugs --budget 1h || [ $? -eq 2 ]
+      - if: ${{ !cancelled() }}
+        run: sudo ./harness suite bugs --black-box --budget 80m || [ $? -eq 2 ]
 
   # The reports of the saved failures, in a browser.
   browser:

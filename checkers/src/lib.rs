@@ -40,7 +40,7 @@ pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;
 pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
-pub use evidence::summary::Summary;
+pub use evidence::summary::{AIMS, Summary};
 pub use evidence::{
     Bound, Consistency, Evidence, Expectations, ExpectedFault, KnownLimit, MajorityService, Observable,
     RaftSettings, ServiceTimes, TraceCoverage, overload,

@@ -7,6 +7,7 @@ use std::{env, fs, io};
 const EXAMPLES: &str = "../../examples";
 /// The name of each file is the name of its system. The order is that of `harness list`.
 const BUNDLED: &[&str] = &[
+    "black-box/black-box.toml",
     "etcd/etcd.toml",
     "redis/redis.toml",
     "redis/valkey.toml",

@@ -59,6 +59,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             missing_items.extend(not_injected(history, counts));
         }
     }
+    let injected = history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { injection, receipt, .. } if receipt.outcome != Outcome::Skipped => *injection,
+        _ => None,
+    });
+    if injected.max() < expected.last_tactic && history.phase_start(Phase::Recovery).is_some() {
+        missing_items.push("the last tactic injected no fault; a tactic is skipped if a node does not serve within the recovery limit".to_owned());
+    }
     missing_items.extend(invalid_responses(history));
     missing_items.extend(missed_situations(evidence));
     if expected.successor && history.phase_start(Phase::Recovery).is_some() {

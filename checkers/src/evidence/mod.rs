@@ -87,6 +87,9 @@ pub struct Expectations {
     pub ok_operations_min: u64,
     /// The faults that must have been installed.
     pub faults: Vec<ExpectedFault>,
+    /// The index of the first step of the last tactic. The run must get that far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_tactic: Option<usize>,
     /// The situations that the run is meant to reach. If the run misses a situation, the verdict of the run is unknown.
     #[serde(default)]
     pub situations: Vec<String>,
@@ -122,6 +125,40 @@ pub struct Expectations {
     /// The Raft settings of the nodes; `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftSettings>,
+    /// How many times faster than real time the clocks of the nodes run; `None` at normal speed. The times above are then
+    /// those of the nodes: see [`in_real_time`](Self::in_real_time).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub speed: Option<u32>,
+}
+
+/// A faster clock does not make a program start sooner. So it shortens no limit on service below these times.
+const RECOVERY_MIN_MS: u64 = 10_000;
+const FAILOVER_MIN_MS: u64 = 5000;
+
+impl Expectations {
+    /// Returns the expectations with their times in real time, in which histories and traces are recorded.
+    #[must_use]
+    pub fn in_real_time(mut self) -> Self {
+        let speed = self.speed.unwrap_or(1).max(1);
+        let scale = |time_ms: &mut u64, min_ms: u64| {
+            *time_ms = (*time_ms / u64::from(speed)).max(min_ms.min(*time_ms));
+        };
+        scale(&mut self.recovery_limit_ms, RECOVERY_MIN_MS);
+        scale(&mut self.ok_operations_min, 1);
+        self.unavailable_max_ms.iter_mut().for_each(|limit_ms| scale(limit_ms, FAILOVER_MIN_MS));
+        if let MajorityService::Required(times) = &mut self.majority_service {
+            scale(&mut times.limit_ms, FAILOVER_MIN_MS);
+            scale(&mut times.answer_ms, 1);
+            scale(&mut times.operation_timeout_ms, 1000);
+        }
+        if let Some(raft) = &mut self.raft {
+            [&mut raft.heartbeat_ms, &mut raft.election_ms].into_iter().for_each(|time_ms| scale(time_ms, 1));
+        }
+        for bound in self.bounds.iter_mut().filter(|bound| bound.measure.ends_with("_ms")) {
+            bound.at_least.iter_mut().chain(&mut bound.at_most).for_each(|time_ms| *time_ms /= speed);
+        }
+        self
+    }
 }
 
 /// The settings that determine when a Raft node must campaign, step down or send messages.

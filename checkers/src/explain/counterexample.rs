@@ -187,6 +187,9 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
             format!("receives the vote of {voter} in term {term}")
         }
         TraceEvent::VoteRefused { candidate } => format!("refuses its vote to {candidate}"),
+        TraceEvent::VoteShown { term, vote: Some(vote) } => format!("shows a vote for {vote} in term {term}"),
+        TraceEvent::VoteShown { term, vote: None } => format!("shows no vote in term {term}"),
+        TraceEvent::PreVoteReceived { from } => format!("receives the PreVote of {from}"),
         TraceEvent::LogsCompared { own, candidate } => {
             format!("compares {}@{} with its own {}@{}", candidate.1, candidate.0, own.1, own.0)
         }

@@ -77,6 +77,8 @@ pub enum AnomalyKind {
     DifferentSettings,
     TermLostAtARestart,
     VoteLostAtARestart,
+    VoteForgotten,
+    VoteThatWasNotCast,
     VoteSentBeforeItWasDurable,
     TwoVotesInOneTerm,
 

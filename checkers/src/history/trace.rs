@@ -373,6 +373,18 @@ pub enum TraceEvent {
         /// Whether the voter is known to be the candidate itself.
         own: bool,
     },
+    /// The log of the node shows for whom it has voted.
+    VoteShown {
+        /// The term of the node.
+        term: Term,
+        /// The candidate; `None` if the node has not voted in this term.
+        vote: Option<NodeId>,
+    },
+    /// The log of a pre-candidate shows that it has received a PreVote.
+    PreVoteReceived {
+        /// The node that has granted it.
+        from: NodeId,
+    },
     /// The node refuses its vote.
     VoteRefused {
         /// The node that requests the vote.
@@ -436,6 +448,8 @@ impl TraceEvent {
             Self::SharedTerms => "shared_terms",
             Self::VoteReceived { .. } => "vote_received",
             Self::VoteRefused { .. } => "vote_refused",
+            Self::VoteShown { .. } => "vote_shown",
+            Self::PreVoteReceived { .. } => "pre_vote_received",
             Self::LogsCompared { .. } => "logs_compared",
             Self::Voters { .. } => "voters",
             Self::Progress(_) => "progress",
@@ -645,6 +659,11 @@ impl Place<'_> {
         Some(Self { index: self.index.checked_sub(1)?, ..*self })
     }
 
+    /// Returns the earlier events of the same trace, beginning with the latest.
+    pub(crate) fn preceding(&self) -> impl Iterator<Item = &TraceEvent> {
+        self.trace.lines[..self.index].iter().rev().map(|line| &line.event)
+    }
+
     /// Returns the later events of the same trace.
     pub(crate) fn following(&self) -> impl Iterator<Item = &TraceEvent> {
         self.trace.lines[self.index + 1..].iter().map(|line| &line.event)
@@ -768,6 +787,8 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             voter: line.field("voter")?,
             own: line.field("own")?,
         },
+        "vote_shown" => TraceEvent::VoteShown { term: number(line, "term")?, vote: line.optional("vote")? },
+        "pre_vote_received" => TraceEvent::PreVoteReceived { from: line.field("from")? },
         "vote_refused" => TraceEvent::VoteRefused { candidate: line.field("candidate")? },
         "logs_compared" => {
             TraceEvent::LogsCompared { own: line.field("own")?, candidate: line.field("candidate")? }

@@ -83,6 +83,7 @@ pub(super) fn lacking_voters(
     let state = leader.before(period.from)?;
     let is_silent = |voter: NodeId| voter != leader.id && run.is_silenced(voter, leader.id, period);
     let lacks = !state.voters.is_empty()
+        && period.until < run.steps().voters_until
         && run.is_steady(leader.id, period)
         && !state.has_majority(|voter| !is_silent(voter))
         && leader.between(period.from, period.until).iter().all(|step| step.kind != StepKind::Members);

@@ -55,6 +55,8 @@ pub(super) struct Conditions<'a> {
     pub(super) election: Time,
     /// The time by which a timer and a few messages and syncs together can be late without a fault.
     pub(super) slack: Time,
+    /// How many times faster than real time the timers of the nodes run.
+    pub(super) speed: Time,
     steps: OnceCell<ClusterSteps<'a>>,
     /// Each fault with its [aftermath](Self::aftermath).
     faults: OnceCell<Vec<(Time, Disturbance)>>,
@@ -65,12 +67,16 @@ impl<'a> Conditions<'a> {
         let settings = settings(evidence)?;
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let (heartbeat, election) = (duration(settings.heartbeat_ms), duration(settings.election_ms));
-        let slack = if settings.simulated { election / 2 } else { REAL_SLACK_MIN.max(10 * election) };
+        let speed = Time::from(evidence.expectations.speed.unwrap_or(1).max(1));
+        let is_exact = settings.simulated && !settings.approximate;
+        let slack =
+            if is_exact { election / 2 } else { (REAL_SLACK_MIN / speed).max(10 * election).max(2 * SECOND) };
         Some(Self {
             evidence,
             settings,
             heartbeat,
             election,
+            speed,
             slack,
             steps: OnceCell::new(),
             faults: OnceCell::new(),
@@ -137,7 +143,8 @@ impl<'a> Conditions<'a> {
             !other.effect.impaired.is_disjoint(&fault.effect.impaired)
                 && other.touches(fault.began, fault.ended.unwrap_or(Time::MAX))
         });
-        let aftermath = if delays { DELAY_MAX * overlapping.count().max(1) as Time } else { RECONNECT };
+        let aftermath =
+            if delays { DELAY_MAX / self.speed * overlapping.count().max(1) as Time } else { RECONNECT };
         // TCP doubles its retransmission timeout, so a real connection can stay silent for as long again.
         let lasted = fault.ended.map_or(0, |ended| ended.saturating_sub(fault.began));
         if self.settings.simulated { aftermath } else { aftermath.saturating_add(lasted) }
@@ -177,6 +184,14 @@ impl<'a> Conditions<'a> {
             && [(one, other), (other, one)]
                 .into_iter()
                 .all(|(node, peer)| knows(node, peer) && self.is_steady(node, period))
+    }
+
+    /// Returns whether no fault has affected two nodes or the link between them since an election timeout before the period.
+    /// A connection may still be late, so one such period proves nothing.
+    pub(super) fn seem_connected(&self, one: NodeId, other: NodeId, period: Window) -> bool {
+        let is_recent =
+            |fault: &&Disturbance| fault.touches(period.from.saturating_sub(self.election), period.until);
+        !self.faults(period).filter(is_recent).any(|fault| affects_link(fault, one, other))
     }
 
     /// Returns whether a message that `from` sent long before may arrive at the steady node `to` in the period.

@@ -20,7 +20,7 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a campaign follows fresh PreVotes of a majority, which nodes grant only while they have no leader (Raft thesis, 9.6)",
     promise: Some("the rules of PreVote"),
     applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.pre_vote),
-    logged: Some(super::logged::timers::PRE_VOTE),
+    logged: Some(super::logged::pre_votes::PRE_VOTE),
     ..Checker::new(check)
 };
 

@@ -2,7 +2,7 @@
 //!
 //! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
 //! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
-//! processes, load can explain any timeout, so only simulated runs are judged.
+//! processes, load can explain any timeout, so only simulated traces are judged here. `logged` has the rule for logs.
 
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
@@ -17,10 +17,11 @@ const EXPLAINED_TIMEOUTS: u64 = 2;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "stable-leader",
-    about: "in a simulated run, leaders change and terms rise only if a fault, a transfer or a removal explains it",
+    about: "a working leader is not deposed; in a simulated run, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
     symptom: Symptom::NeedlessElection,
     needs: TraceCoverage::Everything,
+    logged: Some(super::logged::timers::STABLE_LEADER),
     ..Checker::new(check)
 };
 

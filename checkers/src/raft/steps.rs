@@ -73,7 +73,7 @@ pub(super) struct NodeSteps<'a> {
 }
 
 impl<'a> NodeSteps<'a> {
-    fn new(trace: &'a Trace, evidence: &Evidence, mut voters: &'a [NodeId]) -> Self {
+    fn new(trace: &'a Trace, evidence: &Evidence, (mut voters, until): (&'a [NodeId], Time)) -> Self {
         let mut steps = Vec::with_capacity(64);
         let (mut term, mut role) = (0, Role::Follower);
         let (mut log, mut committed, mut progress) = (None::<LogEnd>, None, None);
@@ -132,6 +132,7 @@ impl<'a> NodeSteps<'a> {
                 _ => continue,
             };
             let at = evidence.time(place);
+            let voters = if at < until { voters } else { &[] };
             steps.push(NodeStep { place, at, kind, term, role, voters, log, progress });
         }
         for index in 0..steps.len() {
@@ -186,6 +187,8 @@ impl Tenure<'_> {
 pub(super) struct ClusterSteps<'a> {
     pub(super) nodes: Vec<NodeSteps<'a>>,
     pub(super) tenures: Vec<Tenure<'a>>,
+    /// The time until which the voters of the steps are certain.
+    pub(super) voters_until: Time,
 }
 
 impl<'a> ClusterSteps<'a> {
@@ -205,7 +208,7 @@ impl<'a> ClusterSteps<'a> {
                 }
             }
         }
-        Self { nodes, tenures }
+        Self { nodes, tenures, voters_until: voters.1 }
     }
 
     pub(super) fn node(&self, id: NodeId) -> Option<&NodeSteps<'a>> {

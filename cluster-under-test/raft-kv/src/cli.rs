@@ -265,6 +265,7 @@ fn settings(cli: &NodeCli) -> Result<RaftKvSettings, CliError> {
     }
     Ok(RaftKvSettings {
         joins: cli.join,
+        logs: true,
         pre_vote: cli.pre_vote == Toggle::On,
         check_quorum: cli.check_quorum == Toggle::On,
         lease_margin,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use checkers::history::OpKind;
 use checkers::{Expectations, TraceCoverage};
 
-use crate::description::DescriptionFile;
 use crate::description::actions::Action;
+use crate::description::{DescriptionFile, RunDefaults};
 use crate::error::{Error, Result};
 use crate::names;
 use crate::node::NodeSpec;
@@ -115,6 +115,8 @@ pub struct Facts {
     pub operator: Option<&'static DescriptionFile>,
     /// Whether faults may follow each other closely, and many clients with short timeouts are no problem.
     pub is_dense: bool,
+    /// Whether each client is a process, which a timeout may restart.
+    pub starts_client_programs: bool,
     /// The faults that this system is known not to tolerate, although other systems do, each with the reason. The harness
     /// injects them only if the user names them.
     pub opt_in_faults: &'static BTreeMap<String, String>,
@@ -158,6 +160,7 @@ impl Default for Facts {
             opt_in_faults: &NO_FAULTS,
             operator: None,
             is_dense: true,
+            starts_client_programs: false,
         }
     }
 }
@@ -204,6 +207,11 @@ impl Facts {
     /// Returns the description with this action, if the system has it.
     pub fn action(&self, action: Action) -> Option<&'static DescriptionFile> {
         self.operator.filter(|file| file.has(action))
+    }
+
+    /// Returns the table `[defaults]` of the description, or an empty one.
+    pub fn defaults(&self) -> RunDefaults {
+        self.described.and_then(|file| file.description.defaults.clone()).unwrap_or_default()
     }
 
     /// Returns what the runs of this system show to the checkers, with defaults for all other expectations.

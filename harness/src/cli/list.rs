@@ -18,6 +18,7 @@ use crate::error::Result;
 use crate::series::suite::{PACKETS, Suite};
 use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
 use crate::spec::scenario::{self};
+use crate::spec::tactics::TACTICS;
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
@@ -45,6 +46,7 @@ enum ListKind {
     Parameters,
     Workloads,
     Scenarios,
+    Tactics,
     Suites,
     Measures,
     Bugs,
@@ -184,6 +186,7 @@ fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
         ListKind::Scenarios => {
             scenario::all().map(|scenario| item(&scenario.name, &scenario.about)).collect()
         }
+        ListKind::Tactics => TACTICS.iter().map(|tactic| item(&tactic.name, &tactic.about)).collect(),
         ListKind::Bugs => raft_kv::bugs::BUGS
             .iter()
             .map(|bug| item(bug.name, &format!("{} (breaks {})", bug.about, bug.breaks.join(", "))))

@@ -27,6 +27,9 @@ pub(super) struct ReplayArgs {
     /// Inject faults at the times of the plan, instead of at the events that preceded them in the recorded run
     #[arg(long)]
     as_planned: bool,
+    /// Run the clocks of all nodes N times faster [default: as recorded; a failure is also replayed once at speed 1]
+    #[arg(long, value_name = "N", conflicts_with = "simulated")]
+    speed: Option<u32>,
     /// Run the plan of a simulated run on real processes
     #[arg(long)]
     real: bool,
@@ -60,6 +63,10 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     if args.simulated {
         simulation::check_system(&plan.system)?;
     }
+    if let Some(speed) = args.speed {
+        plan = plan.at_speed(speed);
+        plan.check(&args.run)?;
+    }
     let plan = Admitted::plan(plan, args.allow_programs)?;
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let printed =
@@ -73,6 +80,7 @@ fn simulated(recorded: &RunDir, plan: &Plan, args: &ReplayArgs) -> Result<ExitCo
         ("--runs", args.runs.is_some()),
         ("--jobs", args.jobs.is_some()),
         ("--as-planned", args.as_planned),
+        ("--speed", args.speed.is_some()),
         ("--keep-going", args.keep_going),
     ];
     super::refuse_unused("without --real, because a simulated run repeats exactly", &options)?;

@@ -31,6 +31,9 @@ pub(super) struct SuiteArgs {
     /// Run all entries in the simulation of raft-kv
     #[arg(long)]
     simulated: bool,
+    /// For the suite `bugs`: search as in any other system, through a description, without a trace or knowledge of the bug
+    #[arg(long)]
+    black_box: bool,
     /// Allow the file to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -57,6 +60,13 @@ impl SuiteArgs {
     pub(super) fn suite(&self) -> Result<Suite> {
         let default = if Path::new(FILE).exists() { FILE } else { FILES[0].0 };
         let mut suite = Suite::find(self.suite.as_deref().unwrap_or(default), self.simulated)?;
+        if self.black_box {
+            super::refuse_unused(
+                "except in the suite bugs",
+                &[("--black-box", self.suite.as_deref() != Some("bugs"))],
+            )?;
+            suite = Suite::black_box(self.simulated)?;
+        }
         suite.select(&self.entries)?;
         suite.vary(&self.vary);
         suite.is_changed |= self.simulated || self.series.seed.is_some();

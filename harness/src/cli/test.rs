@@ -27,7 +27,7 @@ pub(super) struct TestArgs {
     spec: RunSpec,
     #[command(flatten)]
     series: super::series::SeriesArgs,
-    /// How the plans of a series are drawn [default: random]
+    /// How the plans of a series are drawn [default: guided for a described system without --faults, otherwise random]
     #[arg(long, value_name = "KIND", help_heading = super::series::HEADING)]
     search: Option<SearchKind>,
     /// Run this plan, from a run directory or edited by hand, instead of one that options describe
@@ -143,6 +143,9 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
+    if !plan.schedule.waits.is_empty() {
+        progress.phase("tactics", &plan.faults_in_words());
+    }
     if let Some(other) = &plan.other_program {
         progress.phase("versions", &format!("change-version restarts nodes as {}", other.version));
     }
@@ -169,6 +172,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
 
 fn describe(plan: &Plan) -> String {
     let bug = plan.settings.bug.as_ref().map(|bug| format!(" · bug {bug}")).unwrap_or_default();
+    let speed = plan.expectations.speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
     let reads = match plan.settings.reads {
         Reads::ReadIndex => "",
         Reads::Lease => " · lease reads",
@@ -179,12 +183,12 @@ fn describe(plan: &Plan) -> String {
         other => format!(" · consistency {other}"),
     };
     format!(
-        "{} × {} · {}{reads}{consistency} · {} processes · {} s · {} · seed {}{bug}",
+        "{} × {} · {}{reads}{consistency} · {} processes · {} s{speed} · {} · seed {}{bug}",
         plan.nodes,
         plan.system_label(),
         plan.workload,
         plan.concurrency,
-        plan.time_limit_ms / 1000,
+        plan.duration().as_secs(),
         count(plan.schedule.steps.len(), "fault"),
         plan.seed,
     )

@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
 use checkers::{Consistency, Expectations};
+use nemesis::faults::Needs;
 use nemesis::faults::selection::Choice;
 use systems::program::Program;
 use systems::{Settings, System};
@@ -12,8 +13,9 @@ use super::Plan;
 use crate::error::{Error, Result};
 use crate::spec::left_out::Omitted;
 use crate::spec::scenario::{self, Scenario};
+use crate::spec::tactics::{self, Tactic};
 use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span, faults, refuse_unused};
-use crate::workload::{self, Load};
+use crate::workload::{self, Load, Workload};
 
 const WORKLOAD: &str = "register";
 const FAULTS: &str = "kill,pause,partition";
@@ -27,6 +29,12 @@ const RECOVERY_LIMIT_S: u64 = 20;
 /// Minimum of the default number of clients. In a cluster of more than 5 nodes, the default number of clients is
 /// higher: 2 clients per node.
 const CONCURRENCY_MIN: u32 = 10;
+
+/// The real length of an election timeout at the default speed of tactics.
+const FAST_ELECTION_MS: u64 = 200;
+const DEFAULT_SPEED_MAX: u64 = 10;
+/// The requests per election timeout of tactics.
+const RATE_PER_ELECTION: u64 = 35;
 
 /// The complete configuration of a run, without random choices.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +56,8 @@ pub struct RunConfig {
     pub draws_operation_timeout: bool,
     /// The scenario whose faults are injected instead of random faults.
     pub scenario: Option<Scenario>,
+    /// The tactics from which the schedule is drawn instead, if there are any.
+    pub tactics: Vec<Tactic>,
 }
 
 /// Which choices depend on the seed.
@@ -70,6 +80,13 @@ impl RunConfig {
         (base.time_limit_ms, base.recovery_limit_ms, base.rate, base.concurrency) = (1, 1, 1, 1);
         base.operation_timeout_ms = OPERATION_TIMEOUT_MS;
         Self { base, max_concurrent_faults: 1, ..Self::default() }
+    }
+
+    /// Whether the system, or its simulation, supports the settings and the workload.
+    pub(crate) fn is_supported(&self, is_simulated: bool) -> bool {
+        self.supported_operations().is_ok()
+            && self.check_consistency().is_ok()
+            && (!is_simulated || self.tcp.is_default())
     }
 }
 
@@ -102,10 +119,25 @@ impl RunSpec {
             return Err(Error::usage("--scenario cannot be used with --faults or --swarm"));
         }
         let scenario = self.scenario.as_deref().map(scenario::find).transpose()?;
-        let defaults = facts.described.and_then(|file| file.description.defaults.clone()).unwrap_or_default();
-        let workload =
-            workload::find(self.workload.as_deref().or(defaults.workload.as_deref()).unwrap_or(WORKLOAD))?;
+        let defaults = facts.defaults();
+        let workload = self.workload_on(system)?;
         let mut spec = self.clone();
+        let is_random = self.faults.is_some() || self.scenario.is_some() || self.swarm;
+        if is_random && self.tactics.is_some() {
+            return Err(Error::usage("--tactics cannot be used with --faults, --scenario or --swarm"));
+        }
+        if facts.described.is_some() && self.allows_tactics(system) {
+            spec.tactics.get_or_insert_with(|| "all".to_owned());
+        }
+        let described_limit = defaults.time_limit_s.map(seconds);
+        let tactics = spec.tactics.as_deref().map(tactics::select).transpose()?.unwrap_or_default();
+        if !tactics.is_empty() {
+            spec.time_limit = spec.time_limit.or(described_limit);
+            spec.prepare_tactics(system, tun)?;
+        }
+        if let Some(reason) = self.needs_real_time(system).filter(|_| spec.speed > Some(1)) {
+            return Err(Error::usage(format!("--speed: {reason}")).help("remove --speed"));
+        }
         if let Some(scenario) = &scenario {
             let cluster = &mut spec.cluster;
             cluster.nodes.get_or_insert(scenario.nodes);
@@ -118,7 +150,7 @@ impl RunSpec {
             spec.operation_timeout
                 .get_or_insert(Span(scenario.operation_timeout_ms.unwrap_or(OPERATION_TIMEOUT_MS)));
         }
-        spec.time_limit = spec.time_limit.or(defaults.time_limit_s.map(seconds));
+        spec.time_limit = spec.time_limit.or(described_limit);
         spec.recovery_limit = spec.recovery_limit.or(defaults.recovery_limit_s.map(seconds));
         if let Some(Load { concurrency, rate, time_limit_s }) = workload.load {
             spec.time_limit = spec.time_limit.or(Some(seconds(time_limit_s)));
@@ -131,10 +163,16 @@ impl RunSpec {
 
         let faults = match &scenario {
             Some(scenario) => scenario.faults(),
+            None if !tactics.is_empty() => [&["all".to_owned()], &defaults.tolerates[..]].concat().join(","),
             None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
         };
         let mut chosen = faults::choose(&faults, system, tun)?;
         chosen.match_versions(&faults, other_program.is_some())?;
+        chosen.faults.retain(|choice| {
+            tactics.is_empty()
+                || !spec.simulated
+                || nemesis::faults::find(&choice.fault).is_ok_and(nemesis::faults::Fault::is_simulated)
+        });
         let variety = match (spec.swarm, chosen.is_all) {
             (true, _) => Variety::Swarm,
             (false, true) => Variety::Mix,
@@ -162,7 +200,19 @@ impl RunSpec {
         let time_limit_s = TIME_LIMIT_S.max(settings.election_ms.saturating_mul(TIME_LIMIT_ELECTIONS) / 1000);
         let unavailable_max_ms = spec.unavailable_max.map(|time| time.0);
         let max_concurrent_faults = *spec.max_concurrent_faults.get_or_insert(MAX_CONCURRENT_FAULTS);
+        // Some clients stay with a node that is stuck, and others leave it.
+        let has_short_timeouts = (facts.described.is_some() || !tactics.is_empty())
+            && scenario.is_none()
+            && workload.is_plain()
+            && self.operation_timeout.is_none();
+        let speed = spec.speed.filter(|speed| *speed != 1);
+        let short_timeout_ms = match facts.starts_client_programs {
+            true => (2 * settings.election_ms).max(1000 * u64::from(speed.unwrap_or(1))),
+            false => (settings.election_ms * 7 / 10).max(100 * u64::from(speed.unwrap_or(1))),
+        };
+        let per_node = if has_short_timeouts { 3 } else { 2 };
         let base = Plan {
+            short_timeout_ms: has_short_timeouts.then_some(short_timeout_ms),
             system: system.name().to_owned(),
             described: facts.described.cloned(),
             program,
@@ -171,14 +221,16 @@ impl RunSpec {
             workload: spec.workload.get_or_insert_with(|| workload.name.to_owned()).clone(),
             time_limit_ms: spec.time_limit.get_or_insert(seconds(time_limit_s)).0,
             rate: *spec.rate.get_or_insert(RATE),
-            // Two clients per node: one client sends all kinds of requests, and the other client only reads.
-            concurrency: *spec.concurrency.get_or_insert_with(|| (u32::from(nodes) * 2).max(CONCURRENCY_MIN)),
+            // At each node, one client sends all kinds of requests, and another client only reads.
+            concurrency: *spec
+                .concurrency
+                .get_or_insert_with(|| (u32::from(nodes) * per_node).max(CONCURRENCY_MIN)),
             operation_timeout_ms: spec.operation_timeout.map_or(OPERATION_TIMEOUT_MS, |time| time.0),
             value_bytes: spec.value_bytes,
             idle_ms: spec.idle.map(|time| time.0),
             tcp: spec.tcp.over(scenario.as_ref().map(|scenario| scenario.tcp.clone()).unwrap_or_default()),
             recovery_limit_ms: spec.recovery_limit.get_or_insert(seconds(RECOVERY_LIMIT_S)).0,
-            expectations: Expectations { consistency, unavailable_max_ms, ..Expectations::default() },
+            expectations: Expectations { consistency, unavailable_max_ms, speed, ..Expectations::default() },
             settings,
             left_out,
             spec: Some(spec.clone()),
@@ -193,14 +245,83 @@ impl RunSpec {
             required_situations,
             draws_operation_timeout: spec.operation_timeout.is_none(),
             scenario,
+            tactics,
         };
         config.check()?;
         Ok(config)
     }
 
+    fn workload_on(&self, system: &dyn System) -> Result<&'static Workload> {
+        workload::find(
+            self.workload.as_deref().or(system.facts().defaults().workload.as_deref()).unwrap_or(WORKLOAD),
+        )
+    }
+
+    /// Whether the options leave the faults to tactics.
+    pub(crate) fn allows_tactics(&self, system: &dyn System) -> bool {
+        let is_chosen = self.faults.is_some() || self.scenario.is_some() || self.swarm;
+        let shapes_faults = self.allow_quorum_loss || self.max_concurrent_faults.is_some();
+        let has_versions = self.other_version.is_some() || self.other_binary.is_some();
+        !(is_chosen || shapes_faults || has_versions)
+            && self.cluster.nodes() >= 3
+            && self.workload_on(system).is_ok_and(Workload::is_plain)
+    }
+
+    /// The reason why fast clocks would make a check more lenient than the user has asked for, or wrong.
+    fn needs_real_time(&self, system: &dyn System) -> Option<&'static str> {
+        let reasons = [
+            (
+                self.workload_on(system).is_ok_and(|workload| workload.lease.is_some()),
+                "the clients of this workload renew leases in real time",
+            ),
+            (
+                matches!(
+                    self.consistency.as_deref().map(str::parse),
+                    Some(Ok(Consistency::StaleWithinMs(_)))
+                ),
+                "the age of a read is measured in real time",
+            ),
+            (self.unavailable_max.is_some(), "--unavailable-max is a limit in real time"),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
+    /// Sets the speed, the length and the clients that suit tactics, unless the user has set them.
+    fn prepare_tactics(&mut self, system: &dyn System, tun: Option<&Path>) -> Result<()> {
+        let (facts, election_ms) = (system.facts(), self.cluster.settings(system).election_ms.max(1));
+        let has_clocks = tun
+            .map(faults::machine)
+            .transpose()?
+            .is_some_and(|machine| machine.missing(Needs::Clocks).is_none());
+        if self.speed.is_none()
+            && has_clocks
+            && self.recovery_limit.is_none()
+            && self.needs_real_time(system).is_none()
+        {
+            let speed = facts
+                .defaults()
+                .speed
+                .unwrap_or((election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX) as u32);
+            // Who names no speed expects the run to take as long as its time limit.
+            self.time_limit = self.time_limit.map(|limit| Span(limit.0.saturating_mul(speed.into())));
+            self.speed = Some(speed);
+        }
+        let speed = u64::from(self.speed.unwrap_or(1).max(1));
+        self.time_limit
+            .get_or_insert(Span((TIME_LIMIT_S * 1000 * speed).max(election_ms * TIME_LIMIT_ELECTIONS)));
+        let (per_node, rate_max) = if facts.starts_client_programs { (3, 100) } else { (5, RATE) };
+        self.concurrency.get_or_insert(u32::from(self.cluster.nodes()) * per_node);
+        self.rate.get_or_insert((RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(35, rate_max.into()) as u32);
+        // The patient clients see what a node answers after its own timeout.
+        self.operation_timeout.get_or_insert(Span((8 * election_ms).min(systems::TIMEOUT_MAX_MS)));
+        Ok(())
+    }
+
     /// Refuses the options that shape a schedule of faults, if the schedule of this run does not depend on them.
     fn refuse_unused_fault_options(&self) -> Result<()> {
-        let is_dense = self.simulated && self.faults.is_none() && self.scenario.is_none();
+        refuse_unused("in the simulation", &[("--speed", self.simulated && self.speed.is_some())])?;
+        let is_dense =
+            self.simulated && self.faults.is_none() && self.scenario.is_none() && self.tactics.is_none();
         if self.skewed_clocks && !is_dense {
             return Err(Error::usage(
                 "--skewed-clocks has no effect without --simulated, or with --faults or --scenario",
@@ -214,6 +335,9 @@ impl RunSpec {
         ];
         match &self.scenario {
             Some(_) => refuse_unused("with a scenario, which has its own schedule", &options),
+            None if self.tactics.is_some() => {
+                refuse_unused("with tactics, which have their own schedule", &options)
+            }
             None if is_dense => {
                 refuse_unused("in a simulation without --faults, which draws its own schedule", &options)
             }

@@ -62,7 +62,9 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     drawn.operation_timeout_ms = swarm::operation_timeout_ms(&drawn, stream(seed, OPERATION_TIMEOUT));
     let config = &drawn;
     let is_leader_visible = system.facts().shows_leader;
+    let mut of_tactics = LeftOut::default();
     let schedule = match (schedule, &config.scenario) {
+        _ if !config.tactics.is_empty() => config.draw_tactics(streams.faults, system, &mut of_tactics)?,
         (Some(schedule), _) => schedule.clone(),
         (None, Some(scenario)) => {
             scenario.schedule(config.nodes, Duration::from_millis(config.time_limit_ms))?
@@ -79,6 +81,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     super::validate::check_steps(&schedule, system)?;
     let is_check_quorum_drawn_off = is_check_quorum_requested && !config.settings.has_check_quorum();
     let mut left_out = left_out(config, &schedule, is_leader_visible);
+    left_out.extend(&of_tactics);
     for kind in workload.operation_kinds.iter().filter(|kind| !operation_kinds.contains(kind)) {
         let reason = format!("the clients of {} do not support it", system.name());
         left_out.add(Omitted::Operation, kind.name(), reason);
@@ -99,6 +102,8 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         situations,
         recovery_limit_ms: config.recovery_limit_ms,
         raft: None,
+        speed: config.expectations.speed,
+        last_tactic: None,
         complete: true,
         consistency: config.expectations.consistency,
         trace_coverage: system.facts().trace_coverage,
@@ -112,7 +117,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         known_limits: description.map(|file| file.known_limits.clone()).unwrap_or_default(),
         bounds,
     };
-    let plan = Plan {
+    let mut plan = Plan {
         format: FORMAT,
         harness: env!("CARGO_PKG_VERSION").to_owned(),
         seed,
@@ -124,13 +129,16 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
         expectations,
         ..drawn.base
     };
+    if plan.has_tactics() {
+        plan.set_tactics(plan.schedule.clone());
+    }
     Ok(plan.in_environment(None))
 }
 
 /// What the configuration leaves out, and its faults that the schedule does not contain.
 fn left_out(config: &RunConfig, schedule: &Schedule, is_leader_visible: bool) -> LeftOut {
     let mut left_out = config.left_out.clone();
-    if config.scenario.is_some() {
+    if config.scenario.is_some() || !config.tactics.is_empty() {
         return left_out;
     }
     let impossible = impossible(&schedule_spec(config, is_leader_visible));
@@ -193,10 +201,17 @@ fn majority_service(
     workload: &Workload,
     is_check_quorum_drawn_off: bool,
 ) -> MajorityService {
-    if is_check_quorum_drawn_off {
+    let [lacks_pre_vote, lacks_check_quorum] =
+        [config.settings.pre_vote, config.settings.check_quorum].map(|switch| switch == Some(false));
+    if !config.tactics.is_empty() && lacks_pre_vote {
         return MajorityService::NotJudged(
-            "--swarm turned CheckQuorum off, so an old leader may keep a majority from electing another"
+            "without PreVote, a node that hears nothing may keep a majority from electing a leader"
                 .to_owned(),
+        );
+    }
+    if is_check_quorum_drawn_off || (!config.tactics.is_empty() && lacks_check_quorum) {
+        return MajorityService::NotJudged(
+            "without CheckQuorum, an old leader may keep a majority from electing another".to_owned(),
         );
     }
     if workload.lease.is_some() {

@@ -11,6 +11,7 @@ pub mod consent;
 mod draw;
 mod maintenance;
 mod swarm;
+mod tactics;
 mod validate;
 
 use std::path::Path;
@@ -19,14 +20,14 @@ use std::time::Duration;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
-use checkers::{Expectations, RaftSettings};
+use checkers::{Expectations, ExpectedFault, RaftSettings};
 pub(crate) use config::OPERATION_TIMEOUT_MS;
 pub use config::{RunConfig, Variety};
 pub use draw::plan;
 pub(crate) use draw::plan_with;
 use nemesis::net::Tcp;
 use nemesis::schedule::trigger::{Condition, Otherwise, Trigger};
-use nemesis::schedule::{Schedule, Step};
+use nemesis::schedule::{BASIC_FAULTS, Schedule, Step};
 use serde::{Deserialize, Serialize};
 use systems::program::Program;
 use systems::{ClientOptions, DescriptionFile, Guard, Padding, Settings, System, file, shell};
@@ -39,6 +40,10 @@ use crate::workload::{self};
 /// The version of the format of plans.
 pub const FORMAT: u32 = 1;
 
+/// About the real time for which a tactic waits until a fault is injected and healed.
+const INJECTION_TIME: Duration = Duration::from_millis(100);
+/// One week.
+const OVERTIME_MAX_MS: u64 = 7 * 86_400_000;
 /// The rate at which clients write large values.
 const LARGE_BYTES_PER_S: u64 = 1_000_000;
 
@@ -92,6 +97,9 @@ pub struct Plan {
     pub overtime_ms: Option<u64>,
     /// Time after which a client stops waiting for a response.
     pub operation_timeout_ms: u64,
+    /// The timeout of the impatient clients, if there are any: see [`Patience`](crate::workload::Patience).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub short_timeout_ms: Option<u64>,
     /// Maximum time from the end of the last fault until every node serves requests again.
     pub recovery_limit_ms: u64,
     /// The TCP parameters of nodes and clients.
@@ -153,6 +161,7 @@ impl Plan {
     #[must_use]
     pub fn in_environment(mut self, simulation: Option<Environment>) -> Self {
         self.simulation = simulation;
+        self.expectations.speed = self.expectations.speed.filter(|_| simulation.is_none());
         let system = systems::of(&self.system, self.described.as_ref());
         self.expectations.raft = Some(RaftSettings {
             heartbeat_ms: self.settings.heartbeat_ms,
@@ -176,15 +185,89 @@ impl Plan {
     /// The system with its version, in the format of `--system`, for example `etcd@3.4.23`.
     pub fn system_label(&self) -> String {
         match &self.program {
+            _ if self.simulation.is_some() => format!("{} (simulated)", self.system),
             Some(program) => format!("{}@{}", self.system, program.version),
-            None if self.simulation.is_some() => format!("{} (simulated)", self.system),
             None => self.system.clone(),
         }
     }
 
-    /// The time by which all faults are healed. It is at most twice the time limit.
+    /// How many times faster than real time the clocks of the nodes run. All times of a plan are those of the nodes.
+    pub fn speed(&self) -> u32 {
+        self.expectations.speed.unwrap_or(1)
+    }
+
+    /// The same plan at another speed.
+    #[must_use]
+    pub fn at_speed(mut self, speed: u32) -> Self {
+        self.expectations.speed = Some(speed).filter(|speed| *speed > 1);
+        self
+    }
+
+    /// Whether the schedule consists of tactics. Its times then give only the order of its events.
+    pub fn has_tactics(&self) -> bool {
+        self.schedule.tactic_starts().next().is_some()
+    }
+
+    /// The plan with the times of the harness and its clients in real time. The nemesis converts the schedule itself.
+    #[must_use]
+    pub fn in_real_time(&self) -> Self {
+        let (speed, expectations) = (self.speed().max(1), self.expectations.clone().in_real_time());
+        let real = |time_ms: u64| time_ms.div_ceil(speed.into());
+        Self {
+            time_limit_ms: real(self.time_limit_ms),
+            overtime_ms: self.overtime_ms.map(real),
+            idle_ms: self.idle_ms.map(real),
+            // A faster clock does not make a program answer sooner.
+            operation_timeout_ms: real(self.operation_timeout_ms).max(self.operation_timeout_ms.min(1000)),
+            short_timeout_ms: self.short_timeout_ms.map(real),
+            recovery_limit_ms: Expectations {
+                recovery_limit_ms: self.recovery_limit_ms,
+                ..self.expectations.clone()
+            }
+            .in_real_time()
+            .recovery_limit_ms,
+            tcp: Tcp { rto_min_ms: self.tcp.rto_min_ms.div_ceil(speed), ..self.tcp.clone() },
+            expectations,
+            ..self.clone()
+        }
+    }
+
+    /// The real time for which clients and faults are expected to run.
+    pub fn duration(&self) -> Duration {
+        let waits_ms =
+            tactics::expected_ms(&self.schedule, self.settings.election_ms) - self.schedule.end_ms();
+        let injections = if self.has_tactics() {
+            INJECTION_TIME * self.schedule.steps.len() as u32
+        } else {
+            Duration::ZERO
+        };
+        Duration::from_millis(self.time_limit_ms + waits_ms) / self.speed().max(1) + injections
+    }
+
+    /// Gives the plan a schedule of tactics, the time that it needs, and the faults that it must then inject: half of its
+    /// kills, pauses and partitions. Any other fault may find no occasion.
+    pub(crate) fn set_tactics(&mut self, schedule: Schedule) {
+        self.time_limit_ms = schedule.end_ms().max(4 * self.idle_ms.unwrap_or(1));
+        let expected = |name: &str| ExpectedFault {
+            name: name.to_owned(),
+            times: schedule.steps.iter().filter(|step| step.fault == name).count().div_ceil(2) as u64,
+        };
+        let mut faults =
+            Vec::from_iter(BASIC_FAULTS.into_iter().map(expected).filter(|fault| fault.times > 0));
+        faults.extend(schedule.steps.first().filter(|_| faults.is_empty()).map(|step| expected(&step.fault)));
+        // The waits have their own limits, but each injection takes time too.
+        let waits_ms = schedule.waits.iter().map(|wait| wait.within_ms).sum::<u64>();
+        self.overtime_ms = Some(waits_ms + schedule.steps.len() as u64 * 1000 * u64::from(self.speed()));
+        (self.expectations.faults, self.expectations.successor) = (faults, false);
+        let last_ms = schedule.tactic_starts().last().map_or(0, |(_, at_ms)| at_ms);
+        self.expectations.last_tactic = schedule.steps.iter().position(|step| step.at_ms >= last_ms);
+        (self.expectations.ok_operations_min, self.schedule) = (self.ok_operations_min() / 4, schedule);
+    }
+
+    /// The time by which all faults are healed. Without tactics, it is at most twice the time limit.
     pub fn nemesis_limit(&self) -> Duration {
-        Duration::from_millis(self.time_limit_ms + self.overtime_ms.unwrap_or(0).min(self.time_limit_ms))
+        let overtime_max_ms = if self.has_tactics() { OVERTIME_MAX_MS } else { self.time_limit_ms };
+        Duration::from_millis(self.time_limit_ms + self.overtime_ms.unwrap_or(0).min(overtime_max_ms))
     }
 
     /// Returns the minimum time limit with which every step lasts as long as planned. The minimum is the end of the last
@@ -251,8 +334,8 @@ impl Plan {
         }
     }
 
-    /// A summary in one line: nodes, clients, duration and faults.
-    pub fn summary(&self) -> String {
+    /// The steps in one line, or the tactics if there are any.
+    pub fn faults_in_words(&self) -> String {
         let steps = self.schedule.steps.iter().map(|step| {
             let params = if step.params.is_empty() { String::new() } else { format!(" ({})", step.params) };
             format!(
@@ -260,13 +343,27 @@ impl Plan {
                 step.fault, step.target, step.at_ms, step.duration_ms
             )
         });
-        let steps = steps.collect::<Vec<_>>();
-        let steps = if steps.is_empty() { "no faults".to_owned() } else { steps.join(", then ") };
+        let mut steps = steps.collect::<Vec<_>>();
+        if self.has_tactics() {
+            let names = Vec::from_iter(self.schedule.tactic_starts().map(|(name, _)| name));
+            let repeated = names.chunk_by(PartialEq::eq);
+            steps = repeated
+                .map(|same| {
+                    if same.len() > 1 { format!("{} × {}", same.len(), same[0]) } else { same[0].to_owned() }
+                })
+                .collect();
+        }
+        if steps.is_empty() { "no faults".to_owned() } else { steps.join(", then ") }
+    }
+
+    /// A summary in one line: nodes, clients, duration and faults.
+    pub fn summary(&self) -> String {
+        let steps = self.faults_in_words();
         format!(
             "{}, {}, {} s: {steps}",
             count(self.nodes.into(), "node"),
             count(self.concurrency as usize, "client"),
-            self.time_limit_ms.div_ceil(1000)
+            self.duration().as_millis().div_ceil(1000)
         )
     }
 

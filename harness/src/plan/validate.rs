@@ -111,6 +111,7 @@ impl Plan {
             within(option, ms, max_ms).map_err(too_long)
         };
         within("--concurrency", self.concurrency.into(), PROCESSES_MAX.into())?;
+        within("--speed", self.speed().into(), nemesis::clock::SPEED_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
         self.idle_ms.map_or(Ok(()), |idle_ms| time_within("--idle", idle_ms, self.time_limit_ms / 4))?;

@@ -46,6 +46,13 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
         line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
+    let (reached, missed): (Vec<_>, Vec<_>) =
+        judgement.summary.exercised.iter().partition(|(_, times)| **times > 0);
+    let reached = reached.into_iter().map(|(aim, times)| format!("{aim} {times}"));
+    let aims = Vec::from_iter(reached.chain(missed.into_iter().map(|(aim, _)| format!("no {aim}"))));
+    if !aims.is_empty() {
+        line(&mut text, "covered", &aims.join(" · "));
+    }
     text.push_str(&next.left_out.to_text());
     // A valid run can have lost updates, which the user must see.
     let is_restoration =
@@ -199,6 +206,7 @@ fn run_summary(judgement: &Judgement) -> String {
         )
         .expect("writing to a string does not fail");
     }
+    text.extend(summary.speed.map(|speed| format!(" · speed {speed}")));
     // A violation ends the run, so the faults that were planned for later do not matter.
     let is_invalid = judgement.verdict == Verdict::Invalid;
     for fault in summary.faults.iter().filter(|fault| !is_invalid || fault.installed > 0) {

@@ -45,7 +45,7 @@ pub(crate) fn with_traces(
             warnings.extend(trace_warnings);
         }
     }
-    Ok((Evidence { history, traces, expectations: plan.expectations }, warnings))
+    Ok((Evidence { history, traces, expectations: plan.expectations.in_real_time() }, warnings))
 }
 
 /// Checks that plan and history belong to the same run. The plan contains the expectations for the history, so the plan

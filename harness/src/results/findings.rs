@@ -47,6 +47,13 @@ impl SavedFindings {
         invalid.map(|finding| finding.checker.clone()).collect()
     }
 
+    /// Each kind of anomaly once, as `CHECKER: TITLE`, which is how [`shows`](Self::shows) takes them.
+    pub(crate) fn kinds(&self) -> Vec<String> {
+        let mut kinds = self.anomalies();
+        kinds.dedup();
+        kinds.iter().map(|(checker, kind)| format!("{checker}: {kind}")).collect()
+    }
+
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the
     /// kinds of their anomalies. The explanations may change, and new checkers may be added.
     pub fn anomalies(&self) -> Vec<(&str, AnomalyKind)> {

@@ -33,7 +33,7 @@ use crate::plan::{OPERATION_TIMEOUT_MS, Plan, idle_time};
 use crate::report::ProgressView;
 use crate::run::cluster::RunningCluster;
 use crate::run::recorder::Recorder;
-use crate::workload::{ClientSlot, Generator, has_written};
+use crate::workload::{ClientSlot, Generator, Patience, has_written};
 
 /// Delay of a client after a failed operation. If a node is down, operations fail at once. Without the delay, the
 /// clients of this node would then retry in a busy loop.
@@ -48,7 +48,10 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(250);
 
 /// What all phases and client tasks of a run share.
 pub(super) struct Driver {
+    /// The plan in real time.
     pub(super) plan: Plan,
+    /// The expected length of the drive phase.
+    pub(super) duration: Duration,
     pub(super) cluster: RunningCluster,
     pub(super) recorder: Arc<Recorder>,
     pub(super) generator: Mutex<Box<dyn Generator>>,
@@ -125,7 +128,7 @@ impl Driver {
             let schedule =
                 if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
             let mut record = |record: actor::FaultRecord| recorder.fault(&record);
-            let pace = actor::RealTime::new(&ended);
+            let pace = actor::RealTime::new(&ended).at_speed(plan.speed());
             actor::run(&pace, schedule, limit, &mut cluster.clone(), plan.streams.targets, &mut record)
         });
         let joined = tokio::select! {
@@ -158,7 +161,14 @@ impl Driver {
         // `plan.rate` is the total rate of all processes.
         let period = Duration::from_secs_f64(f64::from(plan.concurrency) / f64::from(plan.rate));
         for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
-            let process = self.process(node, ClientSlot::of(number, nodes.len()), plan.operation_timeout_ms);
+            let patience = Patience::of(number, nodes.len());
+            let short_ms = plan.short_timeout_ms.filter(|_| patience != Patience::Waits);
+            let mut process = self.process(
+                node,
+                ClientSlot::of(number, nodes.len()),
+                short_ms.unwrap_or(plan.operation_timeout_ms),
+            );
+            process.leaves_after_ms = short_ms.filter(|_| patience == Patience::Leaves);
             tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
         }
         tasks
@@ -168,7 +178,14 @@ impl Driver {
         let options =
             ClientOptions { timeout: Duration::from_millis(timeout_ms), ..self.plan.client_options() };
         let client = self.cluster.system().client(self.cluster.spec(node), options);
-        ClientProcess { id: self.recorder.new_process(), node, slot, client, driver: Arc::clone(self) }
+        ClientProcess {
+            id: self.recorder.new_process(),
+            node,
+            slot,
+            client,
+            leaves_after_ms: None,
+            driver: Arc::clone(self),
+        }
     }
 
     /// One new process for each node.
@@ -255,7 +272,7 @@ impl Driver {
         loop {
             progress.drive(&crate::report::DriveState {
                 elapsed: began.elapsed(),
-                time_limit: Duration::from_millis(self.plan.time_limit_ms).max(began.elapsed()),
+                time_limit: self.duration.max(began.elapsed()),
                 ok: self.recorder.ok_operations(),
                 leader: observer.leader(),
                 leader_changes: observer.leader_changes(),
@@ -273,6 +290,8 @@ struct ClientProcess {
     node: NodeId,
     slot: ClientSlot,
     client: Box<dyn systems::Client>,
+    /// The timeout of a client that moves to the next node after a failure.
+    leaves_after_ms: Option<u64>,
     driver: Arc<Driver>,
 }
 
@@ -287,7 +306,11 @@ impl ClientProcess {
         while self.wait_until_due(due, &end).await || self.holds().is_some() {
             let op = self.next(&mut rng);
             if !matches!(self.perform(&op).await, Completion::Ok(_)) {
-                sleep(RETRY_DELAY).await;
+                sleep(RETRY_DELAY / self.driver.plan.speed()).await;
+                if let leaves_after_ms @ Some(timeout_ms) = self.leaves_after_ms {
+                    let next = NodeId(self.node.0 % self.driver.plan.nodes + 1);
+                    self = Self { leaves_after_ms, ..self.driver.process(next, self.slot, timeout_ms) };
+                }
             }
             // After a late operation, skip the operations that were due in the meantime, because they would
             // cause a burst of operations after each fault.
@@ -374,6 +397,7 @@ impl ClientProcess {
 
     async fn perform(&mut self, op: &Op) -> Completion {
         let Driver { cluster, recorder, generator, .. } = &*self.driver;
+        cluster.observer().invoked(self.node, op);
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -384,7 +408,9 @@ impl ClientProcess {
         cluster.keep_second_responses(self.node, self.client.take_second_responses());
         generator.lock().completed(self.slot, op, &completion);
         match completion {
-            Completion::Ok(_) => cluster.observer().acknowledged(self.node, has_written(op, &completion)),
+            Completion::Ok(_) => {
+                cluster.observer().acknowledged(self.node, has_written(op, &completion).then_some(op));
+            }
             Completion::Info { .. } => self.id = recorder.new_process(),
             Completion::Fail { .. } => (),
         }

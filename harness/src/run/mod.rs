@@ -52,6 +52,7 @@ pub async fn run(
     stop: &StopRequest,
 ) -> Result<Judgement> {
     self_check::test_checkers()?;
+    let (planned, plan) = (plan, &plan.admit(plan.in_real_time())?);
     let network = network(plan, sandbox, Some(run.pcap()))?;
     let header = Header {
         origin_ns: monotonic_ns(),
@@ -60,7 +61,13 @@ pub async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
-    let cluster = boot(plan, run, network, progress, stop).await?;
+    let cluster = boot(plan, run, network, progress, stop).await.map_err(|error| match plan.speed() {
+        1 => error,
+        speed => Error {
+            message: format!("{} (the clocks ran {speed} times faster; try --speed 1)", error.message),
+            ..error
+        },
+    })?;
     cluster.sync_disks()?;
     // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
     let is_restored = plan.schedule.needs(Needs::Backups);
@@ -73,6 +80,7 @@ pub async fn run(
     let supervisor = cluster.supervise(Arc::clone(&recorder))?;
     let driver = drive::Driver {
         plan: Plan::clone(plan),
+        duration: planned.duration(),
         cluster: cluster.clone(),
         recorder: Arc::clone(&recorder),
         generator: (crate::workload::find(&plan.workload)?.generator)().into(),
@@ -95,7 +103,7 @@ pub async fn run(
         }
     }
     cluster.stop_all();
-    let mut completed = Plan::clone(plan);
+    let mut completed = Plan::clone(planned);
     completed.left_out.set_features(&cluster.unsupported());
     if completed.left_out != plan.left_out {
         completed.write(&run.plan()).unwrap_or_else(|error| progress.warn(&error.message));

@@ -86,7 +86,7 @@ impl Prepared {
     pub(super) fn config(&self) -> Option<&Admitted<RunConfig>> {
         match self.planner.as_ref().ok()? {
             CasePlanner::Random(config) => Some(config),
-            CasePlanner::Guided(planner) => Some(&planner.admitted),
+            CasePlanner::Guided(planner) => Some(&planner.admitted).filter(|_| !self.case.spec.simulated),
             CasePlanner::Simulated(_) => None,
         }
     }
@@ -107,27 +107,23 @@ impl Prepared {
         self.files.iter().any(|(path, known, time)| changed_at(path) != *time && sha256(path).ok() != *known)
     }
 
-    /// Draws the plan of a seed, with the name of its tactic in a guided search. `first` is the first case of the entry.
+    /// Draws the plan of a seed. `first` is the first case of the entry.
     pub(super) fn plan(
         &self,
         entry: &SuiteEntry,
         first: &Self,
         seed: u64,
         covered: &Covered,
-    ) -> Result<(Option<&'static str>, Plan)> {
-        let (tactic, mut plan) =
-            match self.planner.as_ref().map_err(|error| Error::harness(&error.message))? {
-                CasePlanner::Guided(planner) => {
-                    planner.plan(seed, covered).map(|(tactic, plan)| (Some(tactic), plan))?
-                }
-                CasePlanner::Simulated(planner) => (None, planner.plan(seed)?),
-                CasePlanner::Random(config) => {
-                    let shared = first.config().filter(|first| shares_schedule(first, config));
-                    let schedule =
-                        shared.map(|first| plan(first, seed)).transpose()?.map(|plan| plan.schedule);
-                    (None, plan_with(config, seed, schedule.as_ref())?)
-                }
-            };
+    ) -> Result<Plan> {
+        let mut plan = match self.planner.as_ref().map_err(|error| Error::harness(&error.message))? {
+            CasePlanner::Guided(planner) => planner.plan(seed, covered)?,
+            CasePlanner::Simulated(planner) => planner.plan(seed)?,
+            CasePlanner::Random(config) => {
+                let shared = first.config().filter(|first| shares_schedule(first, config));
+                let schedule = shared.map(|first| plan(first, seed)).transpose()?.map(|plan| plan.schedule);
+                plan_with(config, seed, schedule.as_ref())?
+            }
+        };
         if entry.faults_only {
             let (expected, reason) =
                 (&mut plan.expectations, "the entry uses only the faults of its scenario");
@@ -139,7 +135,7 @@ impl Prepared {
                 plan.left_out.add(Omitted::Bound, &bound.measure, reason);
             }
         }
-        Ok((tactic, plan))
+        Ok(plan)
     }
 }
 

@@ -119,14 +119,19 @@ fn repeat(
         return Ok(vec![keep(&simulated::shrink(&plan, &signature.checker, deadline))?]);
     }
     let runner = child::Runner::new(results.to_owned(), &series.options.tun, None);
-    let (jobs, run_time) = (runner.jobs, Duration::from_millis(plan.time_limit_ms + 5000));
-    let Some(config) = series.cases[case].config().filter(|_| time >= run_time * REPETITIONS.div_ceil(jobs))
+    let (jobs, run_time) = (runner.jobs, plan.duration() + Duration::from_secs(5));
+    let normal_time = if plan.speed() > 1 { plan.duration() * plan.speed() } else { Duration::ZERO };
+    let Some(config) =
+        series.cases[case].config().filter(|_| time >= run_time * REPETITIONS.div_ceil(jobs) + normal_time)
     else {
         return Ok(vec!["not repeated: too little of the budget was left".to_owned()]);
     };
     let plan = config.admit(plan)?;
-    let hits = replay(&failed, &plan, &runner, REPETITIONS, false)?.hits();
+    let replayed = replay(&failed, &plan, &runner, REPETITIONS, false)?;
+    let hits = replayed.hits();
     let mut remarks = vec![format!("recurred in {hits} of {REPETITIONS} replays")];
+    let normal = replayed.at_normal_speed.iter();
+    remarks.extend(normal.map(|normal| format!("at normal speed, in {} of 1", normal.hits())));
     let left = deadline.saturating_duration_since(Instant::now());
     // A search shorter than a few runs finds nothing.
     if hits > 0 && left > run_time * 4 {

@@ -128,6 +128,12 @@ impl SeriesSummary {
             }),
             (found + missed > 0)
                 .then(|| format!("{found} of {} found", count((found + missed) as usize, "expected flaw"))),
+            self.cases.iter().any(|case| case.tally.client_hits.is_some()).then(|| {
+                format!(
+                    "{} by the clients alone",
+                    self.cases.iter().filter(|case| case.tally.client_hits > Some(0)).count()
+                )
+            }),
             (untested > 0).then(|| format!("{} not tested enough", count(untested as usize, "case"))),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -257,6 +263,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
     for measure in uncompared.flat_map(|entry| &entry.measures).map(String::as_str) {
         measures.extend((!measures.contains(&measure)).then_some(measure));
     }
+    let is_black_box = summary.cases.iter().any(|case| case.tally.client_hits.is_some());
     let row = |case: &CaseResult| {
         let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
         let (verdict, result) = case.result();
@@ -266,14 +273,24 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
             let values = samples.values().filter_map(|sample| sample.values.get(measure).copied());
             cells.push(median(&values.collect::<Vec<_>>()).map_or("–".to_owned(), interval));
         }
+        if is_black_box {
+            let by_clients = case.tally.client_hits.map_or("–", |hits| if hits > 0 { "found" } else { "no" });
+            cells.extend([
+                format!("{:.0}", case.tally.seconds),
+                format!("{:.0}", case.tally.cpu_s),
+                by_clients.to_owned(),
+            ]);
+        }
         let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
         let mut checkers = violations.map(|group| &*group.signature.checker).collect::<Vec<_>>();
         checkers.dedup();
         cells.push(checkers.join(", "));
         (verdict, cells)
     };
+    let times: &[_] = if is_black_box { &["seconds", "processor seconds", "clients only"] } else { &[] };
     let head =
-        [&["case", "result", "runs", "valid", "invalid", "unknown"], &*measures, &["violations"]].concat();
+        [&["case", "result", "runs", "valid", "invalid", "unknown"], &*measures, times, &["violations"]]
+            .concat();
     ReportBlock::table(&head, summary.cases.iter().map(row).collect())
 }
 
@@ -311,8 +328,12 @@ fn details(tally: &Tally, is_simulated: bool) -> Vec<String> {
     };
     let installed = counts(Dimension::Faults);
     add("Installed faults", if installed.is_empty() { "none" } else { &installed });
-    let never = items(Dimension::Faults).filter(|(_, times)| **times == 0).map(|(name, _)| &**name);
-    add("Planned, but never installed", &never.collect::<Vec<_>>().join(", "));
+    add("Planned, but never installed", &Vec::from_iter(tally.covered.never(Dimension::Faults)).join(", "));
+    add("Exercised", &counts(Dimension::Exercised));
+    add("Not exercised", &Vec::from_iter(tally.covered.never(Dimension::Exercised)).join(", "));
+    let speeds =
+        items(Dimension::Speeds).map(|(speed, runs)| format!("{speed} in {}", count(*runs as usize, "run")));
+    add("Speed", &Vec::from_iter(speeds).join(", "));
     add("Leader changes", &tally.leader_changes.to_string());
     add("Runs by tactic", &counts(Dimension::Tactics));
     add("Runs by workload", &counts(Dimension::Workloads));

@@ -5,6 +5,9 @@
 //! soon as the processors have had the time that the previous one is expected to use. This also spreads the peaks of booting
 //! and judging.
 
+use super::guided::TIMEOUTS_PER_RUN;
+use crate::plan::RunConfig;
+use crate::plan::consent::Admitted;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -315,7 +318,12 @@ impl<'a> SeriesRunner<'a> {
     }
 
     fn shortest_s(&self, case: usize) -> f64 {
-        self.cases[case].config().map_or(0.0, |config| config.time_limit_ms as f64 / 1000.0 + OVERHEAD_S)
+        let (known, config) = (&self.cases[case].case, self.cases[case].config());
+        let length = |config: &Admitted<RunConfig>| match known.is_guided && known.spec.time_limit.is_none() {
+            true => Duration::from_millis(TIMEOUTS_PER_RUN * config.settings.election_ms) / config.speed(),
+            false => config.duration(),
+        };
+        config.map_or(0.0, |config| length(config).as_secs_f64() + OVERHEAD_S)
     }
 
     /// The expected processor time of a run: the mean of its case, or what the other cases of its system suggest.

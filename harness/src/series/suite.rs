@@ -10,6 +10,7 @@ use systems::{file, names};
 
 use super::expect::Expect;
 use crate::error::{Error, Result};
+use crate::simulation::BLACK_BOX;
 use crate::spec::RunSpec;
 
 /// The built-in suites that are files, each with its text. The first is the default.
@@ -20,6 +21,8 @@ pub(crate) const FILES: [(&str, &str); 5] = [
     ("replication", include_str!("suites/replication.toml")),
     ("elections", include_str!("suites/elections.toml")),
 ];
+/// The number of runs of a search in the black box: three minutes on two cores.
+const BLACK_BOX_RUNS: u64 = 45;
 /// The measure that is not computed from the history: packets per second between nodes, or simulated messages.
 pub(crate) const PACKETS: &str = "packets_per_s";
 
@@ -71,7 +74,7 @@ pub(crate) struct SuiteEntry {
 pub(crate) enum SearchKind {
     /// Each seed has the plan of a single run
     Random,
-    /// Tactics that have exposed bugs before choose faults, workloads and clients
+    /// Tactics take turns, and choose the nodes, settings, workload and speed of each run
     Guided,
 }
 
@@ -101,7 +104,11 @@ struct SuiteFile {
 impl Suite {
     /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
     pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
-        let (name, search) = (name.to_owned(), entry.search.or(Some(SearchKind::Random)));
+        // A described system gets the search, unless the user has chosen its faults or wants a comparison.
+        let is_described =
+            entry.run.cluster.system().is_ok_and(|(system, _)| system.facts().described.is_some());
+        let (name, search) =
+            (name.to_owned(), entry.search.or((!is_described).then_some(SearchKind::Random)));
         let entry = SuiteEntry {
             name: name.clone(),
             expect: Some(Expect::default()),
@@ -110,6 +117,27 @@ impl Suite {
             ..entry
         };
         Self { name, entries: vec![entry], ..Self::default() }
+    }
+
+    /// The suite `bugs` for a system without a trace: the default search for each planted bug. Any violation counts.
+    pub(crate) fn black_box(is_simulated: bool) -> Result<Self> {
+        let entry = |name: &str, about: &str, bug: Option<&str>| {
+            let violations = Vec::from_iter(bug.map(|_| "any"));
+            let Json::Object(entry) = json!({
+                "name": name, "about": about, "run": { "system": BLACK_BOX, "bug": bug }, "expect": { "violations": violations },
+                "runs": BLACK_BOX_RUNS * if is_simulated && bug.is_none() { 25 } else { 1 }, "search": SearchKind::Guided, "seed": 1,
+            }) else {
+                unreachable!("this is an object")
+            };
+            entry
+        };
+        let bugs = BUGS.iter().map(|bug| entry(bug.name, bug.about, Some(bug.name)));
+        let entries =
+            [entry("correct", "the same search without a bug", None)].into_iter().chain(bugs).collect();
+        Ok(Self {
+            is_built_in: true,
+            ..Self::of("black-box", SuiteFile { entries, ..SuiteFile::default() })?
+        })
     }
 
     /// Reads a file, or returns the built-in suite with this name. The suite `bugs` has more runs if it `is_simulated`.
@@ -261,17 +289,21 @@ impl SuiteEntry {
             let spec = RunSpec::from_settings(variation)
                 .map_err(|error| error.within(format!("`{variation}`")))?
                 .over(&self.run);
-            let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm || spec.simulated;
+            let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm;
+            let has_tactics = spec.tactics.is_some()
+                || spec.cluster.system().is_ok_and(|(system, _)| spec.allows_tactics(system));
+            let is_dense = spec.simulated && spec.cluster.system.as_deref() != Some(BLACK_BOX);
             if is_chosen && self.search == Some(SearchKind::Guided) {
-                return Err(Error::usage("a guided search chooses its faults, on real processes")
-                    .help("remove faults, scenario, swarm and simulated"));
+                return Err(Error::usage("a guided search chooses its faults")
+                    .help("remove faults, scenario and swarm"));
             }
             crate::spec::refuse_unused(
                 "without a scenario",
                 &[("faults-only", self.faults_only && spec.scenario.is_none())],
             )?;
-            let is_guided =
-                self.search.map_or(!is_chosen && !self.is_measured(), |search| search == SearchKind::Guided);
+            let is_guided = self.search.map_or(has_tactics && !is_dense && !self.is_measured(), |search| {
+                search == SearchKind::Guided
+            });
             let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
             let expect =
                 self.expect.clone().or(bug.map(Expect::of_bug)).filter(|_| !is_control).unwrap_or_default();

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use checkers::history::{Event, FaultPhase, Outcome, Time};
-use checkers::{Evidence, Summary, Verdict};
+use checkers::{Summary, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
@@ -22,6 +21,9 @@ pub(super) struct Tally {
     pub unknown: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
+    /// For a planted bug of the black box: the number of runs in which the clients alone have shown a violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_hits: Option<u64>,
     /// The elapsed time and the processor time, in seconds.
     pub seconds: f64,
     pub cpu_s: f64,
@@ -72,12 +74,15 @@ impl FailureGroup {
 pub(super) enum Dimension {
     /// Installed injections. A fault that was planned but never installed has the number 0.
     Faults,
-    /// Different faults that were in force at the same time, named by [`pair`].
-    Pairs,
+    /// The counts of [`checkers::AIMS`], also if they are 0.
+    Exercised,
     Situations,
     Tactics,
     Workloads,
-    Scenarios,
+    /// The speeds of runs, and of those in which the machine was overloaded or the cluster did not keep up.
+    Speeds,
+    Strained,
+
     /// Promises that a run lacked the evidence for.
     NotChecked,
 }
@@ -86,34 +91,33 @@ pub(super) enum Dimension {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Covered(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
 
-/// The name of a pair of faults, in either order.
-pub(super) fn pair(one: &str, other: &str) -> String {
-    format!("{}+{}", one.min(other), one.max(other))
-}
-
 impl Covered {
     /// The faults of one run. They are taken from the evidence, not from the plan.
-    pub(super) fn of(plan: &Plan, evidence: &Evidence, summary: &Summary) -> Self {
+    pub(super) fn of(plan: &Plan, summary: &Summary) -> Self {
         let mut coverage = Self::default();
         plan.schedule.steps.iter().for_each(|step| coverage.add(Dimension::Faults, &step.fault, 0));
         summary.faults.iter().for_each(|fault| coverage.add(Dimension::Faults, &fault.name, fault.installed));
-        let mut spans = BTreeMap::new();
-        for (_, event) in evidence.history.incidents() {
-            let Event::Fault { injection, fault, phase, began, receipt, .. } = event else { continue };
-            if *phase == FaultPhase::Heal {
-                spans.entry(injection).and_modify(|(_, _, until)| *until = *began);
-            } else if receipt.outcome == Outcome::Installed {
-                spans.insert(injection, (fault, *began, Time::MAX));
-            }
+        summary.exercised.iter().for_each(|(aim, times)| coverage.add(Dimension::Exercised, aim, *times));
+        if !plan.schedule.waits.is_empty() {
+            // Steps are injected in order, and a run that ends early skips the rest.
+            let attempts =
+                summary.faults.iter().map(|fault| fault.installed + fault.indeterminate).sum::<u64>();
+            let last_ms =
+                plan.schedule.steps.iter().take(attempts as usize).next_back().map_or(0, |step| step.at_ms);
+            let begun = plan.schedule.tactic_starts().filter(|(_, at_ms)| *at_ms <= last_ms);
+            let names = BTreeSet::from_iter(begun.map(|(name, _)| name));
+            names.into_iter().for_each(|name| coverage.add(Dimension::Tactics, name, 1));
+            coverage.add(Dimension::Workloads, &plan.workload, 1);
         }
-        let pairs = spans.values().flat_map(|&(fault, from, until)| {
-            let others = spans
-                .values()
-                .filter(move |(other, began, _)| *other != fault && (from..until).contains(began));
-            others.map(move |(other, ..)| (pair(fault, other), 1))
-        });
-        coverage.0.insert(Dimension::Pairs, pairs.collect());
+        if plan.simulation.is_none() && (plan.speed() > 1 || !plan.schedule.waits.is_empty()) {
+            coverage.add(Dimension::Speeds, &plan.speed().to_string(), 1);
+        }
         coverage
+    }
+
+    /// The items that are listed, but were never covered.
+    pub(super) fn never(&self, kind: Dimension) -> impl Iterator<Item = &str> {
+        self.0.get(&kind).into_iter().flatten().filter(|(_, times)| **times == 0).map(|(name, _)| &**name)
     }
 
     pub(super) fn add(&mut self, kind: Dimension, name: &str, times: u64) {
@@ -131,6 +135,7 @@ impl Tally {
         self.invalid += other.invalid;
         self.unknown += other.unknown;
         self.hits += other.hits;
+        self.client_hits = self.client_hits.into_iter().chain(other.client_hits).reduce(u64::saturating_add);
         self.seconds += other.seconds;
         self.cpu_s += other.cpu_s;
         self.leader_changes += other.leader_changes;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use checkers::history::Phase;
+use checkers::history::{Event, Phase};
 use checkers::measures::measure;
-use checkers::{Evidence, Finding, Summary, Verdict, situations};
+use checkers::{Evidence, Expectations, Finding, Summary, TraceCoverage, Verdict, situations};
 use nix::time::{ClockId, clock_gettime};
 
 use super::examples;
@@ -73,7 +73,7 @@ impl SeriesRunner<'_> {
         let (prepared, entry, directory) = (&self.cases[case], self.entry(case), &self.journal.directory);
         let covered = prepared.case.is_guided.then(|| self.state().tallies[case].covered.clone());
         let first = &self.cases[self.cases_of(prepared.case.entry).start];
-        let (tactic, plan) = prepared.plan(entry, first, seed, &covered.unwrap_or_default())?;
+        let plan = prepared.plan(entry, first, seed, &covered.unwrap_or_default())?;
         let is_first = |group: &&FailureGroup| {
             self.state().examples.insert(group.signature.clone())
                 && !examples::exists(directory, &group.signature)
@@ -96,19 +96,24 @@ impl SeriesRunner<'_> {
         };
         let mut runner = child::Runner::new(directory.join("runs"), &self.options.tun, None);
         runner.keep_going = entry.is_measured();
-        let child::RunResult { found, run, cpu_s } = runner.run(&config.admit(plan.clone())?)?;
+        let strain = |covered: &mut Covered| covered.add(Dimension::Strained, &plan.speed().to_string(), 1);
+        let ran = runner.run(&config.admit(plan.clone())?);
+        // A cluster that does not even boot gets a lower speed at once.
+        let child::RunResult { found, run, cpu_s } =
+            ran.inspect_err(|_| (0..2).for_each(|_| strain(&mut self.state().tallies[case].covered)))?;
         let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
         let mut tally = self.tally(
             case,
             &FinishedRun { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
         );
         tally.cpu_s = cpu_s;
-        if let Some(tactic) = tactic {
-            tally.covered.add(Dimension::Tactics, tactic, 1);
-            tally.covered.add(Dimension::Workloads, &plan.workload, 1);
-            if let Some(name) = plan.scenario.as_ref().filter(|name| *name != tactic) {
-                tally.covered.add(Dimension::Scenarios, name, 1);
-            }
+        let overloads = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Overload { time, began, .. } => Some(time - began),
+            _ => None,
+        });
+        let is_overloaded = 2 * overloads.sum::<u64>() > evidence.history.last_time();
+        if plan.speed() > 1 && (is_overloaded || found.verdict == Verdict::Unknown) {
+            strain(&mut tally.covered);
         }
         let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
         for group in tally.failures.iter().chain(&tally.tolerated).filter(is_first) {
@@ -147,7 +152,9 @@ impl SeriesRunner<'_> {
             unknown: (verdict == Verdict::Unknown).into(),
             hits: hit.is_some().into(),
             leader_changes: summary.leader_changes,
-            covered: Covered::of(plan, evidence, &summary),
+            covered: Covered::of(plan, &summary),
+            client_hits: (plan.described.is_some() && plan.settings.bug.is_some())
+                .then(|| (hit.is_some() && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
@@ -201,4 +208,13 @@ fn measures(&FinishedRun { evidence, packets, .. }: &FinishedRun<'_>) -> BTreeMa
         .filter_map(|measured| Some((measured.measure, measured.value?)))
         .chain(packets)
         .collect()
+}
+
+/// Whether the history alone has a violation, without any log or status.
+fn is_seen_by_clients(evidence: &Evidence) -> bool {
+    let (trace_coverage, observables) = (TraceCoverage::Nothing, Default::default());
+    let expectations = Expectations { trace_coverage, observables, ..evidence.expectations.clone() };
+    let blind = Evidence { history: evidence.history.clone(), traces: Vec::new(), expectations };
+    checkers::verdict(&checkers::check(checkers::CHECKERS, &blind, checkers::Budget::default()))
+        == Verdict::Invalid
 }

@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::agenda::{Due, MILLISECOND, NEVER, SECOND, nanos};
 use super::machine::SimMachine;
-use super::world::SimContext;
+use super::world::{SimContext, index};
 use crate::plan::Plan;
 use crate::run::drive::{PROBE_PERIOD, RETRY_DELAY};
-use crate::workload::{ClientSlot, has_written};
+use crate::workload::{ClientSlot, Patience, has_written};
 
 /// What a client does.
 pub(super) enum Job {
@@ -65,8 +65,8 @@ pub(super) struct SimClient {
     pub(super) node: NodeId,
     pub(super) job: Job,
     pub(super) access: ClientAccess,
-    /// The number of successful operations.
-    pub(super) acknowledged: u64,
+    /// The number of nodes, if the client moves to the next one after a failure.
+    leaves_among: Option<u16>,
     /// The term of the node at the last acknowledged write.
     pub(super) written_term: u64,
     pub(super) alarm: Time,
@@ -93,15 +93,11 @@ struct OpenRequest {
 }
 
 impl SimClient {
-    pub(super) fn new(
-        number: u32,
-        node: NodeId,
-        job: Job,
-        plan: &Plan,
-        replied: Waker,
-        shared: &mut SimContext,
-    ) -> Self {
+    pub(super) fn new(number: u32, node: NodeId, job: Job, plan: &Plan, shared: &mut SimContext) -> Self {
         let (requests, posted) = mpsc::unbounded_channel();
+        let patience = Patience::of(number, plan.nodes.into());
+        let short_ms =
+            plan.short_timeout_ms.filter(|_| matches!(job, Job::Work(_)) && patience != Patience::Waits);
         let mut rng = Pcg64Mcg::new(shared.operations.random());
         let period = SECOND * Time::from(plan.concurrency) / Time::from(plan.rate);
         let due =
@@ -112,7 +108,7 @@ impl SimClient {
             node,
             job,
             access: ClientAccess::Open,
-            acknowledged: 0,
+            leaves_among: short_ms.filter(|_| patience == Patience::Leaves).map(|_| plan.nodes),
             written_term: 0,
             alarm: due,
             process: shared.new_process(),
@@ -121,11 +117,11 @@ impl SimClient {
             operation: None,
             posted,
             request: None,
-            replied,
+            replied: Arc::clone(&shared.replied[index(node)]).into(),
             due,
             period,
             idle_ms: plan.idle_ms,
-            timeout: plan.operation_timeout_ms * MILLISECOND,
+            timeout: short_ms.unwrap_or(plan.operation_timeout_ms) * MILLISECOND,
             rng,
         }
     }
@@ -185,6 +181,7 @@ impl SimClient {
             op: op.clone(),
         });
         self.due = shared.agenda.now;
+        shared.succession.invoked(self.node, &op);
         let mut client = self.idle.take().expect("a client has one operation at a time");
         self.operation = Some(Box::pin(async move {
             let completion = client.invoke(&op).await;
@@ -238,7 +235,10 @@ impl SimClient {
         let (now, is_ok, process) =
             (shared.agenda.now, matches!(completion, Completion::Ok(_)), self.process);
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
-        self.acknowledged += u64::from(is_ok);
+        shared.acknowledged[index(self.node)] += u64::from(is_ok);
+        if has_written(op, &completion) {
+            shared.succession.wrote(self.node, op);
+        }
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {
                 shared.generator.completed(slot, op, &completion);
@@ -260,7 +260,12 @@ impl SimClient {
                 earliest
             }
         };
-        if matches!(completion, Completion::Info { .. }) {
+        let next = self.leaves_among.filter(|_| !is_ok).map(|nodes| NodeId(self.node.0 % nodes + 1));
+        if let Some(next) = next {
+            (self.node, self.access, self.replied) =
+                (next, shared.access[index(next)], Arc::clone(&shared.replied[index(next)]).into());
+        }
+        if next.is_some() || matches!(completion, Completion::Info { .. }) {
             self.process = shared.new_process();
         }
         shared.record(|time| Event::Complete { time, process, completion });

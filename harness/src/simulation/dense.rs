@@ -14,7 +14,7 @@ use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
 use super::planner::pick;
-use super::templates::Template;
+
 use crate::plan::Plan;
 
 /// Half of the kinds of a run come from this list, and the others from all faults.
@@ -60,12 +60,7 @@ const EVENTS: &[&str] =
     &["role candidate", "role leader", "vote", "snapshot_sent", "restore", "members", "truncate"];
 
 /// Draws a schedule for the cluster and the time limit of a plan.
-pub(super) fn draw(
-    plan: &Plan,
-    template: Option<&Template>,
-    skewed_clocks: bool,
-    rng: &mut Pcg64Mcg,
-) -> Schedule {
+pub(super) fn draw(plan: &Plan, skewed_clocks: bool, rng: &mut Pcg64Mcg) -> Schedule {
     let mut draft = Draft { plan, skewed_clocks, steps: Vec::new() };
     let mut kinds = if skewed_clocks { vec![find("clock-rate"), find("partition")] } else { Vec::new() };
     let simulated = FAULTS.iter().copied().filter(|fault| fault.is_simulated()).collect::<Vec<_>>();
@@ -79,12 +74,6 @@ pub(super) fn draw(
     // The rest of the time limit is for steps that wait.
     let (end_ms, gap_max_ms) = (plan.time_limit_ms * 9 / 10, election_ms * pick(&[2, 4, 4, 8], rng));
     let mut at_ms = rng.random_range(0..=election_ms);
-    if let Some(template) = template {
-        template.add_steps(&mut draft, rng);
-        // The next fault could repair a node that the template has stalled, so the cluster is left alone for a while.
-        at_ms +=
-            draft.steps.iter().map(|step| step.at_ms + step.duration_ms + 4 * election_ms).max().unwrap_or(0);
-    }
     let mut hits_returning_nodes = false;
     while at_ms < end_ms {
         let fault =
@@ -116,12 +105,12 @@ pub(super) fn draw(
     draft.steps.into()
 }
 
-pub(super) fn find(name: &str) -> &'static Fault {
+fn find(name: &str) -> &'static Fault {
     faults::find(name).expect("the simulation names only existing faults")
 }
 
 /// A trigger that waits for a trace event, for at most two election timeouts.
-pub(super) fn after_event(event: &str, election_ms: u64) -> Trigger {
+fn after_event(event: &str, election_ms: u64) -> Trigger {
     Trigger {
         when: Condition::Traced { event: event.to_owned(), by: None, times: 1, since: Since::Step },
         within_ms: 2 * election_ms,
@@ -130,15 +119,15 @@ pub(super) fn after_event(event: &str, election_ms: u64) -> Trigger {
 }
 
 /// A schedule that is being drawn.
-pub(super) struct Draft<'a> {
-    pub(super) plan: &'a Plan,
+struct Draft<'a> {
+    plan: &'a Plan,
     skewed_clocks: bool,
     steps: Vec<Step>,
 }
 
 impl Draft<'_> {
     /// Adds a step with random parameters.
-    pub(super) fn add(
+    fn add(
         &mut self,
         fault: &Fault,
         target: Target,
@@ -150,7 +139,7 @@ impl Draft<'_> {
         self.steps.push_mut(Step { at_ms, duration_ms, fault, target, params, trigger: None, until: None })
     }
 
-    pub(super) fn tolerates(&self, fault: &Fault) -> bool {
+    fn tolerates(&self, fault: &Fault) -> bool {
         let plan = self.plan;
         // Without these settings, a removed node can depose every leader that would add it again (Raft thesis, §4.2.3).
         let tolerates_removal = plan.settings.has_pre_vote() && plan.settings.has_check_quorum();

@@ -136,11 +136,16 @@ impl SimDiskState {
         (self.names, self.durable_names, self.renames, self.journaled) = Default::default();
     }
 
-    /// Flips a random bit of a matching file. Returns `None` if no such file has any content.
-    pub(super) fn flip(&mut self, pattern: &Pattern, rng: &mut Pcg64Mcg) -> Option<FlippedBit> {
+    /// Flips a random bit of a matching file, except in its last `spared` bytes. Returns `None` if there is no such bit.
+    pub(super) fn flip(
+        &mut self,
+        pattern: &Pattern,
+        spared: usize,
+        rng: &mut Pcg64Mcg,
+    ) -> Option<FlippedBit> {
         let matching = self.names.iter().filter(|(name, _)| pattern.matches(name)).map(|(_, &file)| file);
-        let file = matching.filter(|&file| !self.files[file].volatile.is_empty()).choose(rng)?;
-        let offset = rng.random_range(0..self.files[file].volatile.len());
+        let file = matching.filter(|&file| self.files[file].volatile.len() > spared).choose(rng)?;
+        let offset = rng.random_range(0..self.files[file].volatile.len() - spared);
         let before = self.files[file].volatile[offset];
         let flip = FlippedBit { file, offset, before, after: before ^ (1 << rng.random_range(0..8)) };
         self.replace(flip, flip.before, flip.after);

@@ -122,9 +122,15 @@ impl World {
                 effect.sync_delay_ms = rule.delay_ms();
                 &mut effect.faulty_disk
             }
-            FaultModel::BitFlip(pattern) => {
+            FaultModel::BitFlip(pattern, spared) => {
                 machine.kill(shared);
-                flips.extend(machine.disk.lock().flip(pattern, &mut shared.rng).map(|flip| (node, flip)));
+                flips.extend(
+                    machine
+                        .disk
+                        .lock()
+                        .flip(pattern, *spared as usize, &mut shared.rng)
+                        .map(|flip| (node, flip)),
+                );
                 self.revive(node);
                 &mut effect.faulty_disk
             }
@@ -342,6 +348,7 @@ impl World {
                 }
             }
             machine.set_speed(cpu_percent, sync_delay, shared);
+            shared.access[index(node)] = access;
             for client in clients.iter_mut().filter(|client| client.node == node && client.access != access) {
                 client.access = access;
                 client.run(machine, shared);

@@ -86,12 +86,17 @@ impl Injector for Simulated<'_> {
     fn signals(&mut self) -> Signals {
         let world = self.0.borrow();
         let written_term = world.clients.iter().map(|client| client.written_term).max().unwrap_or(0);
-        let mut signals = Signals { leader: world.leader(), written_term, ..Signals::default() };
+        let mut signals = Signals {
+            leader: world.leader(),
+            written_term,
+            succession: world.shared.succession.clone(),
+            ..Signals::default()
+        };
         for machine in &world.machines {
             let tracer = &machine.devices.tracer;
-            let clients = world.clients.iter().filter(|client| client.node == tracer.node);
+
             let mut node = NodeSignals {
-                acknowledged: clients.map(|client| client.acknowledged).sum(),
+                acknowledged: world.shared.acknowledged[index(tracer.node)],
                 last_index: machine.raft().map_or(0, Raft::last_index),
                 commit_index: machine.raft().map_or(0, Raft::commit_index),
                 ..NodeSignals::default()

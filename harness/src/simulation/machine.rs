@@ -10,10 +10,10 @@ use std::sync::{Arc, Once};
 
 use checkers::history::{Event, Time};
 use nemesis::clock::{self, ClockChange};
-use raft_kv::api::{ApiRequest, Gateway};
+use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
 use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
-use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
+use raft_kv::raft::{Envelope, Input, Members, Raft, Role, Write};
 use raft_kv::storage::{Files, Opened, Storage};
 use raft_kv::trace::TraceEvent;
 use rand::RngExt;
@@ -106,6 +106,11 @@ impl SimMachine {
     /// The state of the protocol; `None` while the node is down.
     pub(super) fn raft(&self) -> Option<&Raft> {
         self.process.as_ref().map(|process| process.node.raft())
+    }
+
+    /// What the node answers to a request for its status; `None` if it does not answer.
+    pub(super) fn status(&self) -> Option<Status> {
+        self.process.as_ref().filter(|_| !self.is_paused()).map(|process| process.node.status())
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -253,6 +258,7 @@ impl SimMachine {
             let batch = std::mem::replace(&mut devices.writes, later);
             inputs.extend(batch.last().map(|write| Input::Persisted { seq: write.seq }));
             storage.write(batch)?;
+            devices.tracer.count("sync");
         }
         if devices.snapshot.0 <= now
             && let (_, Some(job)) = std::mem::replace(&mut devices.snapshot, (NEVER, None))
@@ -354,7 +360,14 @@ struct StepHost<'a> {
 
 impl Host for StepHost<'_> {
     fn trace(&mut self, event: TraceEvent) {
-        self.devices.tracer.push(self.shared.agenda.stamp(), event);
+        if let TraceEvent::Role { role: Role::Leader, .. } = event {
+            self.shared.succession.elected(self.devices.tracer.node);
+        }
+        self.devices.tracer.trace(self.shared.agenda.stamp(), event);
+    }
+
+    fn log(&mut self, line: &str) {
+        self.devices.tracer.log(self.shared.agenda.stamp(), line);
     }
 
     fn flush_trace(&mut self) -> Result<(), NodeError> {
@@ -363,6 +376,7 @@ impl Host for StepHost<'_> {
     }
 
     fn send(&mut self, envelope: Envelope) {
+        self.devices.tracer.count("packet");
         self.shared.network.send(&envelope, &mut self.shared.agenda);
     }
 

@@ -19,7 +19,7 @@ mod network;
 mod operator;
 mod planner;
 mod saved;
-mod templates;
+
 mod tracer;
 mod world;
 
@@ -33,6 +33,9 @@ use systems::{RaftKv, System};
 use crate::error::{Error, Result};
 pub use crate::os::pool::sweep;
 use crate::plan::{Environment, Plan};
+
+/// The bundled description of raft-kv. In the simulation too, the checkers then get only its log and its status.
+pub(crate) const BLACK_BOX: &str = "black-box";
 
 /// The result of a simulated run.
 #[derive(Clone, Debug)]
@@ -88,7 +91,7 @@ fn check_plan(plan: &Plan) -> Result<()> {
 
 /// Returns a usage error unless the system with this name can be simulated.
 pub(crate) fn check_system(name: &str) -> Result<()> {
-    if name == RaftKv.name() {
+    if name == RaftKv.name() || name == BLACK_BOX {
         return Ok(());
     }
     Err(Error::usage(format!("{name} cannot be simulated")).help("only raft-kv runs in the simulation"))

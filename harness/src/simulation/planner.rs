@@ -5,17 +5,19 @@
 //! setting that the user has not set, and a [dense schedule](super::dense).
 
 use checkers::MajorityService;
+use nemesis::faults::FAULTS;
+use nemesis::faults::selection::Choice;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
-use super::templates::Template;
 use super::{Environment, check_plan, check_system, dense};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RunConfig, Variety, plan};
 use crate::spec::RunSpec;
+use crate::spec::tactics::TACTICS;
 
 /// The workloads that a seed draws from. The more often a value occurs in a list of this file, the more often it is drawn.
 const WORKLOADS: &[&str] = &[
@@ -32,6 +34,9 @@ const WORKLOADS: &[&str] = &[
     "append",
     "txn",
 ];
+
+/// One in this number of seeds has tactics instead. Independent faults almost never hit a short-lived state.
+const SEEDS_PER_TACTIC: u64 = 4;
 
 /// Draws a plan for each seed.
 pub struct SimPlanner {
@@ -74,7 +79,8 @@ impl SimPlanner {
     /// Returns a usage error if the options contradict each other.
     pub fn plan(&self, seed: u64) -> Result<Plan> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let is_dense = self.spec.faults.is_none() && self.spec.scenario.is_none();
+        let is_dense =
+            self.spec.faults.is_none() && self.spec.scenario.is_none() && self.config.tactics.is_empty();
         // Slow links and disks keep a cluster for longer in the states between two messages.
         let slowest_us = self.config.settings.election_ms as u32 * if is_dense { 40 } else { 2 };
         let mut time_us = || slowest_us / pick(&[1, 1, 4, 20], rng);
@@ -87,11 +93,17 @@ impl SimPlanner {
         if !is_dense {
             return Ok(plan(&self.config, seed)?.in_environment(Some(environment)));
         }
-        let (mut config, template) =
-            (self.draw_settings(rng), Template::of(seed).filter(|_| self.allows_templates()));
-        template.iter().for_each(|template| template.prepare(&mut config));
+        let mut config = self.draw_settings(rng);
+        if seed.is_multiple_of(SEEDS_PER_TACTIC) && config.nodes >= 3 && !self.spec.skewed_clocks {
+            let faults = FAULTS.iter().filter(|fault| fault.is_simulated() && fault.opt_in_reason.is_none());
+            (config.faults, config.tactics) =
+                (faults.map(|fault| Choice::any(fault)).collect(), TACTICS.clone());
+        }
         let mut plan = plan(&config, seed)?.in_environment(Some(environment));
-        plan.schedule = dense::draw(&plan, template, self.spec.skewed_clocks, rng);
+        if config.tactics.is_empty() {
+            plan.schedule = dense::draw(&plan, self.spec.skewed_clocks, rng);
+        }
+        plan.expectations.faults.clear();
         if let MajorityService::Required(times) = &mut plan.expectations.majority_service {
             times.limit_ms += plan.schedule.packet_delay_ms();
         }
@@ -103,16 +115,6 @@ impl SimPlanner {
             plan.expectations.majority_service = MajorityService::NotJudged(reason.to_owned());
         }
         Ok(plan)
-    }
-
-    /// Whether the user has set none of the options that a template sets.
-    fn allows_templates(&self) -> bool {
-        let (run, cluster) = (&self.spec, &self.spec.cluster);
-        cluster.nodes.is_none()
-            && cluster.snapshot_entries.is_none()
-            && run.rate.or(run.concurrency).is_none()
-            && run.time_limit.is_none()
-            && cluster.param.as_ref().and_then(|given| given.get::<u64>("snapshot_chunk_bytes")).is_none()
     }
 
     fn draw_settings(&self, rng: &mut Pcg64Mcg) -> RunConfig {

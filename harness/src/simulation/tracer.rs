@@ -2,6 +2,7 @@
 
 use checkers::history::{NodeId, Time};
 use checkers::trace::{Role, TraceEvent, TraceLine};
+use systems::Translator;
 
 pub(super) struct SimTracer {
     pub(super) node: NodeId,
@@ -12,12 +13,32 @@ pub(super) struct SimTracer {
     pub(super) counts: Vec<(String, u64)>,
     /// The terms that the node has led.
     pub(super) led: Vec<u64>,
+    /// For the black box, the reader of its log. The events of the node are then ignored.
+    reader: Option<Box<dyn Translator>>,
 }
 
 impl SimTracer {
-    pub(super) fn new(node: NodeId, counted: &[&str]) -> Self {
+    pub(super) fn new(node: NodeId, counted: &[&str], reader: Option<Box<dyn Translator>>) -> Self {
         let counts = counted.iter().map(|&event| (event.to_owned(), 0)).collect();
-        Self { node, lines: Vec::with_capacity(512), flushed: 0, counts, led: Vec::new() }
+        Self { node, lines: Vec::with_capacity(512), flushed: 0, counts, led: Vec::new(), reader }
+    }
+
+    /// Handles an event of the node.
+    pub(super) fn trace(&mut self, at: Time, event: TraceEvent) {
+        match (&mut self.reader, event) {
+            (None, event) => self.push(at, event),
+            (Some(reader), TraceEvent::Boot { .. }) => {
+                reader.start(false).into_iter().for_each(|event| self.push(at, event));
+            }
+            (Some(_), _) => {}
+        }
+    }
+
+    /// Handles a line of its log, which no crash loses.
+    pub(super) fn log(&mut self, at: Time, line: &str) {
+        let events = self.reader.as_mut().map(|reader| reader.read(line).events);
+        events.into_iter().flatten().for_each(|event| self.push(at, event));
+        self.flush();
     }
 
     pub(super) fn push(&mut self, at: Time, event: TraceEvent) {
@@ -48,7 +69,7 @@ impl SimTracer {
         self.flush();
     }
 
-    fn count(&mut self, name: &str) {
+    pub(super) fn count(&mut self, name: &str) {
         self.counts.iter_mut().filter(|(counted, _)| counted == name).for_each(|(_, times)| *times += 1);
     }
 }

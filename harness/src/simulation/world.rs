@@ -6,18 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_line};
+use checkers::trace::{Digest, Members, Progress, ReportedSettings, TraceEvent};
 use checkers::{Evidence, History, Trace};
 use nemesis::actor::{self, FaultRecord};
+use nemesis::cluster::Succession;
 use nemesis::schedule::trigger::Condition;
+use raft_kv::api::Status;
 use raft_kv::node::RaftKvSettings;
-use raft_kv::raft::Role;
+use raft_kv::raft::{Raft, Role};
 use raft_kv::transport::PeerAddresses;
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
-use systems::Reads;
+use systems::{NodeSpec, Observe, Reads};
 
-use super::agenda::{Agenda, Due, MILLISECOND, NEVER};
-use super::clients::{Job, Replied, SimClient};
+use super::agenda::{Agenda, Due, MILLISECOND, NEVER, SECOND};
+use super::clients::{ClientAccess, Job, Replied, SimClient};
 use super::faults::Active;
 use super::injector::Simulated;
 use super::machine::SimMachine;
@@ -31,12 +34,15 @@ use crate::workload::{self, ClientSlot, Generator};
 /// The interval at which the end of a phase is checked.
 const PHASE_POLL: Time = 50 * MILLISECOND;
 
+/// The interval between the requests for the status of the black box. It is about that of a real run at its default speed.
+const STATUS_PERIOD: Time = SECOND;
+
 pub(super) struct World {
     pub(super) shared: SimContext,
     pub(super) machines: Vec<SimMachine>,
     pub(super) clients: Vec<SimClient>,
-    /// One flag for each machine.
-    replied: Vec<Arc<Replied>>,
+    /// The time of the next requests for the status of the nodes, which only the black box gets.
+    status_due: Time,
     /// Every injection so far; `None` after its heal.
     pub(super) faults: Vec<Option<Active>>,
 }
@@ -51,6 +57,11 @@ pub(super) struct SimContext {
     pub(super) rng: Pcg64Mcg,
     /// The seeds of the clients.
     pub(super) operations: Pcg64Mcg,
+    /// For each machine: whether it has replied, whether clients can use it, and the number of its successful operations.
+    pub(super) replied: Vec<Arc<Replied>>,
+    pub(super) access: Vec<ClientAccess>,
+    pub(super) acknowledged: Vec<u64>,
+    pub(super) succession: Succession,
     history: Vec<Event>,
     processes: u32,
 }
@@ -101,17 +112,18 @@ pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
     world.run_while(limit, is_busy);
 
     world.phase(Phase::FinalReads);
-    // One node per key is enough, because the traces show whether all nodes have the same state.
-    let reads = world.shared.generator.final_reads();
+    // With traces, one node per key is enough, because they show whether all nodes have the same state.
+    let (reads, shares) =
+        (world.shared.generator.final_reads(), if plan.described.is_some() { 1 } else { nodes.len() });
     for &node in &nodes {
-        world.add_client(
-            plan,
-            node,
-            Job::Read(reads.iter().skip(index(node)).step_by(nodes.len()).cloned().collect()),
-        );
+        let own = reads.iter().skip(index(node) % shares).step_by(shares);
+        world.add_client(plan, node, Job::Read(own.cloned().collect()));
     }
     // The number of keys grows with the length of the run.
     world.run_while(limit + plan.time_limit_ms * MILLISECOND, is_busy);
+    if plan.described.is_some() {
+        world.inspect(limit);
+    }
     if !is_busy(&world) {
         world.phase(Phase::End);
     }
@@ -121,7 +133,7 @@ pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
 /// Lets the nemesis of real runs execute the schedule. The cluster runs while the nemesis waits.
 fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
-    let (simulated, limit) = (Simulated(&world), Duration::from_millis(plan.time_limit_ms));
+    let (simulated, limit) = (Simulated(&world), plan.nemesis_limit());
     let mut record = |record: FaultRecord| world.borrow_mut().shared.record(|time| record.into_event(time));
     actor::run_with(simulated, &simulated, &plan.schedule, limit, plan.streams.targets, &mut record)
         .map_err(Error::usage)?;
@@ -140,7 +152,20 @@ impl World {
                 .chain(step.until.iter().map(|until| &until.when));
             conditions.for_each(|condition| traced_events(condition, &mut counted));
         }
-        let machine = |node| SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted));
+        plan.schedule.waits.iter().for_each(|wait| traced_events(&wait.when, &mut counted));
+        let members =
+            plan.node_ids().into_iter().map(|node| (node, [10, 77, 0, node.0 as u8].into())).collect();
+        let (system, first) = (
+            systems::of(&plan.system, plan.described.as_ref())?,
+            NodeSpec::new(NodeId(1), members, ".".as_ref()),
+        );
+        let machine = |node| {
+            let reader = match system.observe(&NodeSpec { id: NodeId(node), ..first.clone() }) {
+                Observe::Log { translator, .. } => Some(translator),
+                Observe::Trace(_) => None,
+            };
+            SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted, reader))
+        };
         Ok(Self {
             shared: SimContext {
                 agenda: Agenda::default(),
@@ -151,10 +176,14 @@ impl World {
                 operations: Pcg64Mcg::seed_from_u64(plan.streams.operations),
                 history: Vec::with_capacity(512),
                 processes: 0,
+                replied: (0..plan.nodes).map(|_| Arc::default()).collect(),
+                access: vec![ClientAccess::Open; plan.nodes.into()],
+                acknowledged: vec![0; plan.nodes.into()],
+                succession: Succession::default(),
             },
             machines: (1..=plan.nodes).map(machine).collect(),
             clients: Vec::new(),
-            replied: (0..plan.nodes).map(|_| Arc::default()).collect(),
+            status_due: if plan.described.is_some() { 0 } else { NEVER },
             faults: Vec::new(),
         })
     }
@@ -175,15 +204,7 @@ impl World {
     }
 
     fn add_client(&mut self, plan: &Plan, node: NodeId, job: Job) {
-        let replied = Arc::clone(&self.replied[index(node)]).into();
-        self.clients.push(SimClient::new(
-            self.clients.len() as u32,
-            node,
-            job,
-            plan,
-            replied,
-            &mut self.shared,
-        ));
+        self.clients.push(SimClient::new(self.clients.len() as u32, node, job, plan, &mut self.shared));
     }
 
     fn phase(&mut self, phase: Phase) {
@@ -202,6 +223,48 @@ impl World {
 
     /// Handles all events up to this time. After a message storm, time stands still.
     pub(super) fn run_until(&mut self, end: Time) {
+        while self.status_due <= end {
+            self.handle_until(self.status_due);
+            self.status_due += STATUS_PERIOD;
+            self.report(|status| {
+                TraceEvent::Progress(Progress {
+                    commit: Some(status.commit_index),
+                    applied: Some(status.applied_index),
+                    last: None,
+                })
+            });
+        }
+        self.handle_until(end);
+    }
+
+    /// Adds an event about its status to the trace of each node that answers.
+    fn report(&mut self, event: fn(Status) -> TraceEvent) {
+        for machine in &mut self.machines {
+            if let Some(status) = machine.status() {
+                machine.devices.tracer.push(self.shared.agenda.stamp(), event(status));
+                machine.devices.tracer.flush();
+            }
+        }
+    }
+
+    /// Waits for the nodes of the black box that are behind, and asks all for their states and their members.
+    fn inspect(&mut self, limit: Time) {
+        let applied = |world: &Self, node: usize| world.machines[node].raft().map(Raft::applied_index);
+        self.run_while(limit, |world| {
+            (0..world.machines.len()).any(|node| applied(world, node) != applied(world, 0))
+        });
+        self.run_until(self.status_due);
+        self.report(|status| TraceEvent::State { index: status.applied_index, state: Digest(status.hash) });
+        self.report(|Status { members, .. }| {
+            let [voters, learners] = [members.voters(), members.learners()]
+                .map(|ids| ids.into_iter().map(|id| NodeId(id as u16)).collect());
+            TraceEvent::Configuration(
+                ReportedSettings { members: Members { voters, learners }, settings: [].into() }.into(),
+            )
+        });
+    }
+
+    fn handle_until(&mut self, end: Time) {
         (0..self.machines.len()).for_each(|machine| self.pass_replies(machine));
         while !self.shared.network.is_flooded
             && let Some((at, due)) = self.shared.agenda.next(end)
@@ -239,7 +302,7 @@ impl World {
     }
 
     fn pass_replies(&mut self, machine: usize) {
-        while self.replied[machine].take() {
+        while self.shared.replied[machine].take() {
             for client in
                 self.clients.iter_mut().filter(|client| index(client.node) == machine && client.is_waiting())
             {
@@ -293,6 +356,7 @@ fn settings(plan: &Plan, node: u16) -> RaftKvSettings {
     RaftKvSettings {
         membership: PeerAddresses { id: node.into(), peers, founders: ids.collect(), cluster: CLUSTER },
         joins: false,
+        logs: plan.described.is_some(),
         pre_vote: settings.has_pre_vote(),
         check_quorum: settings.has_check_quorum(),
         lease_margin: (settings.reads == Reads::Lease).then(|| systems::RaftKv::lease_margin(settings)),

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use checkers::plain::one_line;
 use serde::{Deserialize, Serialize};
 
+/// The maximum number of tactics that one line names.
+const TACTICS_SHOWN: usize = 8;
+
 /// Everything that was left out of a run, or of a series of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftOut(BTreeSet<Omission>);
@@ -20,6 +23,8 @@ pub enum Omitted {
     Operation,
     /// A fault that is not injected.
     Fault,
+    /// A tactic that is not part of the schedule.
+    Tactic,
     /// A situation that the run need not reach.
     Situation,
     /// A bound on a measure that is not checked.
@@ -80,9 +85,12 @@ impl LeftOut {
         for item in &self.0 {
             names.entry((item.kind, &item.reason)).or_default().push(&item.name);
         }
-        let lines = names
-            .into_iter()
-            .map(|((_, reason), names)| one_line(&format!("{}: {reason}", names.join(", "))).into_owned());
+        let lines = names.into_iter().map(|((kind, reason), names)| {
+            // The plan has their names.
+            let is_long = kind == Omitted::Tactic && names.len() > TACTICS_SHOWN;
+            let names = if is_long { format!("{} tactics", names.len()) } else { names.join(", ") };
+            one_line(&format!("{names}: {reason}")).into_owned()
+        });
         lines.collect()
     }
 

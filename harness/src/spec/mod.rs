@@ -21,6 +21,7 @@ pub mod left_out;
 pub mod scenario;
 mod span;
 mod syntax;
+pub(crate) mod tactics;
 mod tcp;
 
 /// The value of an option that is `on` or `off`.
@@ -105,9 +106,10 @@ pub struct RunSpec {
     #[command(flatten)]
     #[serde(flatten)]
     pub cluster: ClusterSpec,
-    /// Faults or groups [default: kill,pause,partition]
+    /// Faults or groups, at random times, instead of tactics
     ///
-    /// For example `kill,pause:leader` or `all`; see `harness list faults` and `harness list groups`
+    /// The default for raft-kv is `kill,pause,partition`. For example `kill,pause:leader` or `all`; see `harness list faults`
+    /// and `harness list groups`
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,
     /// A fixed sequence of faults instead of random ones
@@ -115,6 +117,16 @@ pub struct RunSpec {
     /// A name from `harness list scenarios`, or a scenario file
     #[arg(long, value_name = "NAME", conflicts_with = "faults", value_parser = NonEmptyStringValueParser::new())]
     pub scenario: Option<String>,
+    /// Sequences of faults that aim at the rules of Raft [default for a described system: all]
+    ///
+    /// Names from `harness list tactics`, `all`, or files
+    #[arg(long, value_name = "LIST", conflicts_with_all = ["faults", "scenario", "swarm"], value_parser = list)]
+    pub tactics: Option<String>,
+    /// Run the clocks of all nodes N times faster [default: 1; with tactics, so that an election timeout takes 200ms]
+    ///
+    /// All other times are those of the nodes, so the run is N times shorter; --rate stays per real second
+    #[arg(long, value_name = "N", help_heading = CLUSTER)]
+    pub speed: Option<u32>,
     /// Requests that clients send [default: register]
     ///
     /// `harness list workloads` shows all

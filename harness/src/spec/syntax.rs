@@ -37,7 +37,7 @@ impl RunSpec {
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let name = item.split(['=', '.']).next().unwrap_or_default().trim_start_matches('-');
             let is_list = |last: &&mut String| {
-                ["faults=", "require-situation="].iter().any(|start| last.starts_with(start))
+                ["faults=", "tactics=", "require-situation="].iter().any(|start| last.starts_with(start))
             };
             match settings.last_mut().filter(is_list) {
                 Some(list) if !known.iter().any(|known| known == name) => *list += &format!(",{item}"),
@@ -141,12 +141,10 @@ impl RunSpec {
         if let (Some(own), Some(base)) = (&self.cluster.param, &base.cluster.param) {
             fields["param"] = serde_json::json!(own.over(base));
         }
-        // A specification cannot contain both faults and a scenario. If this specification contains only faults or only
-        // a scenario, ignore the other field in `base`.
-        if self.scenario.is_some() && self.faults.is_none() {
-            fields.remove("faults");
-        } else if self.faults.is_some() && self.scenario.is_none() {
-            fields.remove("scenario");
+        // These options exclude each other, so one of them replaces the others in `base`.
+        let kinds = [("faults", &self.faults), ("scenario", &self.scenario), ("tactics", &self.tactics)];
+        if kinds.iter().any(|(_, own)| own.is_some()) {
+            kinds.iter().filter(|(_, own)| own.is_none()).for_each(|(name, _)| drop(fields.remove(*name)));
         }
         Self::from_fields(fields).expect("all fields come from valid specifications")
     }

@@ -73,6 +73,33 @@ pub struct Workload {
     pub generator: fn() -> Box<dyn Generator>,
 }
 
+impl Workload {
+    /// Whether its clients keep no state at a node, and no timer of their own.
+    pub fn is_plain(&self) -> bool {
+        let has_state = |kind: &OpKind| matches!(kind, OpKind::Acquire | OpKind::Campaign | OpKind::Watch);
+        self.lease.is_none() && self.load.is_none() && !self.operation_kinds.iter().any(has_state)
+    }
+}
+
+/// What a client does when its node does not answer, in a run with a short timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patience {
+    /// It waits for the usual timeout, and so sees what an old leader answers in the end.
+    Waits,
+    /// It sends a new request after the short timeout, so that an old leader is asked for what its successor has written.
+    AsksAgain,
+    /// It also moves to the next node, so that a successor gets requests.
+    Leaves,
+}
+
+impl Patience {
+    /// The patience of the client with this number. The first three clients of each node differ.
+    pub fn of(number: u32, nodes: usize) -> Self {
+        [Self::Waits, Self::AsksAgain, Self::Leaves, Self::AsksAgain, Self::AsksAgain]
+            [number as usize / nodes % 5]
+    }
+}
+
 /// The values of the fields that a workload does not set.
 const DEFAULTS: Workload = register::REGISTER;
 

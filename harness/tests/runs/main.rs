@@ -31,6 +31,7 @@ mod series;
 mod shrink;
 mod simulation;
 mod structure;
+mod tactics;
 mod verdicts;
 mod workloads;
 mod zookeeper;

@@ -378,9 +378,8 @@ fn init_writes_a_description_and_a_suite_and_doctor_names_what_is_missing() {
     assert!(suite.contains("--system mykv.toml") && suite.contains("--bug forget-vote"), "{suite}");
     let report = run("doctor --system mykv.toml").split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in [
-        "none of etcd-raft, hashicorp-raft, raft-rs, openraft is recognized",
-        "needs `library`, or patterns for its log",
-        "NO replication: needs `actions.status`",
+        "etcd-raft is recognized",
+        "replication: needs `actions.status`",
         "NO transfer-leadership: add `actions.transfer`",
     ] {
         assert!(report.contains(expected), "{expected}: {report}");

@@ -431,7 +431,7 @@ fn the_state_of_a_search_starts_no_other_program() {
     fs::remove_file(place.path("ran")).expect("the program has run");
     let plan: Json = serde_json::from_str(&place.read("made/latest/plan.json")).expect("it is JSON");
     let state = json!({
-        "format": 3, "checkers": ["linearizable"], "first_hits": 1, "first_tries": 1, "first": "-", "best": plan, "before": [],
+        "format": 4, "kinds": ["linearizable: stale read"], "first_hits": 1, "first_tries": 1, "first": "-", "best": plan, "before": [],
         "spent_ms": 0, "candidates": 0, "log": [], "refused": [],
     });
     place.write("results/shrink/forget-vote/shrink.json", &state.to_string());

@@ -6,7 +6,7 @@ use checkers::history::{FaultPhase, Source};
 
 use super::injector::{Ended, Injector, TaskState};
 use super::record::{FaultRecord, waited_for};
-use super::{Heal, Injection, Nemesis, NemesisError, RunningTask, TRIGGER_POLL};
+use super::{Heal, Injection, Nemesis, NemesisError, RunningTask};
 use crate::faults::{FaultError, heal};
 use crate::target::StepProgress;
 
@@ -24,17 +24,25 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             }
             let (step, due) = (injection.step, injection.due);
             let Some(until) = &step.until else {
-                self.heal(at, None)?;
+                let waited = self.take_waited();
+                self.heal(at, waited)?;
+                if self.is_ordered {
+                    let signals = self.injector.signals();
+                    self.before = signals;
+                    self.shift_later_steps(step.end_ms());
+                }
                 continue;
             };
             let signals = self.injector.signals();
             let holds = self.holds(&until.when, &signals, &self.injections[at].began);
-            if holds || now >= due + Duration::from_millis(until.within_ms) {
-                let waited = waited_for(&until.when, holds, now.saturating_sub(due), until.within_ms);
+            let (duration, waited) = (self.span(step.duration_ms), now.saturating_sub(due));
+            if self.is_wait_over(&until.when, holds, duration + waited, duration + self.span(until.within_ms))
+            {
+                let waited = waited_for(&until.when, holds, waited, until.within_ms);
                 self.shift_later_steps(step.end_ms());
                 self.heal(at, Some(waited))?;
             } else {
-                self.injections[at].recheck_at = Some(now + TRIGGER_POLL);
+                self.injections[at].recheck_at = Some(self.poll_at(now));
                 at += 1;
             }
         }

@@ -1,7 +1,6 @@
 //! Injects the fault of a step: resolves its targets, retries it while it has no effect, and records the result.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use checkers::history::{FaultPhase, NodeId, Outcome, Source};
 
@@ -42,7 +41,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         }
         .resolve(&step.target, &mut rng);
         let resolved = resolved.and_then(|(nodes, links)| Ok((self.not_healing(fault, nodes)?, links)));
-        attempt.params = step.params.complete(fault.params, &mut rng);
+        attempt.params = step.params.complete(fault.params, &mut rng).at_speed(self.pace.speed());
         let nodes = resolved.clone().unwrap_or_default().0;
         let state = match resolved {
             Ok((targets, links)) => self.injector.inject(
@@ -55,7 +54,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         // The duration of a step is counted from the current attempt if later steps wait for this injection. If later
         // steps do not wait for this injection, the duration is counted from the first attempt to inject the fault.
         let from = if attempt.blocks_later_steps { attempt.began } else { attempt.since };
-        let due = (from + Duration::from_millis(step.duration_ms)).min(self.ends_by(step));
+        let due = (from + self.span(step.duration_ms)).min(self.ends_by(step));
         let began = attempt.signals.clone();
         let (index, active, recheck_at, pulse) = (attempt.index, I::Changes::default(), None, None);
         let injection =
@@ -105,7 +104,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             receipt.evidence.splice(0..0, waited.into_iter().chain(params));
         }
         let now = self.pace.now();
-        let retry_until = (attempt.since + Duration::from_millis(step.duration_ms)).min(self.ends_by(step));
+        let retry_until = (attempt.since + self.span(step.duration_ms)).min(self.ends_by(step));
         let is_skipped = result.as_ref().is_ok_and(|receipt| receipt.outcome == Outcome::Skipped);
         if let Ok(receipt) = &result
             && is_skipped

@@ -26,7 +26,7 @@ use checkers::history::{FaultPhase, NodeId, Receipt};
 use crate::cluster::{Cluster, Signals};
 use crate::faults::{Fault, FaultError, Params};
 use crate::schedule::trigger::{Condition, ConditionInput, Otherwise};
-use crate::schedule::{Schedule, ScheduleError, Step};
+use crate::schedule::{Schedule, ScheduleError, Step, Wait};
 use crate::target::roles::Assigned;
 use crate::target::{Roles, StepProgress};
 
@@ -43,6 +43,7 @@ mod injector;
 mod pace;
 mod record;
 mod task;
+mod waits;
 
 /// The interval at which the nemesis evaluates the conditions of steps and retries injections.
 const TRIGGER_POLL: Duration = Duration::from_millis(20);
@@ -107,7 +108,13 @@ pub fn run_with(
         targets_seed,
         origin,
         limit: origin.saturating_add(time_limit),
-        slack: time_limit.saturating_sub(schedule.ends_at()),
+        slack: time_limit
+            .saturating_sub(schedule.ends_at() / pace.speed() * schedule.waits.is_empty().into()),
+        waits: &schedule.waits,
+        is_ordered: !schedule.waits.is_empty(),
+        waiting: None,
+        waited: Vec::new(),
+        failover: None,
         progress: vec![StepProgress::Pending; steps.len()],
         steps,
         roles: &schedule.roles,
@@ -149,6 +156,16 @@ struct Nemesis<'a, 'e, I: Injector> {
     injections: Vec<Injection<'e, I>>,
     /// Nodes that any fault has removed from the cluster.
     removed: BTreeSet<NodeId>,
+    /// The waits that are not over.
+    waits: &'e [Wait],
+    /// Whether the schedule has waits.
+    is_ordered: bool,
+    /// When the first of `waits` was reached, and when to evaluate its condition again.
+    waiting: Option<(Duration, Duration)>,
+    /// How the waits since the last step have ended.
+    waited: Vec<String>,
+    /// The longest time that a successor has needed so far.
+    failover: Option<Duration>,
     /// The time at which the schedule began.
     origin: Duration,
     /// The time at which the time limit is reached.
@@ -254,7 +271,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Injects and heals faults until the schedule is complete, the time limit is reached, or the run is stopped.
     fn run_steps(&mut self) -> Result<(), NemesisError> {
         loop {
-            let injections = self.injections.iter().map(Injection::wakes_at);
+            self.order_heals();
+            let injections = self.injections.iter().map(Injection::wakes_at).chain(self.wait_wakes_at());
             let wakes =
                 injections.chain(self.attempts.iter().map(Attempt::wakes_at)).chain(self.begins_at()).min();
             let Some(wakes) = wakes else { return Ok(()) };
@@ -268,6 +286,9 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             }
             self.pulse_due()?;
             self.retry()?;
+            if !self.continue_wait() {
+                return Ok(());
+            }
             // The heals above may have delayed the next step, so its start time is computed again.
             if self.begins_at().is_some_and(|begins| begins <= self.pace.now()) {
                 self.begin()?;
@@ -280,9 +301,12 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     fn begins_at(&self) -> Option<Duration> {
         let (step, _) = self.steps.get(self.next)?;
         let outlasts = |injection: &Injection<'_, I>| {
-            injection.step.until.is_some() && step.at_ms >= injection.step.end_ms() && !injection.is_healing()
+            (self.is_ordered || injection.step.until.is_some())
+                && step.at_ms >= injection.step.end_ms()
+                && !injection.is_healing()
         };
         if self.injections.iter().any(outlasts)
+            || self.waits.first().is_some_and(|wait| wait.at_ms <= step.at_ms)
             || self.attempts.iter().any(|attempt| attempt.blocks_later_steps)
         {
             return None;
@@ -296,19 +320,29 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         condition.holds(&ConditionInput { now, start, step, steps, roles })
     }
 
+    /// The real length of a time in the schedule.
+    fn span(&self, time_ms: u64) -> Duration {
+        Duration::from_millis(time_ms) / self.pace.speed()
+    }
+
+    /// When to evaluate a condition again.
+    fn poll_at(&self, now: Duration) -> Duration {
+        now + TRIGGER_POLL / self.pace.speed()
+    }
+
     fn planned(&self, at_ms: u64) -> Duration {
-        self.origin + Duration::from_millis(at_ms) + self.delay
+        self.origin + self.span(at_ms) + self.delay
     }
 
     /// The latest time at which this step may end without shortening the later steps.
     fn ends_by(&self, step: &Step) -> Duration {
-        (self.origin + Duration::from_millis(step.end_ms())).saturating_add(self.slack)
+        (self.origin + self.span(step.end_ms())).saturating_add(self.slack)
     }
 
     /// Delays all later steps, because an event that was planned for `at_ms` happens only now. The total delay never
     /// exceeds `slack`, so that all steps still end before the time limit.
     fn shift_later_steps(&mut self, at_ms: u64) {
-        let delay = self.pace.now().saturating_sub(self.origin + Duration::from_millis(at_ms));
+        let delay = self.pace.now().saturating_sub(self.origin + self.span(at_ms));
         self.delay = self.delay.max(delay).min(self.slack);
     }
 
@@ -318,13 +352,13 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let (step, _) = self.steps[index];
         let (now, planned) = (self.pace.now(), self.planned(step.at_ms));
         let signals = self.injector.signals();
-        let mut waited = None;
+        let mut waited = self.take_waited();
         let mut skips =
             (now > self.ends_by(step)).then(|| "too little time was left before the time limit".to_owned());
         if let Some(trigger) = step.trigger.as_ref().filter(|_| skips.is_none()) {
             let holds = self.holds(&trigger.when, &signals, &self.before);
-            if !holds && now < planned + Duration::from_millis(trigger.within_ms) {
-                self.recheck_at = Some(now + TRIGGER_POLL);
+            if !holds && now < planned + self.span(trigger.within_ms) {
+                self.recheck_at = Some(self.poll_at(now));
                 return Ok(());
             }
             waited = Some(waited_for(&trigger.when, holds, now.saturating_sub(planned), trigger.within_ms));
@@ -444,6 +478,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let is_limit = self.pace.now() >= self.limit;
         let reason = if is_limit {
             "the time limit was reached first"
+        } else if self.waiting.is_some() {
+            "the cluster did not get ready for the next step, or the run ended before it"
         } else {
             "the run ended before this step was due"
         };

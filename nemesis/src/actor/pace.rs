@@ -13,6 +13,10 @@ pub trait TimeSource {
     fn wait_until(&self, due: Duration) -> WaitEnd;
     /// Waits until `due`, even if the run is stopped, so that a heal can be completed.
     fn sleep_until(&self, due: Duration);
+    /// How many times faster than this time the times of a schedule pass.
+    fn speed(&self) -> u32 {
+        1
+    }
 }
 
 /// Why a wait ended.
@@ -43,12 +47,19 @@ impl NemesisStop {
 pub struct RealTime<'a> {
     began: Instant,
     stop: &'a NemesisStop,
+    speed: u32,
 }
 
 impl<'a> RealTime<'a> {
     /// Returns a time source whose current time is zero.
     pub fn new(stop: &'a NemesisStop) -> Self {
-        Self { began: Instant::now(), stop }
+        Self { began: Instant::now(), stop, speed: 1 }
+    }
+
+    /// Returns the time source for nodes whose clocks run `speed` times faster.
+    #[must_use]
+    pub fn at_speed(self, speed: u32) -> Self {
+        Self { speed, ..self }
     }
 }
 
@@ -65,5 +76,9 @@ impl TimeSource for RealTime<'_> {
 
     fn sleep_until(&self, due: Duration) {
         thread::sleep(due.saturating_sub(self.now()));
+    }
+
+    fn speed(&self) -> u32 {
+        self.speed
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use nix::unistd::Pid;
 
-use super::{Child, Clock, ClockChange, ClockLevel};
+use super::{Child, Clock, ClockChange, ClockLevel, ClusterTime};
 
 /// The clocks of a node. On machines other than x86-64, no value of this type can exist.
 #[derive(Debug)]
@@ -16,6 +16,14 @@ pub struct NodeClock(Infallible);
 impl NodeClock {
     pub fn new(_level: ClockLevel) -> io::Result<Self> {
         Err(io::Error::other(super::probe::UNSUPPORTED))
+    }
+
+    pub fn with_time(level: ClockLevel, _time: ClusterTime) -> io::Result<Self> {
+        Self::new(level)
+    }
+
+    pub(super) fn time(&self) -> ClusterTime {
+        match self.0 {}
     }
 
     pub fn spawn(&self, _command: Command) -> io::Result<Child> {

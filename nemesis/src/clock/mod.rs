@@ -175,6 +175,31 @@ pub enum ClockChange {
     },
 }
 
+/// At a higher speed, the usual timers of nodes are shorter than the kernel can wait.
+pub const SPEED_MAX: u32 = 50;
+
+/// The correct time in a cluster whose clocks all run faster than those of the machine. Faults skew a clock against this
+/// time, and their heals return to it.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterTime {
+    speed: u32,
+    /// The readings of the machine's clocks, by id, at which they equal those of the cluster.
+    origins_ns: [i64; 16],
+}
+
+impl ClusterTime {
+    /// Returns the time that runs `speed` times faster from now on.
+    pub fn new(speed: u32) -> Self {
+        Self { speed, origins_ns: std::array::from_fn(|id| now_ns(id as i32).unwrap_or(0)) }
+    }
+
+    /// Converts a reading of the machine's clock with this id.
+    fn of(&self, id: i32, real_ns: i64) -> i64 {
+        let origin_ns = self.origins_ns[id as usize];
+        origin_ns + (real_ns - origin_ns) * i64::from(self.speed)
+    }
+}
+
 /// Returns the time of the clock with this kernel id, in nanoseconds.
 fn now_ns(id: i32) -> io::Result<i64> {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

@@ -18,7 +18,7 @@ use std::process::{ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Child, Clock, ClockChange, ClockLevel, NodeClock};
+use super::{Child, Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
 use crate::os::{Defect, MissingCapability, TrialError};
 
 /// The first command-line argument that makes the binary of the harness run as a probe.
@@ -86,6 +86,8 @@ pub struct ProbeProcess {
     child: Child,
     requests: ChildStdin,
     responses: BufReader<ChildStdout>,
+    /// The time with which the readings are compared, and by which the waits are lengthened.
+    time: ClusterTime,
 }
 
 /// A clock reading of the probe, with readings of the machine's clock before and after it.
@@ -110,7 +112,7 @@ impl ProbeProcess {
         let (Some(requests), Some(responses)) = (child.stdin.take(), child.stdout.take()) else {
             unreachable!("both are pipes")
         };
-        Ok(Self { child, requests, responses: BufReader::new(responses) })
+        Ok(Self { child, requests, responses: BufReader::new(responses), time: clock.time() })
     }
 
     /// The command that starts a probe. `/proc/self/exe` refers to the running binary, even if a build has replaced the
@@ -128,9 +130,9 @@ impl ProbeProcess {
     ///
     /// The probe has ended.
     pub fn read(&mut self, clock: Clock) -> io::Result<ClockReading> {
-        let after_ns = clock.now_ns()?;
+        let after_ns = self.time.of(clock.id(), clock.now_ns()?);
         let response = self.query(&clock.to_string())?;
-        let before_ns = clock.now_ns()?;
+        let before_ns = self.time.of(clock.id(), clock.now_ns()?);
         let fake_ns = response.parse();
         let fake_ns = fake_ns
             .map_err(|_| io::Error::other(format!("unexpected response of the clock probe: `{response}`")))?;
@@ -144,7 +146,7 @@ impl ProbeProcess {
     /// The probe has ended.
     pub fn wait(&mut self, length: Duration) -> io::Result<Duration> {
         let began = Instant::now();
-        match self.query(&format!("wait {}", length.as_nanos()))?.as_str() {
+        match self.query(&format!("wait {}", (length * self.time.speed).as_nanos()))?.as_str() {
             "done" => Ok(began.elapsed()),
             other => Err(io::Error::other(format!("unexpected response of the clock probe: `{other}`"))),
         }
@@ -161,7 +163,7 @@ impl ProbeProcess {
 
         use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-        writeln!(self.requests, "wait {}", length.as_nanos())?;
+        writeln!(self.requests, "wait {}", (length * self.time.speed).as_nanos())?;
         let timeout = PollTimeout::try_from(after).map_err(io::Error::other)?;
         let mut responses = [PollFd::new(self.responses.get_ref().as_fd(), PollFlags::POLLIN)];
         Ok(poll(&mut responses, timeout)? == 0)

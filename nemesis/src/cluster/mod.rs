@@ -25,7 +25,7 @@ mod signals;
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use signals::{NodeSignals, Signals};
+pub use signals::{NodeSignals, Signals, Succession};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {

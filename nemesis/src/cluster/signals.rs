@@ -4,9 +4,9 @@
 //! to evaluate the conditions of steps. Some values are counters: the difference between two snapshots shows what
 //! happened between them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::history::NodeId;
+use checkers::history::{NodeId, Op};
 
 /// The observed state of the cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,44 @@ pub struct Signals {
     pub written_term: u64,
     /// The observed state of each node.
     pub nodes: BTreeMap<NodeId, NodeSignals>,
+    /// How far the newest leader has replaced the previous one.
+    pub succession: Succession,
+    /// Whether the nemesis waits for an injection.
+    pub is_injecting: bool,
+}
+
+/// Follows whether clients ask the previous leader for what the newest one has written.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Succession {
+    /// The previous leader and the newest one.
+    nodes: [Option<NodeId>; 2],
+    /// Some of the keys that were written through other nodes than the previous leader, since the last election.
+    written: BTreeSet<String>,
+    /// The number of leaders so far, and this number at the last request of that kind.
+    pub(crate) leaders: u64,
+    pub(crate) asked: u64,
+}
+
+impl Succession {
+    /// Notes the leader of a new term.
+    pub fn elected(&mut self, node: NodeId) {
+        (self.nodes, self.leaders) = ([self.nodes[1], Some(node)], self.leaders + 1);
+        self.written.clear();
+    }
+
+    /// Notes an acknowledged write.
+    pub fn wrote(&mut self, node: NodeId, op: &Op) {
+        if self.nodes[0].is_some_and(|old| old != node) && self.asked < self.leaders {
+            self.written.insert(op.key().unwrap_or_default().to_owned());
+        }
+    }
+
+    /// Notes a request.
+    pub fn invoked(&mut self, node: NodeId, op: &Op) {
+        if self.nodes[0] == Some(node) && self.written.contains(op.key().unwrap_or_default()) {
+            self.asked = self.leaders;
+        }
+    }
 }
 
 /// The observed state of a node at one moment.

@@ -191,6 +191,14 @@ impl Fault {
         (self.affected_nodes)(size, targets)
     }
 
+    /// Returns the value of a parameter that is closest to `wanted`.
+    pub fn nearest_value(&self, name: &str, wanted: u64) -> u64 {
+        match self.params.iter().find(|param| param.name == name).map(|param| param.range) {
+            Some(Range::Number { min, max, .. }) => wanted.clamp(min.max(0) as u64, max as u64),
+            _ => wanted,
+        }
+    }
+
     /// Checks that the target names links only if the fault accepts links.
     pub(crate) fn check_target(&self, target: &Target) -> Result<(), String> {
         if matches!(target, Target::Links(_)) && !self.takes_links {

@@ -70,5 +70,5 @@ pub enum FaultModel {
         unsynced: Option<Unsynced>,
     },
     /// The targets are restarted with a flipped bit in a matching file.
-    BitFlip(Pattern),
+    BitFlip(Pattern, u64),
 }

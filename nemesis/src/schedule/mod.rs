@@ -22,7 +22,10 @@ use crate::faults::{self, Fault, Needs, Params, Unknown};
 use crate::target::{Roles, Target, roles};
 use trigger::{Condition, Otherwise, Trigger, Until};
 
+mod tactics;
 pub mod trigger;
+
+pub use tactics::Wait;
 
 /// The faults that expose most bugs. If they are selected, every mix contains them, as far as its time limit allows.
 pub const BASIC_FAULTS: [&str; 3] = ["kill", "pause", "partition"];
@@ -42,11 +45,15 @@ pub struct Schedule {
     pub roles: Roles,
     /// The steps, in the order of their start.
     pub steps: Vec<Step>,
+    /// The points at which the time of the schedule stands still, in order. If there are any, all steps begin and end in
+    /// their planned order, however long the schedule then takes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Wait>,
 }
 
 impl From<Vec<Step>> for Schedule {
     fn from(steps: Vec<Step>) -> Self {
-        Self { roles: Roles::new(), steps }
+        Self { steps, ..Self::default() }
     }
 }
 
@@ -82,9 +89,14 @@ impl Schedule {
             .max()
     }
 
-    /// The planned end of the last step.
+    /// The planned end of the last step or wait.
+    pub fn end_ms(&self) -> u64 {
+        self.steps.iter().map(Step::end_ms).chain(self.waits.iter().map(|wait| wait.at_ms)).max().unwrap_or(0)
+    }
+
+    /// The same as a duration.
     pub(crate) fn ends_at(&self) -> Duration {
-        Duration::from_millis(self.steps.iter().map(Step::end_ms).max().unwrap_or(0))
+        Duration::from_millis(self.end_ms())
     }
 
     /// Checks that every step ends within the time limit of the run.
@@ -151,7 +163,7 @@ impl Schedule {
             step
         };
         let kept = self.steps.iter().enumerate().filter(|(index, _)| stays(*index));
-        Self { roles: self.roles.clone(), steps: kept.map(|(_, step)| renumbered(step)).collect() }
+        Self { steps: kept.map(|(_, step)| renumbered(step)).collect(), ..self.clone() }
     }
 
     /// Returns a schedule in which each fault waits until every node serves clients again. A fault that overlaps with
@@ -173,14 +185,22 @@ impl Schedule {
         self
     }
 
-    /// Returns a schedule in which one fault on the leader lasts until a successor has acknowledged a write, but at most
-    /// `within_ms` longer than planned. This is the first partition or pause, because the old leader then misses the write.
+    /// Returns a schedule in which each fault that silences the leader lasts until a successor has acknowledged a write and
+    /// the old leader has been asked for the same key, but at most `within_ms` longer than planned. Of overlapping faults,
+    /// only the first one waits.
     #[must_use]
     pub fn with_successor(mut self, within_ms: u64) -> Self {
-        let of_leader = self.steps.iter_mut().filter(|step| step.target == Target::Leader);
-        let basic = of_leader.filter(|step| BASIC_FAULTS.contains(&step.fault.as_str()));
-        if let Some(step) = basic.min_by_key(|step| step.fault == "kill") {
-            step.until = Some(Until { when: Condition::SuccessorWrote, within_ms });
+        const SILENCING: [&str; 6] =
+            ["kill", "pause", "partition", "partition-one-way", "partition-island", "partition-refuse"];
+        let mut last_end_ms = 0;
+        for step in &mut self.steps {
+            if step.at_ms >= last_end_ms
+                && step.target == Target::Leader
+                && SILENCING.contains(&step.fault.as_str())
+            {
+                step.until = Some(Until { when: Condition::OldLeaderAsked, within_ms });
+            }
+            last_end_ms = last_end_ms.max(step.end_ms());
         }
         self
     }
@@ -199,6 +219,9 @@ impl Schedule {
         for (name, target) in &self.roles {
             roles::check_definition(target, size)
                 .map_err(|reason| ScheduleError::Role(name.clone(), reason))?;
+        }
+        for wait in &self.waits {
+            wait.check(size, &self.roles).map_err(|reason| ScheduleError::Wait(wait.at_ms, reason))?;
         }
         let mut begins_ms = self.steps.iter().map(|step| step.at_ms).collect::<Vec<_>>();
         begins_ms.sort_unstable();
@@ -295,6 +318,9 @@ pub enum ScheduleError {
     /// The definition of the role with this name is invalid.
     #[error("roles.{0}: {1}")]
     Role(String, String),
+    /// The wait at this time is invalid.
+    #[error("the wait at {0} ms: {1}")]
+    Wait(u64, String),
     /// The schedule has more than `STEPS_MAX` steps.
     #[error("the schedule has {0} steps; the maximum is {STEPS_MAX}")]
     TooLong(usize),

@@ -76,6 +76,10 @@ pub enum Condition {
     },
     /// Since the time that [`Since::Step`] describes, a leader was elected, and a write was acknowledged in its term.
     SuccessorWrote,
+    /// In addition, a client has then asked the previous leader for the key of such a write.
+    OldLeaderAsked,
+    /// No injection is in progress.
+    Injected,
     /// At least `operations` operations were acknowledged to clients.
     Acknowledged {
         /// The number of operations.
@@ -100,7 +104,7 @@ pub enum Condition {
     /// The traces contain an event at least `times` times.
     Traced {
         /// The name of the event in the trace: `truncate`, `snapshot`. The event `role candidate` means that a node
-        /// became a candidate.
+        /// became a candidate. Every node also has the events `packet`, to another node, and `sync`, if the plan has disk faults.
         event: String,
         /// The nodes in whose traces the events are counted; all nodes if this field is missing.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -211,6 +215,8 @@ impl Condition {
             Self::SuccessorWrote => {
                 now.elections > view.step.elections && now.written_term > view.step.written_term
             }
+            Self::OldLeaderAsked => now.succession.asked > view.step.succession.leaders,
+            Self::Injected => !now.is_injecting,
             Self::Acknowledged { operations, since } => {
                 now.acknowledged() - view.since(*since).acknowledged() >= *operations
             }
@@ -265,6 +271,7 @@ impl Condition {
             | Target::SomeFollowers(_)
             | Target::Minority
             | Target::Majority
+            | Target::Rest
             | Target::Beside(_) => {
                 Err(format!("a condition cannot use `{target}`, because it is resolved at random"))
             }
@@ -287,7 +294,7 @@ impl Condition {
 }
 
 fn event_exists(event: &str) -> Result<(), String> {
-    let roles = ["role follower", "role pre_candidate", "role candidate", "role leader"];
+    let roles = ["role follower", "role pre_candidate", "role candidate", "role leader", "packet", "sync"];
     let events = [checkers::trace::EVENTS, &roles].concat();
     if events.contains(&event) {
         return Ok(());
@@ -311,6 +318,10 @@ impl fmt::Display for Condition {
         match self {
             Self::LeaderKnown => f.write_str("a leader is known"),
             Self::SuccessorWrote => f.write_str("a new leader has acknowledged a write"),
+            Self::OldLeaderAsked => {
+                f.write_str("the old leader was asked for a key that a new leader has written")
+            }
+            Self::Injected => f.write_str("all injections are complete"),
             Self::LeaderElected { times, since } => {
                 write!(f, "{} elected{}", counted(*times, "leader"), in_words(since))
             }
@@ -358,7 +369,13 @@ mod tests {
             let events = [("role leader".to_owned(), elections)].into_iter().collect();
             (NodeId(number), NodeSignals { acknowledged, last_index, commit_index, events })
         });
-        Signals { leader: leader.map(NodeId), elections, written_term: elections, nodes: nodes.collect() }
+        Signals {
+            leader: leader.map(NodeId),
+            elections,
+            written_term: elections,
+            nodes: nodes.collect(),
+            ..Signals::default()
+        }
     }
 
     fn holds(json: &str, now: &Signals, step: &Signals, steps: &[StepProgress]) -> bool {

@@ -39,6 +39,8 @@ pub enum Target {
     Majority,
     /// All nodes.
     All,
+    /// All nodes without a role, or without a fault if this target defines no role.
+    Rest,
     /// The leader and the given number of other nodes, chosen at random.
     LeaderAnd(usize),
     /// The given number of nodes, chosen at random from all nodes except the leader.
@@ -63,7 +65,7 @@ const LEADER_AND: &str = "leader+";
 const SOME_FOLLOWERS: &str = "followers-";
 
 /// The symbolic targets and their names.
-static NAMES: [(&str, Target); 7] = [
+static NAMES: [(&str, Target); 8] = [
     ("one", Target::One),
     ("leader", Target::Leader),
     ("follower", Target::Follower),
@@ -71,6 +73,7 @@ static NAMES: [(&str, Target); 7] = [
     ("minority", Target::Minority),
     ("majority", Target::Majority),
     ("all", Target::All),
+    ("rest", Target::Rest),
 ];
 
 /// The notation and meaning of each target, in the order in which `harness list` shows them.
@@ -82,6 +85,7 @@ pub const ABOUT: &[(&str, &str)] = &[
     ("minority", "the largest random minority, which may include the leader"),
     ("majority", "the smallest random majority"),
     ("all", "all nodes"),
+    ("rest", "all nodes without another fault; in the definition of a role, all nodes without a role"),
     ("leader+1", "the leader and this number of other nodes, preferably nodes without another fault"),
     ("followers-2", "this number of nodes except the leader, preferably nodes without another fault"),
     ("n1+n2", "these nodes"),
@@ -104,7 +108,7 @@ impl Target {
     }
 
     /// Like [`ends`](Self::ends), for changes.
-    pub(crate) fn ends_mut(&mut self) -> Vec<&mut Self> {
+    pub fn ends_mut(&mut self) -> Vec<&mut Self> {
         match self {
             Self::Links(links) => links.iter_mut().flat_map(|link| [&mut link.from, &mut link.to]).collect(),
             nodes => vec![nodes],
@@ -151,6 +155,9 @@ impl Target {
                 Ok(nodes)
             }
             Self::All => Ok(all.to_vec()),
+            Self::Rest => Some(Vec::from_iter(all.iter().copied().filter(|node| !affected.contains(node))))
+                .filter(|rest| !rest.is_empty())
+                .ok_or_else(|| "no node is left for `rest`".to_owned()),
             Self::Role(_) | Self::Links(_) => unreachable!("`Resolver` resolves roles and links"),
             Self::Nodes(nodes) => match nodes.iter().find(|node| !all.contains(node)) {
                 Some(unknown) => Err(format!("there is no node {unknown} in this cluster")),
@@ -180,7 +187,7 @@ impl Target {
                 self.ends().iter().try_for_each(|end| end.check(size))?;
                 2
             }
-            Self::Follower | Self::Followers => 2,
+            Self::Follower | Self::Followers | Self::Rest => 2,
             Self::LeaderAnd(others) | Self::SomeFollowers(others) => others.saturating_add(1),
             Self::Minority | Self::Beside(_) => 3,
             Self::Nodes(nodes) => nodes.last().map_or(0, |node| usize::from(node.0)),
@@ -196,7 +203,7 @@ impl Target {
     pub fn count(&self, size: usize) -> usize {
         match self {
             Self::One | Self::Leader | Self::Follower | Self::Beside(_) => 1,
-            Self::Followers => size.saturating_sub(1),
+            Self::Followers | Self::Rest => size.saturating_sub(1),
             Self::Minority => size.saturating_sub(1) / 2,
             Self::Majority => size / 2 + 1,
             Self::All => size,

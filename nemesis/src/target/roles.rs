@@ -61,7 +61,10 @@ impl Resolver<'_> {
         let nodes = match target {
             Target::Role(name) => {
                 if !self.assigned.contains_key(name) {
-                    let taken = self.assigned.values().flatten().copied().collect();
+                    // Each tactic has its own roles.
+                    let tactic = |name: &str| name.split_once('.').map(|(_, number)| number.to_owned());
+                    let others = self.assigned.iter().filter(|(other, _)| tactic(other) == tactic(name));
+                    let taken = others.flat_map(|(_, nodes)| nodes).copied().collect();
                     self.assigned.insert(name.clone(), resolve(&self.roles[name], &taken)?);
                 }
                 self.assigned[name].clone()

@@ -5,13 +5,16 @@
 //! finding names the part of its promise that it leaves unchecked.
 
 pub(super) mod entries;
+pub(super) mod pre_votes;
 pub(super) mod timers;
 pub(super) mod votes;
 
 use crate::evidence::Evidence;
 use crate::evidence::restorations::restorations;
+use crate::finding::Finding;
 use crate::history::trace::{Place, Role, TraceEvent};
 use crate::history::{Event, NodeId, Phase, Time};
+use crate::text::seconds;
 
 const NO_ENTRIES: &str = "a log does not show the entries of a node";
 const NOT_FIXED: &str = "the voters changed, and a log does not show which of them a node counts";
@@ -27,18 +30,18 @@ fn clusters(evidence: &Evidence) -> impl Fn(Place<'_>) -> usize {
     move |place| restorations.partition_point(|restored| restored.began <= evidence.time(place))
 }
 
-/// Returns all nodes if they were the voters of a system without a trace since the boot, and otherwise none.
+/// Returns all nodes of a system without a trace, and the time until which they were its voters.
 ///
 /// Only the configurations of leaders count, because a restarted node logs old ones again.
-pub(super) fn fixed_voters(evidence: &Evidence) -> &[NodeId] {
+pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
     let nodes = &evidence.expectations.nodes;
-    let removes =
-        |(_, event): &(_, Event)| matches!(event, Event::Fault { effect, .. } if !effect.removed.is_empty());
-    if evidence.expectations.trace_coverage.is_everything()
-        || evidence.history.incidents().iter().any(removes)
-    {
-        return &[];
+    if evidence.expectations.trace_coverage.is_everything() {
+        return (&[], Time::MAX);
     }
+    let removals = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { began, effect, .. } if !effect.removed.is_empty() => Some(*began),
+        _ => None,
+    });
     let (mut counts, mut leads) = (Vec::new(), false);
     for (place, event) in evidence.events() {
         match *event {
@@ -49,5 +52,22 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> &[NodeId] {
     }
     counts.sort_by_key(|(at, _)| *at);
     let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
-    if counts[in_force..].iter().all(|(_, count)| *count == nodes.len() as u64) { nodes } else { &[] }
+    let changed =
+        counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);
+    // The log shows a change only after it has taken effect. If no fault has requested it, its start is unknown.
+    match removals.min() {
+        Some(removed) if changed.is_none_or(|changed| removed <= changed) => (nodes, removed),
+        _ if changed.is_none() => (nodes, Time::MAX),
+        _ => (&[], 0),
+    }
+}
+
+/// Names the part of a run that a check has left out because the voters changed.
+fn while_fixed(evidence: &Evidence, finding: Finding, promise: &str) -> Finding {
+    match fixed_voters(evidence).1 {
+        Time::MAX => finding,
+        0 => finding.skipped_if(true, NOT_FIXED),
+        _ if finding.is_skipped => finding,
+        until => finding.without(&format!("{promise} after {}", seconds(until)), NOT_FIXED),
+    }
 }

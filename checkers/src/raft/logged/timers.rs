@@ -1,92 +1,155 @@
-//! PreVote and CheckQuorum, as far as roles and the faults of a run show them.
+//! CheckQuorum and leader stickiness, as far as roles and the faults of a run show them.
+//!
+//! On real processes, load can explain any single timeout. So a rule about timers counts its opportunities in a
+//! [`Repeated`], and reports only what happens again and again.
 
-use super::{NOT_FIXED, booted_at, fixed_voters};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::{booted_at, while_fixed};
 use crate::evidence::{Evidence, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged};
-use crate::history::trace::{Role, TraceEvent};
+use crate::history::trace::{Place, Term, TraceEvent};
 use crate::history::{Event, FaultPhase, Outcome, Time};
-use crate::raft::check_quorum::{self, lacking_voters};
+use crate::raft::check_quorum;
 use crate::raft::conditions::{Conditions, SECOND, Window};
-use crate::raft::steps::{Reason, StepKind};
+use crate::raft::steps::{NodeStep, Reason, StepKind, Tenure};
 use crate::raft::{Anomalies, without_settings};
-use crate::text::{count, names, seconds};
+use crate::text::count;
 
-pub(in crate::raft) const PRE_VOTE: Logged = Logged {
-    unstated: |expected| {
-        expected.raft.is_none_or(|raft| !raft.pre_vote).then_some("`settings.pre_vote = true`")
-    },
-    ..Logged::new(TraceCoverage::Leadership, &[Observable::Candidate, Observable::PreCandidate], pre_vote)
-};
 pub(in crate::raft) const CHECK_QUORUM: Logged = Logged {
     unstated: |expected| {
         expected.raft.is_none_or(|raft| !raft.check_quorum).then_some("`settings.check_quorum = true`")
     },
     ..Logged::new(TraceCoverage::Leaders, &[], steps_down)
 };
+pub(in crate::raft) const STABLE_LEADER: Logged = Logged {
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
+    judge: stable_leader,
+    ..CHECK_QUORUM
+};
 
-/// The time within which a node handles a PreVote that had arrived before its links were cut.
-const HANDLED_WITHIN: Time = 3 * SECOND;
+/// The least number of violations of a rule about timers that are reported.
+const REPETITIONS: usize = 3;
 
-fn steps_down(evidence: &Evidence, budget: Budget) -> Finding {
-    match evidence.expectations.trace_coverage {
-        TraceCoverage::LeadersWithoutTerms => {
-            Finding::skipped("a leader without a term may refuse writes and keep its role")
-        }
-        _ if fixed_voters(evidence).is_empty() => Finding::skipped(NOT_FIXED),
-        _ => check_quorum::check(evidence, budget),
+/// The violations of a rule, one per occasion, and the number of events that speak for the system or for a busy machine.
+pub(super) struct Repeated<'a, K> {
+    pub(super) wrong: BTreeMap<K, (Place<'a>, String)>,
+    pub(super) right: usize,
+}
+
+impl<K> Default for Repeated<'_, K> {
+    fn default() -> Self {
+        Self { wrong: BTreeMap::new(), right: 0 }
     }
 }
 
-fn pre_vote(evidence: &Evidence, _budget: Budget) -> Finding {
-    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    // The target of a transfer campaigns without a PreVote, and its request may arrive at any later time. A transfer is the
-    // only fault without a lasting effect.
-    let requested = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-        Event::Fault { began, effect, phase: FaultPhase::Inject, receipt, .. }
-            if effect.is_empty() && receipt.outcome != Outcome::Skipped =>
-        {
-            Some(*began)
-        }
-        _ => None,
-    });
-    let logged = evidence.events().filter(|(_, event)| matches!(event, TraceEvent::Transfer { .. }));
-    let logged = logged.map(|(place, _)| evidence.time(place).saturating_sub(HANDLED_WITHIN));
-    let period = booted_at(evidence)..requested.chain(logged).min().unwrap_or(Time::MAX);
-    let shows_transfers = evidence.expectations.observables.contains(&Observable::Transfer);
-
-    let (mut anomalies, mut campaigns, mut rounds) = (Anomalies::new(evidence), 0, 0);
-    for node in &run.steps().nodes {
-        for step in node.steps.iter().filter(|step| period.contains(&step.at) && !step.voters.is_empty()) {
-            rounds += usize::from(step.kind == StepKind::PreVote);
-            if !matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. }) {
-                continue;
-            }
-            campaigns += 1;
-            let (term, lead) = (step.term, Window::ending(step.at, HANDLED_WITHIN));
-            if step.role != Role::PreCandidate && shows_transfers && step.voters.len() > 1 {
-                let what = format!("campaigned in term {term} without a PreVote round or a transfer");
-                anomalies.add(AnomalyKind::CampaignWithoutPreVote, step.place, &what, &[]);
-            } else if let Some(silent) = lacking_voters(run, node, lead) {
-                let what = format!(
-                    "campaigned in term {term}, although it could not receive from {} since {}",
-                    names(&silent),
-                    seconds(lead.from)
-                );
-                anomalies.add(AnomalyKind::CampaignWithoutAPreVoteMajority, step.place, &what, &[]);
-            }
+impl<K> Repeated<'_, K> {
+    /// Adds one anomaly with the first violations, if they far outnumber the other events.
+    pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
+        let mut wrong = Vec::from_iter(self.wrong.into_values());
+        wrong.sort_by_key(|(place, _)| place.at_ns());
+        if wrong.len() >= REPETITIONS.max(2 * self.right + 1) {
+            let (last, what) = &wrong[REPETITIONS - 1];
+            let what = format!("{what}; this happened {}", count(wrong.len(), "time"));
+            anomalies.add(kind, *last, &what, &wrong[..REPETITIONS - 1]);
         }
     }
-    let valid = format!(
-        "{} and {}, no campaign without PreVotes",
-        count(rounds, "PreVote round"),
-        count(campaigns, "campaign")
-    );
-    let finding = anomalies.finding(valid).with_checked("campaigns", campaigns);
-    let finding = finding
-        .without("nodes answer PreVotes correctly", "a log does not show when a node last heard its leader");
-    let finding = finding.skipped_if(fixed_voters(evidence).is_empty(), NOT_FIXED);
-    finding.skipped_if(
-        campaigns + rounds == 0,
-        "no node sought election between the boot and the first transfer",
-    )
+}
+
+/// The campaigns that no transfer of leadership explains. The target of a transfer needs no PreVotes.
+pub(super) struct Unrequested {
+    /// The boot, and the time from each request for a transfer until its success. A failed request may arrive at any later time.
+    excused: Vec<Range<Time>>,
+    /// The terms in which a log shows a transfer.
+    terms: Vec<Term>,
+}
+
+impl Unrequested {
+    pub(super) fn of(evidence: &Evidence) -> Self {
+        // A transfer is the only fault without a lasting effect.
+        let requested = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+            Event::Fault { began, time, effect, phase: FaultPhase::Inject, receipt, .. }
+                if effect.is_empty() && receipt.outcome != Outcome::Skipped =>
+            {
+                Some(*began..if receipt.outcome == Outcome::Installed { time + SECOND } else { Time::MAX })
+            }
+            _ => None,
+        });
+        let terms = evidence.events().filter_map(|(_, event)| match *event {
+            TraceEvent::Transfer { term, .. } => Some(term),
+            _ => None,
+        });
+        Self {
+            excused: requested.chain(std::iter::once(0..booted_at(evidence))).collect(),
+            terms: terms.collect(),
+        }
+    }
+
+    pub(super) fn covers(&self, at: Time) -> bool {
+        !self.excused.iter().any(|period| period.contains(&at))
+    }
+
+    /// Whether the step is such a campaign.
+    pub(super) fn has(&self, step: &NodeStep<'_>) -> bool {
+        matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. })
+            && self.covers(step.at)
+            && !step.voters.is_empty()
+            && !self.terms.contains(&step.term.saturating_sub(1))
+    }
+}
+
+fn steps_down(evidence: &Evidence, budget: Budget) -> Finding {
+    if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
+        return Finding::skipped("a leader without a term may refuse writes and keep its role");
+    }
+    while_fixed(evidence, check_quorum::check(evidence, budget), "leaders without a quorum")
+}
+
+/// A node that has lost contact with a working leader gets no support from those that still follow it (Raft thesis, §4.2.3
+/// and §9.6). With PreVote, it does not even campaign.
+fn stable_leader(evidence: &Evidence, _budget: Budget) -> Finding {
+    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    if !run.settings.pre_vote && !evidence.expectations.observables.contains(&Observable::PreVoteRefused) {
+        return Finding::skipped(
+            "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
+        );
+    }
+    let (steps, unrequested) = (run.steps(), Unrequested::of(evidence));
+    let (mut deposed, mut challenges) = (Repeated::default(), 0);
+    for step in steps.all().filter(|step| step.kind == StepKind::PreVote || unrequested.has(step)) {
+        let (node, before) = (step.place.node(), Window::ending(step.at, run.election));
+        let is_working = |tenure: &&Tenure<'_>| {
+            let follows = |voter| voter != node && run.seem_connected(tenure.leader(), voter, before);
+            // The end of a leader can be read before the campaign that has caused it.
+            let period = tenure.elected.at + run.election..tenure.until().saturating_add(run.election / 10);
+            tenure.leader() != node && period.contains(&step.at) && step.has_majority(follows)
+        };
+        let Some(tenure) = steps.tenures.iter().rfind(is_working) else { continue };
+        let leader = tenure.leader();
+        if run.seem_connected(leader, node, Window::ending(step.at, 2 * run.election)) {
+            deposed.right += 1;
+            continue;
+        }
+        challenges += 1;
+        let mut won =
+            steps.tenures.iter().filter(|won| (won.leader(), won.elected.term) == (node, step.term));
+        let is_supported = run.settings.pre_vote
+            || won.any(|won| run.is_silenced(node, leader, Window { until: won.elected.at, ..before }));
+        if step.kind != StepKind::PreVote && is_supported {
+            let (term, led) = (step.term, tenure.elected.term);
+            let what = format!(
+                "found support for term {term}, although {leader} led term {led} and reached a majority"
+            );
+            deposed.wrong.insert(led, (step.place, what));
+        }
+    }
+    let mut anomalies = Anomalies::new(evidence);
+    let can_fail = challenges >= REPETITIONS.max(2 * deposed.right + 1);
+    deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, &mut anomalies);
+    let finding = anomalies.finding(format!("working leaders withstood {}", count(challenges, "challenge")));
+    finding
+        .with_checked("challenges", challenges)
+        .skipped_if(!can_fail, "too few nodes sought election against a working leader")
 }

@@ -1,13 +1,14 @@
 //! Votes, as their receivers log them. A vote that has arrived was certainly sent, and must have been durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters};
+use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters, while_fixed};
 use crate::evidence::{Evidence, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged};
 use crate::history::NodeId;
 use crate::history::trace::{Place, Role, Term, TraceEvent};
 use crate::raft::Anomalies;
+use crate::raft::conditions::SECOND;
 use crate::text::count;
 
 pub(in crate::raft) const ONE_VOTE: Logged =
@@ -64,11 +65,99 @@ fn one_vote(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
+    let restarts = kept_votes(evidence, &mut anomalies);
     let finding = anomalies.finding(format!("{}, at most one per node and term", count(first.len(), "vote")));
     let finding = finding.with_checked("votes", first.len());
-    finding
-        .without("votes survive restarts", "a log does not show the vote on a disk")
-        .skipped_if(!shows_votes(evidence), NO_VOTES)
+    let missing = "no log shows the vote of a restarted node";
+    let finding = if restarts == 0 { finding.without("votes survive restarts", missing) } else { finding };
+    finding.skipped_if(!shows_votes(evidence), NO_VOTES)
+}
+
+/// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it, so the vote
+/// must survive a crash only if it has had an effect by then. Returns the number of comparisons after a restart.
+fn kept_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let (cluster, all, mut compared) = (clusters(evidence), campaigns(evidence), 0);
+    for trace in &evidence.traces {
+        let (node, mut cast, mut has_restarted) = (trace.node(), None, false);
+        for (place, event) in trace.events() {
+            match (event, cast) {
+                (&TraceEvent::Vote { term, candidate }, _) => {
+                    (cast, has_restarted) = (Some((term, candidate, place)), false);
+                }
+                (TraceEvent::Reset, _) => cast = None,
+                (TraceEvent::Exit, Some((term, candidate, voted))) if !has_restarted => {
+                    let effect = all.get(&(cluster(voted), term, candidate)).and_then(|campaign| {
+                        match candidate == node {
+                            true => campaign.won,
+                            false => Some(campaign.votes.get(&*node.to_string())?.1),
+                        }
+                    });
+                    cast = cast.filter(|_| effect.is_some_and(|effect| effect.at_ns() < place.at_ns()));
+                    has_restarted = true;
+                }
+                (&TraceEvent::VoteShown { term, vote }, Some((voted_in, candidate, voted)))
+                    if cluster(voted) == cluster(place) =>
+                {
+                    compared += usize::from(has_restarted && term == voted_in);
+                    let shown =
+                        vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
+                    let kind = match term == voted_in {
+                        true if vote == Some(candidate) => continue,
+                        true if has_restarted => AnomalyKind::VoteLostAtARestart,
+                        true => AnomalyKind::VoteForgotten,
+                        false if term < voted_in && has_restarted => AnomalyKind::TermLostAtARestart,
+                        false => continue,
+                    };
+                    let proof = [(voted, format!("voted for {candidate} in term {voted_in}"))];
+                    anomalies.add(kind, place, &format!("showed {shown} in term {term}"), &proof);
+                    cast = None;
+                }
+                _ => {}
+            }
+        }
+    }
+    compared
+}
+
+/// Reports a vote that a node shows although nobody has asked for it, or that a candidate counts although it was not cast.
+/// A crash can swallow the last lines of a log, so the vote of a node that ended at that time may be missing.
+fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
+    let votes = evidence.events().filter_map(|(place, event)| match *event {
+        TraceEvent::Vote { term, candidate } => Some((place.node(), term, candidate)),
+        _ => None,
+    });
+    let votes = BTreeSet::from_iter(votes);
+    let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
+    for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
+        match *event {
+            TraceEvent::VoteShown { term, vote: Some(candidate) }
+                if evidence.expectations.observables.contains(&Observable::Candidate)
+                    && !votes.contains(&(candidate, term, candidate))
+                    && !votes.contains(&(place.node(), term, candidate)) =>
+            {
+                let what = format!(
+                    "showed a vote for {candidate} in term {term}, in which {candidate} had not campaigned"
+                );
+                anomalies.add(AnomalyKind::VoteWithoutACandidate, place, &what, &[]);
+            }
+            // In other logs, a refusal by a node that has adopted the candidate's vote looks like a grant.
+            TraceEvent::VoteReceived { term, ref voter, own: false } if shows_own_votes => {
+                let Ok(voter) = voter.parse::<NodeId>() else { continue };
+                let has_ended = |(at, event): (u64, &TraceEvent)| {
+                    *event == TraceEvent::Exit && at.abs_diff(evidence.time(place)) < SECOND
+                };
+                if !votes.contains(&(voter, term, place.node()))
+                    && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
+                    && !evidence.of_node(voter).any(has_ended)
+                {
+                    let what =
+                        format!("counted a vote of {voter} in term {term}, which {voter} had not cast");
+                    anomalies.add(AnomalyKind::VoteThatWasNotCast, place, &what, &[]);
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
@@ -84,7 +173,8 @@ fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
             anomalies.add(AnomalyKind::VoteForAnOutdatedLog, place, &what, &[]);
         }
     }
-    let voters = fixed_voters(evidence).len();
+    invented_votes(evidence, &mut anomalies);
+    let (voters, until) = (fixed_voters(evidence).0.len(), fixed_voters(evidence).1);
     let missing = match voters {
         0 => NOT_FIXED,
         _ if !shows_votes(evidence) => NO_VOTES,
@@ -93,7 +183,9 @@ fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
     for ((_, term, _), Campaign { votes, won }) in
         campaigns(evidence).into_iter().filter(|_| voters > 0 && shows_votes(evidence))
     {
-        let Some(won) = won.filter(|&won| evidence.time(won) > booted_at(evidence)) else { continue };
+        let Some(won) = won.filter(|&won| (booted_at(evidence)..until).contains(&evidence.time(won))) else {
+            continue;
+        };
         leaders += 1;
         let others = votes.into_iter().filter(|(_, (own, _))| !own);
         let proof = Vec::from_iter(
@@ -111,6 +203,7 @@ fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
         count(compared, "vote")
     );
     let finding = anomalies.finding(valid).with_checked("leaders", leaders);
+    let finding = if leaders > 0 { while_fixed(evidence, finding, "majorities of votes") } else { finding };
     match (leaders, compared) {
         (0, 0) => finding.skipped_if(true, missing),
         (0, _) => finding.without("leaders have a majority of votes", missing),

@@ -122,13 +122,14 @@ fn names(nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().map(ToString::to_string).collect()
 }
 
-/// Returns the reply to `/v3/maintenance/status`. etcd does not have the fields `voters`, `learners`, `isLeader` and
+/// Returns the reply to `/v3/maintenance/status`. etcd does not have the fields `hash`, `voters`, `learners`, `isLeader` and
 /// `role`.
 pub(super) fn status(identity: HeaderIds, status: &Status) -> Value {
     header(identity, status.revision, status.term)
         .value("version", VERSION)
         .number("dbSize", status.size_bytes as u64)
         .number("leader", status.leader.unwrap_or(0))
+        .value("hash", format!("{:016x}", status.hash))
         .number("raftIndex", status.commit_index)
         .number("raftTerm", status.term)
         .number("raftAppliedIndex", status.applied_index)

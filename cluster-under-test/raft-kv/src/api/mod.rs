@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `POST /v3/kv/range` | keys and values; linearizable. With `serializable`: this node's state, which may be old |
 //! | `POST /v3/kv/put`, `/v3/kv/deleterange`, `/v3/kv/txn` | sent after this node has applied the entry |
-//! | `POST /v3/maintenance/status` | leader, term, indexes, members |
+//! | `POST /v3/maintenance/status` | leader, term, indexes, members, and what etcd reports as `hashkv` |
 //! | `POST /v3/cluster/member/{add,promote,remove}` | sent after this node has applied the new configuration |
 //! | `POST /v3/cluster/member/list` | the configuration that this node uses |
 //! | `POST /v3/maintenance/transfer-leadership` | sent when `targetID` is the leader; followers reject the request |
@@ -127,4 +127,6 @@ pub struct Status {
     pub revision: i64,
     /// The total size of all keys and values in the store, in bytes.
     pub size_bytes: usize,
+    /// The hash of all keys and values.
+    pub hash: u64,
 }

@@ -133,5 +133,15 @@ fn status(node: &BullyNode) -> Status {
     // A Bully node has no log, so its status reports the revision of the store instead of log indexes.
     let applied = revision.cast_unsigned();
     let (commit_index, applied_index, size_bytes) = (applied, applied, state.kv.size_bytes());
-    Status { role, term, leader, members, commit_index, applied_index, revision, size_bytes }
+    Status {
+        role,
+        term,
+        leader,
+        members,
+        commit_index,
+        applied_index,
+        revision,
+        size_bytes,
+        hash: state.kv.hash(),
+    }
 }

@@ -137,6 +137,11 @@ impl Kv {
         TxnOutcome { revision: self.revision, succeeded, results }
     }
 
+    /// Returns the hash of the keys with their values and revisions.
+    pub fn hash(&self) -> u64 {
+        self.sum
+    }
+
     /// Returns the digest of the whole state.
     pub fn digest(&self) -> Digest {
         Digest(

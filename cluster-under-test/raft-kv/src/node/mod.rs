@@ -48,6 +48,8 @@ const MESSAGES_PER_EVENT: u64 = 100;
 pub trait Host {
     /// Adds an event to the trace. A crash loses the event until [`Host::flush_trace`] is called.
     fn trace(&mut self, event: TraceEvent);
+    /// Writes a line to the log for operators at once.
+    fn log(&mut self, line: &str);
     /// Writes the added events.
     fn flush_trace(&mut self) -> Result<(), NodeError>;
     /// Sends a message, or drops it.
@@ -124,10 +126,10 @@ pub struct Node {
     snapshot_entries: u64,
     snapshot_index: Index,
     is_taking_snapshot: bool,
-    logged: Leadership,
+    leadership: Leadership,
 }
 
-/// The role, the term and the leader of the node. The node writes a log message when one of these values changes.
+/// The role, the term and the leader of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Leadership {
     role: Role,
@@ -163,7 +165,7 @@ impl Node {
         let (raft, mut outputs) = Raft::new(settings.raft(), settings.rules(), recovered);
         let mut node = Self {
             is_refused_by_all: false,
-            logged: Leadership { role: raft.role(), term: raft.term(), leader: raft.leader() },
+            leadership: Leadership { role: raft.role(), term: raft.term(), leader: raft.leader() },
             recovered_index: raft.last_index(),
             raft,
             kv: Kv::default(),
@@ -234,11 +236,11 @@ impl Node {
             LeaseClock::Ticks => self.ticks * u64::from(TICK.subsec_millis()),
         });
         while !inputs.is_empty() {
-            let before = self.logged;
+            let before = self.leadership;
             let mut outputs = self.raft.step_all(inputs.drain(..));
             self.carry_out(&mut outputs, host)?;
             self.raft.reuse(outputs);
-            if self.logged != before {
+            if self.leadership != before {
                 self.retry_writes(inputs);
             }
         }
@@ -247,13 +249,14 @@ impl Node {
     }
 
     fn carry_out(&mut self, outputs: &mut Vec<Output>, host: &mut dyn Host) -> Result<(), NodeError> {
-        let led = self.logged.role == Role::Leader;
+        let led = self.leadership.role == Role::Leader;
         for output in outputs.drain(..) {
             self.perform(output, host)?;
         }
-        self.log_role_change();
+        self.leadership =
+            Leadership { role: self.raft.role(), term: self.raft.term(), leader: self.raft.leader() };
         host.flush_trace()?;
-        if !led && self.logged.role == Role::Leader {
+        if !led && self.leadership.role == Role::Leader {
             self.failpoints.hit(failpoint::AFTER_LEADER_ELECTED);
         }
         let mut effects = std::mem::take(&mut self.effects);
@@ -305,6 +308,7 @@ impl Node {
     fn perform(&mut self, output: Output, host: &mut dyn Host) -> Result<(), NodeError> {
         match output {
             Output::Trace(event) => host.trace(event),
+            Output::Log(line) => host.log(&line),
             Output::Send(envelope) => {
                 let count = self.untraced_messages.entry(envelope.to).or_default();
                 *count += 1;
@@ -359,24 +363,5 @@ impl Node {
             }
         }
         Ok(())
-    }
-
-    fn log_role_change(&mut self) {
-        let now = Leadership { role: self.raft.role(), term: self.raft.term(), leader: self.raft.leader() };
-        if now == self.logged {
-            return;
-        }
-        let Leadership { role, term, leader } = now;
-        let role = match role {
-            Role::Follower => "follower",
-            Role::PreCandidate => "pre-candidate",
-            Role::Candidate => "candidate",
-            Role::Leader => "leader",
-        };
-        match leader {
-            Some(leader) => tracing::info!("{role} in term {term}, n{leader} leads"),
-            None => tracing::info!("{role} in term {term}, no leader known"),
-        }
-        self.logged = now;
     }
 }

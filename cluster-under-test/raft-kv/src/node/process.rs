@@ -165,6 +165,10 @@ impl Host for ProcessHost {
         self.trace.push(event);
     }
 
+    fn log(&mut self, line: &str) {
+        tracing::info!("{line}");
+    }
+
     fn flush_trace(&mut self) -> Result<(), NodeError> {
         self.trace.flush().map_err(|source| NodeError::Trace { path: self.trace_path.clone(), source })
     }

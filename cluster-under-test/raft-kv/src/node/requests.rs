@@ -91,7 +91,8 @@ impl Node {
         }
     }
 
-    fn status(&self) -> Status {
+    /// Returns what the node answers to a request for its status.
+    pub fn status(&self) -> Status {
         Status {
             members: self.raft.members().clone(),
             role: self.raft.role(),
@@ -101,6 +102,7 @@ impl Node {
             applied_index: self.applied_index,
             revision: self.kv.revision(),
             size_bytes: self.kv.size_bytes(),
+            hash: self.kv.hash(),
         }
     }
 

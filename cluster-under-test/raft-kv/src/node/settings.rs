@@ -18,6 +18,8 @@ pub struct RaftKvSettings {
     pub membership: PeerAddresses,
     /// Whether the node has lost its disk; see [`Config::joins`].
     pub joins: bool,
+    /// See [`Config::logs`].
+    pub logs: bool,
     /// Whether PreVote is on.
     pub pre_vote: bool,
     /// Whether CheckQuorum is on.
@@ -91,6 +93,7 @@ impl RaftKvSettings {
             id: self.membership.id,
             voters: self.membership.founders.iter().copied().collect(),
             joins: self.joins,
+            logs: self.logs,
             // Subtract one tick from the election timeout: a follower counts whole ticks, and its first tick may come
             // immediately after the heartbeat.
             lease_ms: self.lease_margin.map(|margin| (f64::from(self.election_ms - tick_ms) * margin) as u64),

@@ -15,7 +15,7 @@ use super::durability::Promise;
 use super::events::{TraceEvent, traced};
 use super::replication::LeaderState;
 use super::rules::LogEnd;
-use super::{HardState, Members, Message, NodeId, Raft, RejectReason, RoleState, Term};
+use super::{HardState, Members, Message, NodeId, Raft, RejectReason, Role, RoleState, Term};
 
 /// The timer that determines when this node campaigns.
 #[derive(Debug)]
@@ -143,6 +143,7 @@ impl Raft {
         self.vote = Some(self.id());
         self.save_hard_state();
         self.set_state(RoleState::Candidate(Votes { given: Vec::new(), term: self.term, by_transfer }));
+        self.log_role();
         self.restart_timer();
         self.promise(self.disk.hard_state_seq, Promise::Campaign { term: self.term });
     }
@@ -152,6 +153,8 @@ impl Raft {
         let RoleState::Candidate(_) = self.state else { return };
         self.trace(TraceEvent::Vote { term: self.term, candidate: traced(self.id()) });
         for peer in self.other_voters() {
+            let LogEnd { term, index } = self.log.end();
+            self.log(format_args!("[logterm: {term}, index: {index}] sent MsgVote request to {peer}"));
             self.send_vote_request(peer);
         }
         self.count_vote(self.id());
@@ -196,6 +199,7 @@ impl Raft {
         // With one vote per node and term, a term cannot have two leaders (§5.2). A repeated request gets the same vote.
         let is_free = self.vote.is_none_or(|given| given == from);
         let granted = open && is_free && (self.rules.is_up_to_date)(end, self.log.end());
+        self.log_answer(if granted { "cast MsgVote for" } else { "rejected MsgVote from" }, from, end);
         if !granted {
             self.send(from, Message::VoteReply { granted: false });
             return;
@@ -216,6 +220,9 @@ impl Raft {
 
     pub(super) fn count_vote(&mut self, voter: NodeId) {
         let once = self.rules.counts_voter_once;
+        if self.role() == Role::Candidate {
+            self.log(format_args!("received MsgVoteResp from {voter} at term {}", { self.term }));
+        }
         // A leader, or a candidate that has stepped down, ignores late votes.
         let RoleState::Candidate(votes) = &mut self.state else { return };
         votes.add(voter, once);
@@ -241,6 +248,7 @@ impl Raft {
         }
         self.leader = Some(self.id());
         self.set_state(RoleState::Leader(leader));
+        self.log_role();
         self.begin_lease_round();
         if self.rules.appends_noop {
             self.append_noop();
@@ -259,7 +267,9 @@ impl Raft {
             self.save_hard_state();
         }
         self.set_leader(None);
-        if let RoleState::Leader(leader) = self.set_state(RoleState::Follower) {
+        let former = self.set_state(RoleState::Follower);
+        self.log_role();
+        if let RoleState::Leader(leader) = former {
             self.restart_timer();
             // Reject the waiting reads, because reads have no effect. Do not reject the commands in the log,
             // because the next leader may still commit them.

@@ -187,6 +187,7 @@ impl Raft {
         if let Some(snapshot) = raft.snapshot.clone() {
             raft.outputs.push(Output::Restore(snapshot));
         }
+        raft.log_role();
         raft.members_changed();
         let outputs = raft.finish_step();
         (raft, outputs)
@@ -327,7 +328,11 @@ impl Raft {
                 self.on_pre_vote(from, term, LogEnd { term: last_term, index: last_index });
             }
             Message::PreVoteReply { granted: true } => self.on_pre_vote_granted(from, term),
-            Message::Vote { transfer: false, .. } if term > self.term && self.ignores_votes() => {}
+            Message::Vote { transfer: false, last_index, last_term }
+                if term > self.term && self.ignores_votes() =>
+            {
+                self.log_answer("ignored MsgVote from", from, LogEnd { term: last_term, index: last_index });
+            }
             Message::PreVoteReply { granted: false } if !self.rules.adopts_term_of_pre_vote_refusal => {}
             Message::AppendReply { outcome, round }
                 if term > self.term && !self.rules.adopts_term_of_append_reply =>
@@ -339,6 +344,7 @@ impl Raft {
             {
                 self.term = term;
                 self.trace(TraceEvent::Term { term });
+                self.log_role();
                 self.on_message_of_term(from, message);
             }
             message => {
@@ -483,6 +489,31 @@ impl Raft {
 
     fn trace(&mut self, event: TraceEvent) {
         self.outputs.push(Output::Trace(event));
+    }
+
+    fn log(&mut self, text: fmt::Arguments<'_>) {
+        if self.config.logs {
+            self.outputs.push(Output::Log(format!("{} {text}", self.id())));
+        }
+    }
+
+    fn log_role(&mut self) {
+        let role = match self.role() {
+            Role::Follower => "follower",
+            Role::PreCandidate => "pre-candidate",
+            Role::Candidate => "candidate",
+            Role::Leader => "leader",
+        };
+        self.log(format_args!("became {role} at term {}", { self.term }));
+    }
+
+    /// Logs the answer to a candidate whose log ends at `end`.
+    fn log_answer(&mut self, answer: &str, from: NodeId, end: LogEnd) {
+        let (own, vote, term) = (self.log.end(), self.vote.unwrap_or(0), self.term);
+        self.log(format_args!(
+            "[logterm: {}, index: {}, vote: {vote}] {answer} {from} [logterm: {}, index: {}] at term {term}",
+            own.term, own.index, end.term, end.index
+        ));
     }
 
     /// Appends entries to the log in memory and adds them to the write of this step.

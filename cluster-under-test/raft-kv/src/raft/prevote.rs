@@ -30,6 +30,7 @@ impl Raft {
         }
         self.restart_timer();
         self.trace(TraceEvent::PreVote { term: self.term + 1 });
+        self.log_role();
         for peer in self.other_voters() {
             self.send_pre_vote(peer);
         }
@@ -48,7 +49,7 @@ impl Raft {
     pub(super) fn on_pre_vote(&mut self, from: NodeId, term: Term, end: LogEnd) {
         if term <= self.term {
             if self.rules.answers_stale_pre_vote {
-                self.trace_answer(from, term, PreVoteAnswer::TermPassed);
+                self.trace_answer(from, term, end, PreVoteAnswer::TermPassed);
                 self.send(from, Message::PreVoteReply { granted: false });
             }
             return;
@@ -60,19 +61,25 @@ impl Raft {
             || (self.leader == Some(from) && !self.rules.grants_pre_vote_to_former_leader);
         if led || !(self.rules.is_up_to_date)(end, self.log.end()) {
             let answer = if led { PreVoteAnswer::LeaderAlive } else { PreVoteAnswer::LogBehind };
-            self.trace_answer(from, term, answer);
+            self.trace_answer(from, term, end, answer);
             self.send(from, Message::PreVoteReply { granted: false });
             return;
         }
         if !self.rules.pre_vote_keeps_timer {
             self.restart_timer();
         }
-        self.trace_answer(from, term, PreVoteAnswer::Granted);
+        self.trace_answer(from, term, end, PreVoteAnswer::Granted);
         let message = Message::PreVoteReply { granted: true };
         self.outputs.push(Output::Send(Envelope { from: self.id(), to: from, term, message }));
     }
 
-    fn trace_answer(&mut self, candidate: NodeId, term: Term, answer: PreVoteAnswer) {
+    fn trace_answer(&mut self, candidate: NodeId, term: Term, end: LogEnd, answer: PreVoteAnswer) {
+        let words = match answer {
+            PreVoteAnswer::Granted => "cast MsgPreVote for",
+            PreVoteAnswer::LeaderAlive => "ignored MsgPreVote from",
+            PreVoteAnswer::LogBehind | PreVoteAnswer::TermPassed => "rejected MsgPreVote from",
+        };
+        self.log_answer(words, candidate, end);
         self.trace(TraceEvent::PreVoteAnswer { term, candidate: traced(candidate), answer });
     }
 
@@ -92,6 +99,7 @@ impl Raft {
         // PreVotes do not bind the voters.
         votes.add(voter, true);
         let count = votes.count(self.configurations.latest());
+        self.log(format_args!("received MsgPreVoteResp from {voter} at term {}", { self.term }));
         if self.is_quorum(count) {
             self.campaign(false);
         }

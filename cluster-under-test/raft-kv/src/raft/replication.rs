@@ -260,6 +260,9 @@ impl Raft {
         let first_new = entries.iter().position(|entry| self.log.term(entry.index) != Some(entry.term));
         if let Some(first_new) = first_new {
             let from = entries[first_new].index;
+            if let Some(term) = self.log.term(from) {
+                self.log(format_args!("found conflict at index {from} [existing term: {term}]"));
+            }
             let kept = from <= self.log.last_index() && !self.rules.truncates_conflicting_entry;
             self.truncate(from + u64::from(kept));
             self.append(&entries[first_new + usize::from(kept)..]);

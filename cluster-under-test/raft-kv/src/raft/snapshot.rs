@@ -50,6 +50,7 @@ impl Raft {
             return;
         };
         self.store(&snapshot, SnapshotOrigin::Taken, false);
+        self.log(format_args!("saved snapshot at index {index}"));
         let kept_from = index.saturating_sub(self.config.entries_kept);
         self.log.compact(kept_from);
         self.configurations.compact(kept_from);
@@ -221,6 +222,10 @@ impl Raft {
         self.invariant(end.index > self.commit, "a snapshot never takes a node back");
         let before = self.commit;
         (self.commit, self.applied) = (end.index, end.index);
+        self.log(format_args!(
+            "[commit: {0}] restored snapshot [index: {0}, term: {1}]",
+            end.index, end.term
+        ));
         self.trace(TraceEvent::Commit { term: self.term, index: end.index, entry_term: end.term });
         self.trace_committed_members(before);
         self.configurations.compact(end.index);

@@ -76,6 +76,7 @@ impl Raft {
     pub(super) fn on_timeout_now(&mut self, from: NodeId) {
         let follows = matches!(self.state, RoleState::Follower) && self.leader == Some(from);
         if follows && self.may_campaign() {
+            self.log(format_args!("received MsgTimeoutNow from {from}"));
             self.campaign(true);
         }
     }

@@ -206,6 +206,8 @@ pub enum Output {
     Write(Write),
     /// Apply these committed entries in order. If an entry was requested by a client of this node, answer the client.
     Apply(Vec<Entry>),
+    /// Write this line to the log for operators, if [`Config::logs`] is set.
+    Log(String),
     /// Replace the state machine's state with this snapshot.
     Restore(Snapshot),
     /// The state machine has applied all entries up to the read index. Serve the read from the local state now.
@@ -429,6 +431,8 @@ pub struct Config {
     /// Whether the disk of this node was lost. A node that has lost its disk campaigns only after it has received log
     /// entries, even if it is an initial voter.
     pub joins: bool,
+    /// Whether the node reports what etcd logs at its default level, in the same words.
+    pub logs: bool,
     /// The duration of a read lease in ms, or `None` to confirm each read with a majority (thesis, §6.4.1). Leases need
     /// `check_quorum`, and the duration must be shorter than the minimum election timeout. Use the same lease duration
     /// on all nodes.

@@ -43,6 +43,10 @@ struct Described {
 /// Fails if the description is invalid. This error is possible only if the description comes from a plan that was
 /// edited by hand.
 pub(super) fn of(file: &DescriptionFile) -> Result<&'static dyn System> {
+    static KNOWN: parking_lot::Mutex<Vec<&Described>> = parking_lot::Mutex::new(Vec::new());
+    if let Some(known) = KNOWN.lock().iter().find(|known| known.file == file) {
+        return Ok(*known);
+    }
     // Leak the description, because every system must be `'static`, like the built-in systems. The leak is harmless: a
     // command reads a handful of descriptions of a few kilobytes each, and then exits.
     let file: &'static DescriptionFile = Box::leak(Box::new(file.clone()));
@@ -52,7 +56,8 @@ pub(super) fn of(file: &DescriptionFile) -> Result<&'static dyn System> {
     if SYSTEMS.iter().any(|system| system.name() == name) {
         return Err(invalid(format!("name: `{name}` is the name of a built-in system; choose another name")));
     }
-    Ok(Box::leak(Box::new(Described { file, description: &file.description, facts: facts(file) })))
+    let system = Box::leak(Box::new(Described { file, description: &file.description, facts: facts(file) }));
+    Ok(*KNOWN.lock().push_mut(system))
 }
 
 fn facts(file: &'static DescriptionFile) -> Facts {
@@ -90,6 +95,7 @@ fn facts(file: &'static DescriptionFile) -> Facts {
         },
         has_unguarded_updates: !matches!(client, Protocol::ZooKeeper { .. }),
         client_endpoint: client.port().map(if is_http { ClientEndpoint::Http } else { ClientEndpoint::Tcp }),
+        starts_client_programs: matches!(client, Protocol::Lines(_)),
         is_dense: description.defaults.as_ref().is_some_and(|defaults| defaults.dense),
         version_changes: description.version_changes,
         excluded_faults: &description.excluded_faults,
@@ -136,7 +142,8 @@ impl Described {
             return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
                 .help("add `local_read` to [client.http-kv], or pass {local_reads} to the client program"));
         }
-        if requested.bug.is_some() {
+        super::rules(requested.bug.as_deref())?;
+        if requested.bug.is_some() && !self.description.uses_placeholder("bug") {
             return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));
         }
         Ok(())

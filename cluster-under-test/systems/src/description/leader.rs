@@ -78,6 +78,10 @@ table! {
     vote_refused,
     /// A candidate receives the vote of a `node`.
     vote_received,
+    /// The node shows its vote in its `term`: for a `node`, or none if this group does not match.
+    own_vote,
+    /// A pre-candidate receives the PreVote of a `node`.
+    pre_vote_received,
     /// The node grants a PreVote to a `node`.
     pre_vote_granted,
     /// The node refuses a PreVote to a `node`, because it has a leader.
@@ -184,6 +188,7 @@ impl Description {
             (Observable::Candidate, table.candidate.is_some()),
             (Observable::PreCandidate, table.pre_candidate.is_some()),
             (Observable::VoteReceived, table.vote_received.is_some()),
+            (Observable::PreVoteGranted, table.pre_vote_granted.is_some()),
             (Observable::PreVoteRefused, table.pre_vote_refused.is_some()),
             (Observable::PreVoteOutdated, table.pre_vote_outdated.is_some()),
             (Observable::Truncation, table.truncation.is_some()),

@@ -195,6 +195,14 @@ pub struct RunDefaults {
     /// until every node serves again, and searches use more clients and shorter timeouts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dense: bool,
+    /// The default of `--speed` for tactics, and the highest speed that a search tries.
+    pub speed: Option<u32>,
+    /// The opt-in faults that the system promises to tolerate, so that tactics use them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tolerates: Vec<String>,
+    /// Options under which the system keeps its promises, such as `reads=lease`. A search sets each in some runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vary: Vec<String>,
 }
 
 /// An argument of a command.

@@ -318,6 +318,11 @@ impl LogReader {
             Some(TraceEvent::Snapshot { index, entry_term: 0, origin, data: Digest(0), members: None })
         };
 
+        add(&table.own_vote, &|groups| {
+            let vote = groups.named("node").map(|text| this.member_in(text).map(|(node, _)| node).ok_or(()));
+            Some(TraceEvent::VoteShown { term: term_of(groups), vote: vote.transpose().ok()? })
+        });
+        add(&table.pre_vote_received, &|groups| Some(TraceEvent::PreVoteReceived { from: node(groups)? }));
         // The line of a campaign already stands for the node's own vote.
         add(&table.vote_granted, &|groups| {
             Some(TraceEvent::Vote {
@@ -332,6 +337,7 @@ impl LogReader {
         add(&table.vote_received, &|groups| {
             let voter = groups.get("node")?.to_owned();
             let own = self.own_id.as_ref().map_or(node(groups) == Some(this.id), |id| *id == voter);
+            let voter = node(groups).map_or(voter, |node| node.to_string());
             Some(TraceEvent::VoteReceived { term: term_of(groups), voter, own })
         });
         add(&table.pre_vote_granted, &|groups| answer(groups, PreVoteAnswer::Granted));

@@ -1,5 +1,6 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
+use nemesis::clock::SPEED_MAX;
 use std::fmt;
 
 use hyper::header::HeaderName;
@@ -221,6 +222,17 @@ impl Description {
                     "the reason is empty; write why the system does not tolerate this fault",
                 )?;
             }
+        }
+        let defaults = self.defaults.clone().unwrap_or_default();
+        require(
+            defaults.speed.is_none_or(|speed| (1..=SPEED_MAX).contains(&speed)),
+            "defaults.speed",
+            format!("use 1 to {SPEED_MAX}"),
+        )?;
+        for fault in &defaults.tolerates {
+            nemesis::faults::find(fault)
+                .map(drop)
+                .or_else(|error| require(false, "defaults.tolerates", error))?;
         }
         let has_reasons = self.known_limits.values().all(|reason| !reason.trim().is_empty());
         require(
@@ -564,7 +576,7 @@ impl LeaderTable {
                 "group" | "own_id" => "name",
                 "last_index" | "truncation" => "index",
                 "voters" => "list",
-                "vote_request" | "vote_received" | "snapshot_sent" => "other node",
+                "vote_request" | "vote_received" | "pre_vote_received" | "snapshot_sent" => "other node",
                 _ if name.contains("vote_") && self.vote_request.is_none() => "other node",
                 _ => continue,
             };

@@ -37,7 +37,8 @@ pub(super) const RESERVED: &[&str] = &[
     "check_quorum",
 ];
 /// The other placeholders that are valid everywhere.
-pub(super) const FURTHER: &[&str] = &["shared", "joins", "unsafe_no_fsync", "lease_reads", "local_reads"];
+pub(super) const FURTHER: &[&str] =
+    &["shared", "joins", "unsafe_no_fsync", "lease_reads", "local_reads", "bug"];
 /// The placeholders that are valid in the examples of a client.
 pub(super) const OF_EXAMPLES: &[&str] = &["address", "port", "here", "root", "program", "version"];
 
@@ -158,6 +159,7 @@ impl<'a> Placeholders<'a> {
             "trace" => absolute(&node.trace),
             "seed" => node.seed.to_string(),
             "joins" => node.joins.to_string(),
+            "bug" => settings.bug.clone().unwrap_or_default(),
             "heartbeat_ms" => settings.heartbeat_ms.to_string(),
             "election_ms" => settings.election_ms.to_string(),
             "snapshot_entries" => settings.snapshot_entries.to_string(),

@@ -45,7 +45,12 @@ struct InjectedFault {
 /// the run are omitted. If a violation ended the run early, the steps that the run did not reach are kept as planned.
 /// If the violation does not occur in a repetition, the repetition continues with the steps that the recorded run did
 /// not reach.
+/// A plan of tactics is returned as it is: it waits for events anyway.
 pub fn anchor(plan: &Plan, evidence: &Evidence) -> Plan {
+    if plan.has_tactics() {
+        return plan.clone();
+    }
+    let millis = |time| millis(time, plan.speed());
     let (recorded, facts) = (RecordedSchedule::new(plan, evidence), RunFacts::new(evidence));
     let mut steps = recorded.resolved(&facts);
     let (mut before, mut before_ms) = (recorded.drive, 0);
@@ -147,6 +152,7 @@ struct RecordedSchedule {
     not_reached: Vec<Step>,
     /// Whether a violation ended the run early. The end of the run also ended all faults in force.
     is_cut_short: bool,
+    speed: u32,
 }
 
 impl RecordedSchedule {
@@ -192,11 +198,12 @@ impl RecordedSchedule {
             .map(|((nodes, began, ended), step)| InjectedFault { step, nodes, began, ended })
             .collect();
         let not_reached = steps.collect();
-        Self { drive, injected, not_reached, is_cut_short }
+        Self { drive, injected, not_reached, is_cut_short, speed: plan.speed() }
     }
 
     /// The injected steps with their recorded times and targets.
     fn resolved(&self, facts: &RunFacts) -> Vec<Step> {
+        let millis = |time| millis(time, self.speed);
         let steps = self.injected.iter().enumerate().map(|(index, fault)| {
             if has_own_condition(&fault.step) {
                 return fault.step.clone();
@@ -326,6 +333,7 @@ fn uncommitted_tails(trace: &Trace, origin_ns: Time) -> Vec<(Time, u64)> {
     changes.collect()
 }
 
-fn millis(time: Time) -> u64 {
-    time / 1_000_000
+/// Converts real time to the time of the nodes.
+fn millis(time: Time, speed: u32) -> u64 {
+    time * u64::from(speed) / 1_000_000
 }

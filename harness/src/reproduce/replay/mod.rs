@@ -2,14 +2,16 @@
 //! Each fault is injected after the same events as in the recorded run.
 //!
 //! Each repetition is a new run, in which the processes interleave differently. So the result is a rate with its
-//! confidence interval. The rate at which the same kind of anomaly recurs is reported separately.
+//! confidence interval. A failure recurs if a checker finds the same kind of anomaly again.
 
 mod anchor;
+mod failure;
 
 use std::collections::BTreeMap;
 
 pub use anchor::{anchor, resolve};
 use checkers::Verdict;
+pub(crate) use failure::Failure;
 use serde_json::json;
 
 use crate::error::{Error, Result};
@@ -36,21 +38,21 @@ pub struct Replayed {
     pub plan: Plan,
     /// The error of a repetition that ended without a verdict. After this error, no further repetition was started.
     pub error: Option<Error>,
+    /// One more repetition at normal speed, for a failure at a higher speed.
+    pub at_normal_speed: Option<Box<Self>>,
 }
 
 #[derive(Debug, serde::Serialize)]
 struct Repetition {
     verdict: Verdict,
-    /// Whether a checker that found a violation in the recorded run has found a violation again. If the recorded run
-    /// has no violation: whether both runs have the same verdict.
+    /// Whether this repetition and the recorded run have an anomaly of the same kind. If the recorded run has no
+    /// violation: whether both runs have the same verdict.
     reproduced: bool,
-    /// Whether this repetition and the recorded run have an anomaly of the same kind.
-    same_kind: bool,
     run: std::path::PathBuf,
 }
 
 /// Repeats the recorded run, whose plan is `admitted`. If `as_planned`, the plan is used without changes. Otherwise, each
-/// fault waits for the events after which it was injected in the recorded run.
+/// fault waits for the events after which it was injected in the recorded run, and a tactic that failed is repeated.
 ///
 /// # Errors
 ///
@@ -63,32 +65,31 @@ pub fn replay(
     as_planned: bool,
 ) -> Result<Replayed> {
     let original = read_findings(recorded.path())?;
-    let plan = if as_planned { Plan::clone(admitted) } else { anchor(admitted, &read_evidence(recorded)?.0) };
+    let plan = if as_planned {
+        Plan::clone(admitted)
+    } else {
+        let evidence = read_evidence(recorded)?.0;
+        let failure = Failure::first(&evidence, &original).filter(|_| admitted.has_tactics());
+        failure.map_or_else(|| anchor(admitted, &evidence), |failure| failure.repeated(admitted, usize::MAX))
+    };
     print_progress(&plan.summary());
     plan.commands().iter().for_each(|command| print_progress(command));
-    let original_kinds: Vec<_> =
-        original.anomalies().iter().map(|(checker, kind)| format!("{checker}: {kind}")).collect();
-    let checkers = original.failed_checkers();
+    let original_kinds = original.kinds();
     let mut runs = BTreeMap::new();
     let progress = ProgressView::new("replay", times.into());
     let mut record = |nth: u32, run: RunDir| {
         let found_again = read_findings(run.path())?;
-        let reproduced = if checkers.is_empty() {
+        let reproduced = if original_kinds.is_empty() {
             found_again.verdict == original.verdict
         } else {
-            found_again.shows(&checkers)
+            found_again.shows(&original_kinds)
         };
-        let same_kind =
-            if original_kinds.is_empty() { reproduced } else { found_again.shows(&original_kinds) };
         let first = found_again.deciding();
         let summary =
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
         progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
         // The repetitions end in any order. The map sorts them by number.
-        runs.insert(
-            nth,
-            Repetition { verdict: found_again.verdict, reproduced, same_kind, run: run.path().to_owned() },
-        );
+        runs.insert(nth, Repetition { verdict: found_again.verdict, reproduced, run: run.path().to_owned() });
         let hits = runs.values().filter(|repeat| repeat.reproduced).count();
         progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
         Ok(())
@@ -106,7 +107,14 @@ pub fn replay(
         return Err(error.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
     }
     let runs = runs.into_values().collect();
-    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, error })
+    // Fast clocks make everything else slow, so a failure counts for more if it does not need them.
+    let mut at_normal_speed = None;
+    if plan.speed() > 1 && !original_kinds.is_empty() && error.is_none() {
+        print_progress("once more, at normal speed");
+        let normal = admitted.admit(plan.clone().at_speed(1))?;
+        at_normal_speed = Some(Box::new(replay(recorded, &normal, runner, 1, true)?));
+    }
+    Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, error, at_normal_speed })
 }
 
 impl Replayed {
@@ -127,14 +135,13 @@ impl Replayed {
             [] => format!("the run was {}", self.original_verdict),
             [kind, ..] => kind.clone(),
         };
-        let same_kind = self.runs.iter().filter(|repeat| repeat.same_kind).count();
-        let rate_text = |hits: usize| {
-            format!("{hits} of {times}, a rate of {}", rate(hits, times).expect("there was at least one run"))
-        };
+        let (hits, speed) = (self.hits(), self.plan.speed());
+        let rate = rate(hits, times).expect("there was at least one run");
+        let speed = if speed > 1 { format!(", at speed {speed}") } else { String::new() };
         let mut text =
-            format!("  {:<9}{original}\n  {:<9}{}\n", "original", "recurred", rate_text(self.hits()));
-        if !self.original_kinds.is_empty() {
-            text.push_str(&format!("  {:<9}{}\n", "same kind", format_args!(" {}", rate_text(same_kind))));
+            format!("  original {original}\n  recurred {hits} of {times}, a rate of {rate}{speed}\n");
+        if let Some(normal) = &self.at_normal_speed {
+            text += &format!("  speed 1  {} of {}\n", normal.hits(), normal.runs.len());
         }
         text
     }
@@ -142,6 +149,7 @@ impl Replayed {
     /// The result as JSON.
     pub fn to_json(&self) -> serde_json::Value {
         let (hits, runs) = (self.hits(), &self.runs);
-        json!({ "format": 1, "verdict": self.verdict(), "reproduced": hits, "rate": rate(hits, runs.len()), "runs": runs })
+        let normal = self.at_normal_speed.as_ref().map(|normal| &normal.runs);
+        json!({ "format": 1, "verdict": self.verdict(), "reproduced": hits, "rate": rate(hits, runs.len()), "runs": runs, "speed": self.plan.speed(), "at_normal_speed": normal })
     }
 }

@@ -16,10 +16,18 @@ pub(super) fn describe_plan(plan: &Plan) -> Vec<String> {
     let (nodes, clients) = (count(plan.nodes.into(), "node"), count(plan.concurrency as usize, "client"));
     let faults = if schedule.steps.is_empty() { ", no faults" } else { "" };
     let mut lines = vec![format!("{nodes}, {clients}, {} operations/s, {seconds:.1} s{faults}", plan.rate)];
+    // Repetitions of a tactic differ at most in their times, so the last one stands for all.
+    let last = schedule.tactics().pop();
+    lines.extend(last.as_ref().map(|_| plan.faults_in_words()));
+    let schedule = last.as_ref().unwrap_or(schedule);
     lines.extend(
         schedule.roles.iter().map(|(name, target)| format!("@{name} is {}", describe_target(target))),
     );
     lines.extend(schedule.steps.iter().zip(1..).map(|(step, nth)| format!("{nth}. {}", describe_step(step))));
+    let waits = schedule.waits.iter().filter(|wait| wait.tactic.is_none());
+    lines.extend(waits.map(|wait| {
+        format!("at {:.1} s, time stands still until {}", wait.at_ms as f64 / 1000.0, wait.when)
+    }));
     lines
 }
 
@@ -56,6 +64,7 @@ fn describe_target(target: &Target) -> String {
         Target::Minority => "a minority".to_owned(),
         Target::Majority => "a majority".to_owned(),
         Target::All => "all nodes".to_owned(),
+        Target::Rest => "the other nodes".to_owned(),
         Target::Nodes(_) | Target::Role(_) => target.to_string(),
         Target::Links(_) => format!("the links {target}"),
         Target::Step(number) => format!("the nodes of step {number}"),
@@ -69,7 +78,8 @@ pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
     let steps = plan.schedule.steps.iter();
     let faults =
         steps.map(|step| format!("{} of {}", step.fault, describe_target(&step.target))).collect::<Vec<_>>();
-    let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", then ") };
+    let faults =
+        if faults.is_empty() || plan.has_tactics() { plan.faults_in_words() } else { faults.join(", then ") };
     let bug = plan.settings.bug.as_ref().map(|bug| format!(", with the bug {bug}")).unwrap_or_default();
     Scenario {
         about: format!("{faults}: the smallest schedule found by `harness shrink`; it fails {rate}{bug}"),
@@ -85,6 +95,7 @@ pub(crate) fn scenario(plan: &Plan, rate: &str) -> Scenario {
         tcp: plan.tcp.clone(),
         roles: plan.schedule.roles.clone(),
         steps: plan.schedule.steps.clone(),
+        waits: plan.schedule.waits.clone(),
         ..Scenario::default()
     }
 }
@@ -120,6 +131,7 @@ pub(crate) fn options(plan: &Plan) -> String {
         workload: Some(plan.workload.clone()).filter(|name| name != "register"),
         value_bytes: plan.value_bytes,
         idle: plan.idle_ms.map(Span),
+        speed: plan.expectations.speed,
         other_version: other.filter(|other| other.package.is_some()).map(|other| other.version.clone()),
         other_binary: other
             .filter(|other| other.package.is_none())

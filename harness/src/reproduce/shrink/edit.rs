@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use checkers::ExpectedFault;
 use checkers::history::NodeId;
 use nemesis::faults;
-use nemesis::schedule::Step;
 use nemesis::schedule::trigger::Trigger;
+use nemesis::schedule::{Schedule, Step};
 use nemesis::target::Target;
 use systems::Settings;
 
@@ -34,7 +34,15 @@ pub(super) struct Pass {
     /// The part of the plan that these edits make smaller.
     pub(super) name: &'static str,
     /// All edits of this kind for a plan. The edits that remove the most come first.
-    pub(super) edits: fn(&Plan) -> Vec<Edit>,
+    edits: fn(&Plan) -> Vec<Edit>,
+    /// Whether the edits keep the order of the events in a tactic.
+    fits_tactics: bool,
+}
+
+impl Pass {
+    pub(super) fn edits(&self, plan: &Plan) -> Vec<Edit> {
+        if self.fits_tactics || !plan.has_tactics() { (self.edits)(plan) } else { Vec::new() }
+    }
 }
 
 /// All kinds of edits, in the order in which the search tries them. Idle time is removed first, because this edit needs
@@ -42,27 +50,30 @@ pub(super) struct Pass {
 /// in every run. Nodes are removed after the faults, because each node needs a process. Edits that only make the result
 /// easier to read come last.
 pub(super) const PASSES: &[Pass] = &[
-    Pass { name: "idle time", edits: less_time },
-    Pass { name: "faults", edits: fewer_faults },
-    Pass { name: "nodes", edits: fewer_nodes },
-    Pass { name: "targets", edits: smaller_targets },
-    Pass { name: "waits", edits: fewer_waits },
-    Pass { name: "clients", edits: fewer_clients },
-    Pass { name: "settings", edits: default_settings },
-    Pass { name: "durations", edits: shorter_faults },
+    Pass { name: "idle time", edits: less_time, fits_tactics: false },
+    Pass { name: "faults", edits: fewer_faults, fits_tactics: true },
+    Pass { name: "nodes", edits: fewer_nodes, fits_tactics: false },
+    Pass { name: "targets", edits: smaller_targets, fits_tactics: false },
+    Pass { name: "waits", edits: fewer_waits, fits_tactics: false },
+    Pass { name: "clients", edits: fewer_clients, fits_tactics: true },
+    Pass { name: "settings", edits: default_settings, fits_tactics: true },
+    Pass { name: "durations", edits: shorter_faults, fits_tactics: false },
 ];
 
 /// Removes all faults. The search tries this edit once, before all other edits. If the plan still fails, the search
 /// does not need to find out which faults matter.
 pub(super) fn no_faults(plan: &Plan) -> Option<Edit> {
     (!plan.schedule.steps.is_empty())
-        .then(|| edit("without faults".to_owned(), plan, |plan| plan.schedule.steps.clear()))
+        .then(|| edit("without faults".to_owned(), plan, |plan| plan.schedule = Schedule::default()))
 }
 
 /// Each edit removes a part of the fault schedule: one half, one quarter, and so on, down to a single step (Zeller and
 /// Hildebrandt 2002, ddmin). Edits that remove earlier steps come first, because the step that causes a failure usually
 /// begins shortly before the failure.
 fn fewer_faults(plan: &Plan) -> Vec<Edit> {
+    if plan.has_tactics() {
+        return fewer_tactics(plan);
+    }
     let steps = &plan.schedule.steps;
     // If the plan already has no idle time, also remove the idle time that results from the removed faults.
     let is_dense = less_time(plan).is_empty();
@@ -83,6 +94,38 @@ fn fewer_faults(plan: &Plan) -> Vec<Edit> {
         chunk /= 2;
     }
     edits
+}
+
+/// Each edit removes half of the tactics, or all tactics of one name, or one fault from all of its repetitions.
+fn fewer_tactics(plan: &Plan) -> Vec<Edit> {
+    let tactics = plan.schedule.tactics();
+    let with = |about: String, left: Vec<Schedule>| {
+        let mut plan = plan.clone();
+        let has_faults = !left.is_empty() && left.iter().all(|tactic| !tactic.steps.is_empty());
+        plan.set_tactics(Schedule::join(left));
+        has_faults.then_some(Edit { about, plan })
+    };
+    let name =
+        |tactic: &Schedule| tactic.tactic_starts().map(|(name, _)| name.to_owned()).collect::<String>();
+    let names = BTreeSet::from_iter(tactics.iter().map(name));
+    let half = tactics.len() / 2;
+    let mut edits = vec![with(
+        format!("with the last {half} of {} tactics", tactics.len()),
+        tactics[tactics.len() - half..].to_vec(),
+    )];
+    edits.extend(names.iter().map(|one| {
+        with(
+            format!("without {one}"),
+            tactics.iter().filter(|tactic| name(tactic) != *one).cloned().collect(),
+        )
+    }));
+    if let Some(last) = tactics.last().filter(|_| names.len() == 1) {
+        edits.extend(last.steps.iter().enumerate().map(|(nth, step)| {
+            let about = format!("without {} of {}", step.fault, step.target);
+            with(about, vec![last.only(|index| index != nth); tactics.len()])
+        }));
+    }
+    edits.into_iter().flatten().collect()
 }
 
 /// Returns the plan up to the failure at `at_ms`. `begun` is the number of steps that had begun before the failure.
@@ -296,6 +339,10 @@ fn edit(about: String, plan: &Plan, change: impl FnOnce(&mut Plan)) -> Edit {
     let names = plan.schedule.steps.iter().map(|step| step.fault.clone()).collect::<BTreeSet<_>>();
     plan.expectations.faults = names.into_iter().map(|name| ExpectedFault { name, times: 1 }).collect();
     plan.expectations.ok_operations_min = plan.ok_operations_min();
+    plan.expectations.last_tactic = None;
+    if plan.has_tactics() {
+        plan.set_tactics(plan.schedule.clone());
+    }
     let simulation = plan.simulation;
     Edit { about, plan: plan.in_environment(simulation) }
 }

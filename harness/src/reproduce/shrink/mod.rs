@@ -21,9 +21,8 @@ use std::fmt::Display;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, FaultPhase, Outcome, Phase};
 use checkers::text::count;
-use checkers::{Counterexample, Verdict};
+
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::describe::options;
@@ -33,14 +32,14 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
 use crate::report::{ProgressView, labelled};
-use crate::reproduce::replay::{anchor, resolve};
+use crate::reproduce::replay::{Failure, anchor, resolve};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 
 /// The version of the format of `shrink.json`.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 /// The minimum failure rate of an accepted candidate, as a share of the failure rate of the first plan.
 const KEPT: f64 = 0.75;
 /// The search for smaller plans starts with the first plan that has at least this failure rate. The plans are tried
@@ -68,9 +67,8 @@ pub(crate) struct Effort {
 #[serde(deny_unknown_fields)]
 struct ShrinkState {
     format: u32,
-    /// The checkers that found the failure in the recorded run. A run reproduces the failure if one of these checkers
-    /// finds a violation.
-    checkers: Vec<String>,
+    /// The kinds of anomalies in the recorded run. A run reproduces the failure if it has one of them.
+    kinds: Vec<String>,
     /// Number of failed runs of the first plan, out of `first_tries` runs.
     first_hits: u32,
     first_tries: u32,
@@ -147,7 +145,7 @@ pub(crate) fn shrink(
         let confirmations = effort.confirmations;
         let runs = count(confirmations as usize, "run");
         context.progress.line(&format!("measuring the failure rate of the smallest plan in {runs}"));
-        let outcome = context.repeat(&search.best, &search.checkers, confirmations, &|_, _| true)?;
+        let outcome = context.repeat(&search.best, &search.kinds, confirmations, &|_, _| true)?;
         let is_frequent = outcome.hits >= search.needed_hits(confirmations);
         // A plan that never fails is no result, even if the time is over.
         if is_frequent || (outcome.hits > 0 && context.is_over(&search.best)) || !search.revert(&outcome) {
@@ -160,7 +158,7 @@ pub(crate) fn shrink(
     context.progress.clear();
     search.write(&context)?;
     search.best.write(&directory.join("plan.json"))?;
-    let rate = format!("in {} of {} runs ({})", outcome.hits, outcome.tries, search.checkers.join(", "));
+    let rate = format!("in {} of {} runs ({})", outcome.hits, outcome.tries, search.kinds.join("; "));
     let (options, scenario) = (options(&search.best), describe::scenario(&search.best, &rate).to_toml());
     let text = format!("# harness test --scenario scenario.toml {options}\n{scenario}");
     crate::os::write(&directory.join("scenario.toml"), &text)?;
@@ -200,8 +198,8 @@ impl ShrinkState {
 
     /// Starts a search: selects the first plan and measures its failure rate.
     fn begin(failed: &RunDir, context: &SearchContext<'_>) -> Result<Self> {
-        let checkers = read_findings(failed.path())?.failed_checkers();
-        if checkers.is_empty() {
+        let kinds = read_findings(failed.path())?.kinds();
+        if kinds.is_empty() {
             return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
                 .help("`harness check` shows its verdict"));
         }
@@ -209,9 +207,9 @@ impl ShrinkState {
         let needed = (OFTEN * f64::from(tries)).ceil() as u32;
         let can_succeed = |hits: u32, left: u32| hits + left >= needed;
         let mut best: Option<(Plan, u32, u32)> = None;
-        context.progress.line(&format!("reproducing the failure ({})", checkers.join(", ")));
+        context.progress.line(&format!("reproducing the failure ({})", kinds.join("; ")));
         for (about, plan) in first_plans(failed, Plan::clone(context.original))? {
-            let Repeated { hits, tries, .. } = context.repeat(&plan, &checkers, tries, &can_succeed)?;
+            let Repeated { hits, tries, .. } = context.repeat(&plan, &kinds, tries, &can_succeed)?;
             context.progress.line(&format!("  {about}, {}: failed in {hits} of {tries}", plan.summary()));
             // Prefer the plan with the most failures per second: a short plan that fails sometimes is better than a
             // long plan that always fails.
@@ -229,7 +227,7 @@ impl ShrinkState {
         let (best, hits, tried) = best.expect("there are several first plans");
         // The selected plan may have had fewer than `tries` runs. Execute the remaining runs to measure the failure
         // rate of this plan.
-        let more = context.repeat(&best, &checkers, tries - tried, &|_, _| true)?;
+        let more = context.repeat(&best, &kinds, tries - tried, &|_, _| true)?;
         let hits = hits + more.hits;
         if hits == 0 {
             return Err(Error::usage(format!("the plan did not fail again in {tries} runs"))
@@ -237,7 +235,7 @@ impl ShrinkState {
         }
         Ok(Self {
             format: FORMAT,
-            checkers,
+            kinds,
             first_hits: hits,
             first_tries: tries,
             first: best.summary(),
@@ -258,7 +256,7 @@ impl ShrinkState {
             for pass in PASSES {
                 context.report(pass.name, &self.best);
                 // After an accepted edit, try edits of the same kind on the smaller plan.
-                while let Some(accepted) = self.first_that_fails((pass.edits)(&self.best), context)? {
+                while let Some(accepted) = self.first_that_fails(pass.edits(&self.best), context)? {
                     context.progress.line(&format!("  accepted: {accepted}; now {}", self.best.summary()));
                     context.report(pass.name, &self.best);
                     is_smaller = true;
@@ -288,7 +286,7 @@ impl ShrinkState {
             let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
             let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
             let Repeated { hits, tries, .. } =
-                context.repeat(&edit.plan, &self.checkers, tries, &is_undecided)?;
+                context.repeat(&edit.plan, &self.kinds, tries, &is_undecided)?;
             let (after, is_accepted) = (self.accepted().count(), hits >= needed);
             let candidate = TriedEdit { about: edit.about.clone(), after, hits, tries, taken: is_accepted };
             context.progress.line(&format!("  {}", candidate.summary()));
@@ -342,26 +340,24 @@ impl ShrinkState {
 /// The plans with which a search may start, each with a description. The shortest plan comes first.
 fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
     let (evidence, _) = read_evidence(failed)?;
-    let findings = read_findings(failed.path())?.findings;
-    let invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-    // Use the earliest violation, because later violations may be its consequences.
-    let failed_at = invalid.flat_map(|finding| &finding.anomalies).filter_map(|anomaly| {
-        let core = Counterexample::of(&evidence, anomaly);
-        let traced = core.trace.iter().map(|event| event.time_ns);
-        core.operations.iter().filter_map(|operation| operation.completed_ns).chain(traced).max()
-    });
-    let failed_at = failed_at.min();
+    let failure = Failure::first(&evidence, &read_findings(failed.path())?);
+    if plan.has_tactics() {
+        let repeated = |(about, earlier)| Some((about, failure.as_ref()?.repeated(&plan, earlier)));
+        let lengths = [
+            ("the tactic that failed", 0),
+            ("the same after the one before", 1),
+            ("the same after all before", usize::MAX),
+        ];
+        let mut plans = Vec::from_iter(
+            lengths.into_iter().filter_map(repeated).chain([("the original plan", plan.clone())]),
+        );
+        plans.dedup_by(|one, other| one.1 == other.1);
+        return Ok(plans);
+    }
     let (resolved, anchored) = (resolve(&plan, &evidence), anchor(&plan, &evidence));
     let mut plans = Vec::new();
-    if let Some(at) = failed_at {
-        let drive = evidence.history.phase_start(Phase::Drive).unwrap_or(0);
-        let begun = evidence.history.incidents().iter().filter(|(_, event)| match event {
-            Event::Fault { began, phase: FaultPhase::Inject, receipt, .. } => {
-                receipt.outcome != Outcome::Skipped && *began <= at
-            }
-            _ => false,
-        });
-        let (begun, at_ms) = (begun.count(), at.saturating_sub(drive) / 1_000_000);
+    if let Some(Failure { at_ms, begun }) = failure {
+        let begun = begun.len();
         let until_failure = edit::up_to(&resolved, begun, at_ms);
         plans.extend(edit::active_at(&until_failure, at_ms).map(|plan| ("active faults", plan)));
         plans.push(("faults until the failure", until_failure));
@@ -424,16 +420,16 @@ impl SearchContext<'_> {
     fn repeat(
         &self,
         plan: &Plan,
-        checkers: &[String],
+        kinds: &[String],
         tries: u32,
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Repeated> {
         let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
         self.runner.repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
             outcome.tries += 1;
-            outcome.hits += u32::from(ran.found.shows(checkers));
+            outcome.hits += u32::from(ran.found.shows(kinds));
             let unneeded =
-                if ran.found.shows(checkers) { outcome.failed.replace(ran.run) } else { Some(ran.run) };
+                if ran.found.shows(kinds) { outcome.failed.replace(ran.run) } else { Some(ran.run) };
             unneeded.map(RunDir::remove).transpose()?;
             Ok(goes_on(outcome.hits, tries - outcome.tries))
         })?;
@@ -443,7 +439,7 @@ impl SearchContext<'_> {
 
 /// The duration of a run of this plan, if no violation ends it early.
 fn run_duration(plan: &Plan) -> Duration {
-    Duration::from_millis(plan.time_limit_ms) + RUN_OVERHEAD
+    plan.duration() + RUN_OVERHEAD
 }
 
 impl Shrunk {
@@ -460,7 +456,7 @@ impl Shrunk {
     pub(crate) fn to_text(&self) -> String {
         let (search, Repeated { hits, tries, .. }) = (&self.search, &self.confirmed);
         let interval = rate(*hits as usize, *tries as usize).map(|share| format!(", failure rate {share}"));
-        let fails = format!("{hits} of {tries} runs, found by {}", search.checkers.join(", "));
+        let fails = format!("{hits} of {tries} runs, with {}", search.kinds.join("; "));
         let end = if self.is_minimal {
             "no smaller plan fails"
         } else {

@@ -35,7 +35,7 @@ pub fn shrink(plan: &Plan, checker: &str, deadline: Instant) -> Plan {
 
 /// The edits that `shrink` tries on real processes, and a lower rate.
 fn smaller(plan: &Plan) -> Vec<Plan> {
-    let edits = no_faults(plan).into_iter().chain(PASSES.iter().flat_map(|pass| (pass.edits)(plan)));
+    let edits = no_faults(plan).into_iter().chain(PASSES.iter().flat_map(|pass| pass.edits(plan)));
     let all = edits.map(|edit| edit.plan).chain([Plan { rate: plan.rate.div_ceil(2), ..plan.clone() }]);
     all.filter(|other| other != plan && other.schedule.check(other.nodes.into()).is_ok()).collect()
 }

@@ -107,7 +107,7 @@ impl RunningCluster {
         }
         let at_point = self.shared.system.facts().failpoints.map(|points| points.exit_status);
         if self.shared.system.facts().restarts && !was_stopped {
-            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
+            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
         }
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
             self.states().at_failpoint.insert(node, describe_status(status));

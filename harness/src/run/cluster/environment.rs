@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use nemesis::clock::probe::ProbeProcess;
-use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
+use nemesis::clock::{Clock, ClockChange, ClockLevel, ClusterTime, NodeClock};
 use nemesis::cluster::{Answer, Clocks, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{self, Disk, FaultyDisk};
 use nemesis::faults::Needs;
@@ -185,10 +185,11 @@ impl RunningCluster {
     }
 }
 
-/// Creates one clock per node if the plan contains clock faults. Otherwise returns an empty map, so that the run has no
+/// Creates one clock per node if the plan contains clock faults or has a speed. Otherwise returns an empty map, so that the run has no
 /// overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
-    let Some(mut level) = plan.schedule.clock_level() else {
+    let Some(mut level) = plan.schedule.clock_level().max((plan.speed() > 1).then_some(ClockLevel::Waits))
+    else {
         return Ok(BTreeMap::new());
     };
     if plan.described.is_some() && nemesis::clock::test(ClockLevel::Waits).is_ok() {
@@ -197,7 +198,8 @@ pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, N
         level = ClockLevel::Waits;
     }
     nemesis::clock::test(level).map_err(|reason| Error::harness(&reason).help(reason.help()))?;
-    let clock = |&node| NodeClock::new(level).map(|clock| (node, clock));
+    let time = ClusterTime::new(plan.speed());
+    let clock = |&node| NodeClock::with_time(level, time).map(|clock| (node, clock));
     nodes.iter().map(clock).collect::<std::io::Result<_>>().map_err(|error| {
         Error::harness(format!("failed to create the shared memory of the clock hook: {error}"))
     })
@@ -217,7 +219,7 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         let mean_us = SYNC_US[plan.streams.nodes as usize % SYNC_US.len()];
         disk.set_sync_time(
-            Duration::from_micros(mean_us),
+            Duration::from_micros(mean_us) / plan.speed(),
             nemesis::Rng::new(plan.streams.nodes, node.0.into()),
         );
         Ok((node, Arc::new(disk)))

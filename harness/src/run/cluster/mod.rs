@@ -19,7 +19,7 @@ use nemesis::clock::NodeClock;
 use nemesis::cluster::{
     Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Signals,
 };
-use nemesis::disk::Disk;
+use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::net::Network;
 use parking_lot::{Mutex, MutexGuard};
@@ -301,6 +301,14 @@ impl nemesis::cluster::Cluster for RunningCluster {
     }
 
     fn signals(&self) -> Signals {
-        Signals { leader: nemesis::cluster::Cluster::leader(self), ..self.shared.observer.signals() }
+        let mut signals =
+            Signals { leader: nemesis::cluster::Cluster::leader(self), ..self.shared.observer.signals() };
+        for (&node, seen) in &mut signals.nodes {
+            let others = self.shared.specs.keys().filter(|&&other| other != node);
+            let packets = others.map(|&other| self.network().counters(node, other).seen).sum();
+            let syncs = self.shared.disks.get(&node).map_or(0, |disk| disk.counts().syncs);
+            seen.events.extend([("packet".to_owned(), packets), ("sync".to_owned(), syncs)]);
+        }
+        signals
     }
 }

@@ -14,9 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use checkers::history::{NodeId, Op};
 use checkers::trace::{Progress, TraceEvent};
-use nemesis::cluster::{NodeSignals, Signals};
+use nemesis::cluster::{NodeSignals, Signals, Succession};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -107,6 +107,7 @@ struct ObservedCluster {
     changes: u64,
     /// The term of the newest leader at the time of the last acknowledged write.
     written_term: u64,
+    succession: Succession,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -208,11 +209,17 @@ impl Observer {
         view.nodes.values_mut().for_each(|seen| seen.term = 0);
     }
 
-    /// Counts an operation that a client completed through this node.
-    pub fn acknowledged(&self, node: NodeId, is_write: bool) {
+    /// Notes an operation that a client sends to this node.
+    pub fn invoked(&self, node: NodeId, op: &Op) {
+        self.traces.view.lock().succession.invoked(node, op);
+    }
+
+    /// Counts an operation that a client completed through this node. `write` is the operation, if it has written.
+    pub fn acknowledged(&self, node: NodeId, write: Option<&Op>) {
         let mut view = self.traces.view.lock();
-        if is_write {
+        if let Some(write) = write {
             view.written_term = view.newest.map_or(0, |(term, _)| term);
+            view.succession.wrote(node, write);
         }
         view.nodes.entry(node).or_default().signals.acknowledged += 1;
     }
@@ -225,6 +232,8 @@ impl Observer {
             leader: view.leader().map(|(node, _)| node),
             elections: view.newest.map_or(0, |_| view.changes + 1),
             written_term: view.written_term,
+            succession: view.succession.clone(),
+            is_injecting: false,
             nodes: view.nodes.iter().map(|(&node, seen)| (node, seen.signals.clone())).collect(),
         }
     }
@@ -295,6 +304,7 @@ impl ObservedCluster {
         if leads && newer {
             self.changes += u64::from(self.newest.is_some());
             self.newest = Some((line.term, node));
+            self.succession.elected(node);
         }
     }
 }
@@ -360,7 +370,7 @@ mod tests {
         trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
         wait(Some((NodeId(2), 5)));
         assert_eq!(observer.leader_changes(), 1);
-        observer.acknowledged(NodeId(2), true);
+        observer.acknowledged(NodeId(2), None);
         let lines = [
             r#"{"event":"append","term":5,"first_index":4,"entries":[[5,"a"],[5,"b"]]}"#,
             r#"{"event":"commit","term":5,"index":4,"entry_term":5}"#,

@@ -14,7 +14,7 @@ use std::time::Duration;
 use checkers::{Bound, CHECKERS, SITUATIONS};
 use nemesis::faults;
 use nemesis::net::Tcp;
-use nemesis::schedule::{Schedule, Step};
+use nemesis::schedule::{Schedule, Step, Wait};
 use nemesis::target::Roles;
 use serde::{Deserialize, Serialize};
 use systems::{Settings, file, names};
@@ -133,6 +133,9 @@ pub struct Scenario {
     /// Lower and upper bounds for measures of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<ScenarioBound>,
+    /// The waits between the steps, in a scenario that `harness shrink` has made from tactics.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Wait>,
     /// The faults, in the order in which they begin.
     pub steps: Vec<Step>,
 }
@@ -282,7 +285,8 @@ impl Scenario {
                 error
             }
         };
-        let schedule = Schedule { roles: self.roles.clone(), steps: self.steps.clone() };
+        let schedule =
+            Schedule { roles: self.roles.clone(), steps: self.steps.clone(), waits: self.waits.clone() };
         schedule.check(usize::from(nodes)).map_err(|error| refused(error.to_string()))?;
         for fault in self.steps.iter().filter_map(|step| faults::find(&step.fault).ok()) {
             if nodes < fault.nodes_min {

@@ -29,7 +29,7 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use super::child::{Child, Nudger};
-use super::{Clock, ClockChange, ClockLevel};
+use super::{Clock, ClockChange, ClockLevel, ClusterTime};
 use crate::os::proc;
 use launch::launch;
 use mapping::{RATE_ONE, rate_of_percent};
@@ -55,7 +55,25 @@ impl NodeClock {
     ///
     /// The control page cannot be created.
     pub fn new(level: ClockLevel) -> io::Result<Self> {
-        Ok(Self { level, page: Arc::new(Page::new()?), active: Mutex::default(), nudger: Mutex::default() })
+        Self::with_time(level, ClusterTime::new(1))
+    }
+
+    /// Like [`new`](Self::new), for clocks that show the time of a cluster. A speed above 1 needs [`ClockLevel::Waits`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new).
+    pub fn with_time(level: ClockLevel, time: ClusterTime) -> io::Result<Self> {
+        Ok(Self {
+            level,
+            page: Arc::new(Page::new(time)?),
+            active: Mutex::default(),
+            nudger: Mutex::default(),
+        })
+    }
+
+    pub(super) fn time(&self) -> ClusterTime {
+        self.page.time
     }
 
     /// Starts the node's program. If a clock is skewed at this time, the process starts with the skewed clock.

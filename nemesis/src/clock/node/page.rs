@@ -27,7 +27,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
 use super::mapping::{RATE_ONE, TimeMapping};
-use crate::clock::{Clock, now_ns};
+use crate::clock::{Clock, ClusterTime, now_ns};
 
 const CLOCKS: usize = 16;
 /// The size of the control page in bytes: one memory page of x86-64.
@@ -63,6 +63,7 @@ pub(super) struct Page {
     file: File,
     layout: NonNull<Layout>,
     writing: Mutex<()>,
+    pub(super) time: ClusterTime,
 }
 
 // SAFETY: the memory is mapped as long as the `Page` exists, and all fields in this memory are atomic.
@@ -72,14 +73,16 @@ unsafe impl Sync for Page {}
 
 impl Page {
     /// Creates a page on which no clock is skewed.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(super) fn new(time: ClusterTime) -> io::Result<Self> {
         let file = File::from(memfd_create("clock", MFdFlags::MFD_CLOEXEC)?);
         file.set_len(PAGE_BYTES as u64)?;
         let length = NonZeroUsize::new(PAGE_BYTES).expect("a page is not empty");
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel chooses.
         let layout = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &file, 0) }?.cast();
-        Ok(Self { file, layout, writing: Mutex::default() })
+        let page = Self { file, layout, writing: Mutex::default(), time };
+        Clock::ALL.into_iter().for_each(|clock| page.clear(clock));
+        Ok(page)
     }
 
     /// The file descriptor of the shared memory, which other processes inherit.
@@ -119,18 +122,27 @@ impl Page {
                 let entry = &layout.entries[id as usize];
                 let before =
                     if mask >> id & 1 == 1 { entry.mapping() } else { TimeMapping::identity(real_ns) };
-                entry.set(before.changed(real_ns, step_ns, rate));
+                entry.set(before.changed(real_ns, step_ns, rate * i64::from(self.time.speed)));
                 mask |= 1 << id;
             }
             layout.mask.store(mask, Ordering::Relaxed);
         });
     }
 
-    /// Makes a clock show the real time again, without the offset of earlier steps.
+    /// Makes a clock show the correct time again, without the offset of earlier steps.
     pub(super) fn clear(&self, clock: Clock) {
         self.write(|layout| {
             let bits = clock.ids().iter().fold(0, |bits, id| bits | 1 << id);
-            layout.mask.fetch_and(!bits, Ordering::Relaxed);
+            if self.time.speed == 1 {
+                layout.mask.fetch_and(!bits, Ordering::Relaxed);
+                return;
+            }
+            for &id in clock.ids() {
+                let origin = TimeMapping::identity(self.time.origins_ns[id as usize]);
+                layout.entries[id as usize]
+                    .set(TimeMapping { rate: RATE_ONE * i64::from(self.time.speed), ..origin });
+            }
+            layout.mask.fetch_or(bits, Ordering::Relaxed);
         });
     }
 
@@ -188,7 +200,7 @@ mod tests {
 
     #[test]
     fn each_clock_is_skewed_and_restored_independently() {
-        let page = Page::new().expect("a memfd can be made");
+        let page = Page::new(ClusterTime::new(1)).expect("a memfd can be made");
         assert_eq!(page.mapping(libc::CLOCK_REALTIME), None);
         page.change(Clock::Realtime, 5, RATE_ONE);
         let mapping = page.mapping(libc::CLOCK_REALTIME).expect("it is skewed");
@@ -203,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_clock_keeps_its_offset_when_its_rate_is_restored() {
-        let page = Page::new().expect("a memfd can be made");
+        let page = Page::new(ClusterTime::new(1)).expect("a memfd can be made");
         page.change(Clock::Monotonic, 1_000, 2 * RATE_ONE);
         page.keep_offset(Clock::Monotonic);
         let mapping = page.mapping(libc::CLOCK_MONOTONIC).expect("it is still skewed");

@@ -52,11 +52,17 @@ pub(crate) const BIT_FLIP: Fault = Fault {
     name: "bit-flip",
     about: "kill the target nodes, flip one bit in a file, then restart them; the heal flips the bit back",
     opt_in_reason: Some("a flipped bit in the last record of a log makes a node lose synced data"),
-    params: &[PATH],
+    params: &[PATH, SPARED],
     takes_down: false,
-    mechanism: Mechanism::Custom(flip_bits, Some(|_, injection, _| FaultModel::BitFlip(path(injection)))),
+    mechanism: Mechanism::Custom(
+        flip_bits,
+        Some(|_, injection, _| FaultModel::BitFlip(path(injection), injection.params.get(SPARED.name))),
+    ),
     ..DISK
 };
+
+const SPARED: Param = Param::number("spared_bytes", [0, 1_000_000_000], &[0])
+    .about("the length of the end of each file that stays intact, because damage there looks like an incomplete write");
 
 fn path(injection: &InjectionParams<'_>) -> Pattern {
     Pattern::new(injection.params.word(PATH.name))
@@ -103,7 +109,7 @@ fn lose_writes(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: 
 fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mut Rng) -> FaultResult {
     for &node in injection.targets {
         kill(cx, node)?;
-        flip(cx, node, &path(injection), rng)?;
+        flip(cx, node, injection, rng)?;
         if let Some(&killed) = cx.active.killed.get(&node) {
             start(cx, node, Some(killed))?;
             cx.active.killed.remove(&node);
@@ -113,10 +119,16 @@ fn flip_bits(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &m
 }
 
 /// Flips a bit on the disk of a node that is down. Changes nothing if no written byte is found.
-fn flip(cx: &mut FaultContext<'_>, node: NodeId, path: &Pattern, rng: &mut Rng) -> FaultResult {
+fn flip(
+    cx: &mut FaultContext<'_>,
+    node: NodeId,
+    injection: &InjectionParams<'_>,
+    rng: &mut Rng,
+) -> FaultResult {
+    let (path, spared) = (path(injection), injection.params.get::<u64>(SPARED.name));
     let disk = disk(cx.cluster, node)?;
     let before = look(&*disk, node, &View::new())?;
-    let files = disk.files().into_iter().filter(|(file, size)| *size > 0 && path.matches(within(file)));
+    let files = disk.files().into_iter().filter(|(file, size)| *size > spared && path.matches(within(file)));
     let files = files.collect::<Vec<_>>();
     if files.is_empty() {
         cx.proof.note(Nemesis.saw(format!("no file that matches `{path}` has any content")).on(node));
@@ -124,7 +136,7 @@ fn flip(cx: &mut FaultContext<'_>, node: NodeId, path: &Pattern, rng: &mut Rng) 
     }
     for _ in 0..DRAWS_MAX {
         let (file, size) = &files[rng.random_range(0..files.len())];
-        let (offset, bit) = (rng.random_range(0..*size), rng.random_range(0..8_u8));
+        let (offset, bit) = (rng.random_range(0..size - spared), rng.random_range(0..8_u8));
         let failed = FaultError::examining(Needs::Disks, node);
         let was = disk.byte(file, offset).map_err(failed)?;
         let (Some(id), Some(turned)) = (disk.file(file), disk.flip(file, offset, bit)) else { continue };

@@ -101,6 +101,7 @@ impl SafetyMonitor {
                 }
             }
             Output::Trace(_)
+            | Output::Log(_)
             | Output::Send(_)
             | Output::Write(_)
             | Output::Rejected { .. }

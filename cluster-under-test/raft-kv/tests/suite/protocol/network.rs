@@ -257,6 +257,7 @@ impl Network {
                 Output::ReadReady { .. }
                 | Output::Rejected { .. }
                 | Output::Members(_)
+                | Output::Log(_)
                 | Output::Trace(_) => {}
             }
             self.monitor.output(id, node, &output);

@@ -109,6 +109,7 @@ impl Printer {
                 }
                 what
             }
+            Output::Log(line) => line.clone(),
             Output::Trace(event) => trace(event, network.nodes[&id].slow_disk)?,
         };
         Some(format!("n{id}@{term} {what}"))

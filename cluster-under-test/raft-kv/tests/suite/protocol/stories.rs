@@ -180,6 +180,7 @@ fn cluster(args: &mut ArgumentConsumer<'_>) -> Result<Network, Box<dyn Error>> {
     let nodes = number(args, "nodes", 3)?;
     let spares = number(args, "spares", 0)?;
     let config = Config {
+        logs: false,
         id: 1,
         voters: (1..=nodes as NodeId).collect(),
         joins: false,

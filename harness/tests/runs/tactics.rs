@@ -1,0 +1,96 @@
+//! Tests tactics, `--speed` and the search without a trace. The assertions read plans, histories and summaries.
+
+use std::fs;
+use std::path::Path;
+
+use checkers::history::{Event, FaultPhase};
+use harness::results::evidence::read_evidence;
+use harness::results::run_dir::RunDir;
+use serde_json::Value as Json;
+
+use crate::common::{Scratch, harness, object, shown};
+
+#[track_caller]
+fn run(results: &Path, words: &str, status: i32) -> Json {
+    let words = Vec::from_iter(words.split_whitespace().chain(["--json"]));
+    let output = harness(results, &words).output().expect("the harness starts");
+    assert_eq!(output.status.code(), Some(status), "{}", shown(&output));
+    object(&output)
+}
+
+#[test]
+fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
+    let scratch = Scratch::new("tactics-real");
+    let file = scratch.path().join("cut.toml");
+    fs::write(&file, "[cut]\nsteps = \"partition leader\\nuntil successor within 200\"")
+        .expect("the file is ours");
+    let words = "test --system black-box --nodes 3 --speed 3 --time-limit 1s --seed 1 --bug stale-read --check-quorum off --keep-going";
+    let results = scratch.path().join("results");
+    run(&results, &format!("{words} --tactics {}", file.display()), 1);
+    let recorded = RunDir::open(&results.join("latest")).expect("the run is recorded");
+    let (plan, evidence) =
+        (recorded.read_plan().expect("a plan"), read_evidence(&recorded).expect("evidence").0);
+    assert_eq!((plan.speed(), plan.faults_in_words()), (3, "cut".to_owned()));
+    let at = |wanted| {
+        let mut events = evidence.history.incidents().iter();
+        events.find_map(|(_, event)| {
+            matches!(event, Event::Fault { phase, .. } if *phase == wanted).then(|| event.time())
+        })
+    };
+    // The plan gives the partition a few milliseconds, but no successor is elected that soon.
+    assert!(plan.schedule.steps[0].duration_ms < 10);
+    assert!(at(FaultPhase::Heal) > at(FaultPhase::Inject).map(|began| began + 200_000_000));
+    assert_eq!(checkers::Summary::of(&evidence).exercised["request to the old leader"], 1);
+}
+
+#[test]
+fn the_search_finds_bugs_in_voting_from_the_log_alone() {
+    let scratch = Scratch::new("tactics-search");
+    let bugs = [
+        ("forget-vote", false),
+        ("double-count-votes", false),
+        ("unchecked-vote-term", false),
+        ("pre-vote-despite-leader", false),
+        ("no-leader-stickiness", false),
+        ("stale-read", true),
+    ];
+    let names = bugs.map(|(name, _)| name).join(" ");
+    let summary = run(scratch.path(), &format!("suite bugs {names} --black-box --simulated --jobs 1"), 0);
+    for (name, is_seen_by_clients) in bugs {
+        let mut cases = summary["cases"].as_array().expect("cases").iter();
+        let case = cases.find(|case| case["name"] == name).expect(name);
+        assert!(case["hits"].as_u64() > Some(0), "{case}");
+        assert_eq!(case["client_hits"].as_u64() > Some(0), is_seen_by_clients, "{case}");
+    }
+}
+
+#[test]
+fn every_tactic_runs_without_an_alarm() {
+    let scratch = Scratch::new("tactics-correct");
+    let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 40 --jobs 1", 0);
+    let covered = &summary["cases"][0]["covered"];
+    let tactics = include_str!("../../src/spec/tactics.toml")
+        .lines()
+        .filter_map(|line| line.strip_prefix('[')?.strip_suffix(']'));
+    tactics.for_each(|name| assert!(covered["tactics"][name].as_u64() > Some(0), "{name}: {covered}"));
+    checkers::AIMS
+        .iter()
+        .for_each(|aim| assert!(covered["exercised"][aim].as_u64() > Some(0), "{aim}: {covered}"));
+}
+
+#[test]
+fn a_wrong_tactic_is_refused_with_its_file_and_line() {
+    let scratch = Scratch::new("tactics-wrong");
+    let file = scratch.path().join("mine.toml");
+    for (steps, reason) in [
+        ("kil leader", "kil"),
+        ("kill leader\\nheal 2", "no such fault"),
+        ("wait 2", "no fault"),
+        ("{kill leader|kill @x}", "no role `x`"),
+    ] {
+        fs::write(&file, format!("[one]\nsteps = \"{steps}\"")).expect("the file is ours");
+        let words = ["test", "--tactics", file.to_str().expect("UTF-8")];
+        let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
+        assert!(["mine.toml", "tactic one", reason].iter().all(|part| text.contains(part)), "{text}");
+    }
+}
