@@ -64,7 +64,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         _ => None,
     });
     if injected.max() < expected.last_tactic && history.phase_start(Phase::Recovery).is_some() {
-        missing_items.push("the last tactic injected no fault; a tactic is skipped if a node does not serve within the recovery limit".to_owned());
+        missing_items.push("the last tactic injected no fault; a tactic needs a known leader and service from all nodes within the recovery limit".to_owned());
     }
     missing_items.extend(invalid_responses(history));
     missing_items.extend(missed_situations(evidence));

@@ -143,7 +143,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
-    if !plan.schedule.waits.is_empty() {
+    if plan.has_tactics() {
         progress.phase("tactics", &plan.faults_in_words());
     }
     if let Some(other) = &plan.other_program {

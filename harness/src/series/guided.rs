@@ -4,6 +4,7 @@
 //! tactics fill the run: first those that have run least, and those that aim at what the search has not yet exercised. A
 //! plan depends only on its seed and on the coverage so far. The search uses only what a correct system must tolerate.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -19,12 +20,12 @@ use crate::spec::tactics::Tactic;
 use crate::spec::{RunSpec, Span};
 
 /// The options that each run draws if the system accepts them, each with its probability. Later ones replace earlier ones.
+/// Queues are missing: with as many unknown outcomes as tactics cause, their check takes longer than ten runs.
 const VARIED: &[(&str, f64)] = &[
     ("nodes=5", 0.15),
     ("snapshot-entries=50", 0.5),
     ("workload=set", 0.06),
     ("workload=txn", 0.04),
-    ("workload=queue", 0.03),
     ("workload=append", 0.04),
     ("workload=counter", 0.04),
     ("workload=unguarded-counter", 0.1),
@@ -65,14 +66,21 @@ impl GuidedPlanner {
         }
         let mut planner = Self { admitted, given, system, tun, leading: Vec::new() };
         let (rng, covered) = (&mut Pcg64Mcg::seed_from_u64(0), Covered::default());
+        let mut is_short = BTreeMap::new();
         for mut tactic in planner.admitted.tactics.clone() {
             let (config, options) = planner.config(&tactic, &covered, rng)?;
             if !options.contains(&tactic.prefers) {
                 tactic.prefers.clear();
             }
-            planner.leading.extend(config.draw_tactic(&tactic, system, rng).is_ok().then_some(tactic));
+            let Ok(drawn) = config.draw_tactic(&tactic, system, rng) else { continue };
+            let length_ms = drawn.end_ms() * tactic.repeat.unwrap_or(1) as u64;
+            is_short
+                .insert(tactic.name.clone(), 2 * length_ms < TIMEOUTS_PER_RUN * config.settings.election_ms);
+            planner.leading.push(tactic);
         }
+        // A long tactic seldom fits into the run of another one, so these lead first.
         planner.leading.shuffle(rng);
+        planner.leading.sort_by_key(|tactic| is_short[&tactic.name]);
         // This explains why no tactic is possible.
         if planner.leading.is_empty() { plan(&planner.admitted, 0).map(|_| planner) } else { Ok(planner) }
     }
@@ -80,7 +88,7 @@ impl GuidedPlanner {
     /// Returns the plan of a seed.
     pub(super) fn plan(&self, seed: u64, covered: &Covered) -> Result<Plan> {
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let leading = &self.leading[(seed % self.leading.len() as u64) as usize];
+        let leading = &self.leading[(seed.wrapping_sub(1) % self.leading.len() as u64) as usize];
         let (mut config, options) = self.config(leading, covered, rng)?;
         let nodes = config.nodes;
         for tactic in &mut config.tactics {

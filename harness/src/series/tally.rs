@@ -98,7 +98,7 @@ impl Covered {
         plan.schedule.steps.iter().for_each(|step| coverage.add(Dimension::Faults, &step.fault, 0));
         summary.faults.iter().for_each(|fault| coverage.add(Dimension::Faults, &fault.name, fault.installed));
         summary.exercised.iter().for_each(|(aim, times)| coverage.add(Dimension::Exercised, aim, *times));
-        if !plan.schedule.waits.is_empty() {
+        if plan.has_tactics() {
             // Steps are injected in order, and a run that ends early skips the rest.
             let attempts =
                 summary.faults.iter().map(|fault| fault.installed + fault.indeterminate).sum::<u64>();
@@ -109,7 +109,7 @@ impl Covered {
             names.into_iter().for_each(|name| coverage.add(Dimension::Tactics, name, 1));
             coverage.add(Dimension::Workloads, &plan.workload, 1);
         }
-        if plan.simulation.is_none() && (plan.speed() > 1 || !plan.schedule.waits.is_empty()) {
+        if plan.simulation.is_none() && (plan.speed() > 1 || plan.has_tactics()) {
             coverage.add(Dimension::Speeds, &plan.speed().to_string(), 1);
         }
         coverage

@@ -14,7 +14,6 @@ use rand_pcg::Pcg64Mcg;
 use systems::Reads;
 
 use super::planner::pick;
-
 use crate::plan::Plan;
 
 /// Half of the kinds of a run come from this list, and the others from all faults.

@@ -19,7 +19,6 @@ mod network;
 mod operator;
 mod planner;
 mod saved;
-
 mod tracer;
 mod world;
 

@@ -102,7 +102,7 @@ pub fn replay(
         })
     };
     progress.clear();
-    let error = repeated.err();
+    let mut error = repeated.err();
     if runs.is_empty() {
         return Err(error.unwrap_or_else(|| Error::usage("--runs must be at least 1")));
     }
@@ -112,7 +112,10 @@ pub fn replay(
     if plan.speed() > 1 && !original_kinds.is_empty() && error.is_none() {
         print_progress("once more, at normal speed");
         let normal = admitted.admit(plan.clone().at_speed(1))?;
-        at_normal_speed = Some(Box::new(replay(recorded, &normal, runner, 1, true)?));
+        match replay(recorded, &normal, runner, 1, true) {
+            Ok(replayed) => at_normal_speed = Some(Box::new(replayed)),
+            Err(failed) => error = Some(failed),
+        }
     }
     Ok(Replayed { original_kinds, original_verdict: original.verdict, runs, plan, error, at_normal_speed })
 }

@@ -185,8 +185,8 @@ impl RunningCluster {
     }
 }
 
-/// Creates one clock per node if the plan contains clock faults or has a speed. Otherwise returns an empty map, so that the run has no
-/// overhead from the hooks that skew clocks.
+/// Creates one clock per node if the plan contains clock faults or has a speed. Otherwise returns an empty map, so that
+/// the run has no overhead from the hooks that skew clocks.
 pub(super) fn clocks(plan: &Plan, nodes: &[NodeId]) -> Result<BTreeMap<NodeId, NodeClock>> {
     let Some(mut level) = plan.schedule.clock_level().max((plan.speed() > 1).then_some(ClockLevel::Waits))
     else {
