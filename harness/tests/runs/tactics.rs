@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use checkers::history::{Event, FaultPhase};
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use serde_json::Value as Json;
@@ -24,23 +23,22 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
     let file = scratch.path().join("cut.toml");
     fs::write(&file, "[cut]\nsteps = \"partition leader\\nuntil successor within 200\"")
         .expect("the file is ours");
-    let words = "test --system black-box --nodes 3 --speed 3 --time-limit 1s --seed 1 --bug stale-read --check-quorum off --keep-going";
+    let words = "test --system black-box --nodes 3 --speed 3 --time-limit 1s --seed 1 --tactics";
     let results = scratch.path().join("results");
-    run(&results, &format!("{words} --tactics {}", file.display()), 1);
+    let output = harness(&results, &Vec::from_iter(words.split(' ').chain(file.to_str())))
+        .output()
+        .expect("the harness starts");
+    // So short a run may have too few operations.
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{}", shown(&output));
     let recorded = RunDir::open(&results.join("latest")).expect("the run is recorded");
-    let (plan, evidence) =
-        (recorded.read_plan().expect("a plan"), read_evidence(&recorded).expect("evidence").0);
+    let plan = recorded.read_plan().expect("it has a plan");
     assert_eq!((plan.speed(), plan.faults_in_words()), (3, "cut".to_owned()));
-    let at = |wanted| {
-        let mut events = evidence.history.incidents().iter();
-        events.find_map(|(_, event)| {
-            matches!(event, Event::Fault { phase, .. } if *phase == wanted).then(|| event.time())
-        })
-    };
-    // The plan gives the partition a few milliseconds, but no successor is elected that soon.
+    // The plan gives the partition a few milliseconds, but it has lasted until the wait was over.
     assert!(plan.schedule.steps[0].duration_ms < 10);
-    assert!(at(FaultPhase::Heal) > at(FaultPhase::Inject).map(|began| began + 200_000_000));
-    assert_eq!(checkers::Summary::of(&evidence).exercised["request to the old leader"], 1);
+    let history = fs::read_to_string(recorded.history()).expect("it has a history");
+    assert!(history.contains("a new leader has written, after"), "{}", shown(&output));
+    let evidence = read_evidence(&recorded).expect("it can be read").0;
+    assert!(checkers::Summary::of(&evidence).leader_changes >= 1);
 }
 
 #[test]

@@ -91,10 +91,11 @@ impl Unrequested {
         !self.excused.iter().any(|period| period.contains(&at))
     }
 
-    /// Whether the step is such a campaign.
+    /// Whether the step is such a campaign. A founder may campaign for the first term when it is initialized, however late.
     pub(super) fn has(&self, step: &NodeStep<'_>) -> bool {
         matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. })
             && self.covers(step.at)
+            && step.term > 1
             && !step.voters.is_empty()
             && !self.terms.contains(&step.term.saturating_sub(1))
     }
