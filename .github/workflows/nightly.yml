@@ -76,6 +76,7 @@ jobs:
         run: cargo test --workspace --locked --test suite
         env:
           THOROUGH: 1
+      # The runner has conda, Go, Java and Maven.
       - name: Keys that sign Debian's packages
         if: ${{ !cancelled() }}
         run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring

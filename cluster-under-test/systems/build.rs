@@ -17,10 +17,14 @@ const BUNDLED: &[&str] = &[
     "pysyncobj/pysyncobj.toml",
     "dqlite/dqlite.toml",
     "rabbitmq/rabbitmq.toml",
-    "replication/mariadb.toml",
-    "replication/galera.toml",
-    "replication/quorum.toml",
-    "replication/isr.toml",
+    "kafka/kafka.toml",
+    "mongodb/mongodb.toml",
+    "mysql/mysql.toml",
+    "kubernetes/kubernetes.toml",
+    "consul/consul.toml",
+    "vault/vault.toml",
+    "sofa-jraft/sofa-jraft.toml",
+    "quorum/quorum.toml",
 ];
 
 fn main() -> io::Result<()> {

@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"net"
 	"net/http"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -16,7 +18,11 @@ type node struct {
 	id    raft.ServerID
 	raft  *raft.Raft
 	store *store
+	// The last term in which this node, as the leader, has applied the entries of earlier terms.
+	readyTerm atomic.Uint64
 }
+
+var verifyLeader = flag.Bool("verify-leader", false, "confirm reads with VerifyLeader, as Consul does")
 
 func raftConfig(o options) *raft.Config {
 	c := raft.DefaultConfig()
@@ -60,7 +66,15 @@ func (n *node) write(ctx context.Context, c command) (outcome, error) {
 // It commits a log entry. VerifyLeader is cheaper, but it also counts replies to heartbeats that
 // were sent before the call, so it can confirm a leader that has been replaced.
 func (n *node) linearize(ctx context.Context) error {
-	return n.await(ctx, n.raft.Barrier(requestTimeout))
+	term := n.raft.CurrentTerm()
+	if *verifyLeader && n.readyTerm.Load() == term {
+		return n.await(ctx, n.raft.VerifyLeader())
+	}
+	err := n.await(ctx, n.raft.Barrier(requestTimeout))
+	if err == nil {
+		n.readyTerm.Store(term)
+	}
+	return err
 }
 
 func (n *node) status(context.Context) (status, error) {

@@ -1,16 +1,18 @@
-"""A client of MySQL Group Replication for `[client.lines]`. Each operation is one transaction. Nothing is retried.
+"""A client of MySQL for `[client.lines]`. Each operation is one transaction. Nothing is retried.
 
-    client.py ADDRESS true|false    whether the own node answers reads, even if it is a secondary
+    client.py ADDRESS true|false group|replicas    true: the own node answers reads, even if it is not the primary
 
 The client asks its own node for the primary, and stays with that server until a statement fails.
 """
 
 import json
+import os
 import sys
 
 import pymysql
 
-ADDRESS, READS_LOCALLY = sys.argv[1], sys.argv[2] == "true"
+ADDRESS, READS_LOCALLY, IS_GROUP = sys.argv[1], sys.argv[2] == "true", sys.argv[3] == "group"
+SOURCE = "SELECT IF(@@read_only, MAX(host), @@report_host) FROM performance_schema.replication_connection_configuration"
 MEMBERS = "SELECT member_host, member_role FROM performance_schema.replication_group_members WHERE member_state = 'ONLINE'"
 # The server is read-only; a deadlock.
 REFUSALS = (1290, 1213)
@@ -26,19 +28,23 @@ class Rejected(Exception):
 
 
 def connect(host):
-    options = {"autocommit": True, "connect_timeout": 0.5, "ssl_disabled": True}
+    options = {"autocommit": True, "connect_timeout": 0.5, "read_timeout": int(os.environ["HARNESS_TIMEOUT_MS"]) / 1000, "ssl_disabled": True}
     return pymysql.connect(host=host, user="client", database="test", **options).cursor()
 
 
-def connect_to_group():
+def connect_to_primary():
     """Returns a cursor for updates and a cursor for reads."""
     try:
         own = connect(ADDRESS)
-        own.execute(MEMBERS)
-        roles = dict(own.fetchall())
-        primary = next((host for host, role in roles.items() if role == "PRIMARY"), None)
-        if primary is None or ADDRESS not in roles:
-            raise Rejected("the node is not online in a group with a primary")
+        if IS_GROUP:
+            own.execute(MEMBERS)
+            roles = dict(own.fetchall())
+            primary = ADDRESS in roles and next((host for host, role in roles.items() if role == "PRIMARY"), None)
+        else:
+            own.execute(SOURCE)
+            primary = own.fetchone()[0]
+        if not primary:
+            raise Rejected("the node knows no primary")
         writer = own if primary == ADDRESS else connect(primary)
     except pymysql.Error as error:
         raise Rejected(f"no connection: {error.args[0]}") from error
@@ -66,6 +72,9 @@ def transact(cursor, steps):
 
 
 def perform(writer, reader, op):
+    if op["f"] in ("read", "txn") and not IS_GROUP and not READS_LOCALLY:
+        # A deposed primary still answers. After a commit, a read is as reliable as a write.
+        writer.execute(INCREMENT, {"key": f"barrier-{os.getpid()}", "value": 1})
     if op["f"] == "txn":
         return transact(writer, op["ops"])
     is_number = op["object"] in ("register", "counter")
@@ -87,7 +96,7 @@ def main():
     print('{"type":"ready"}', flush=True)
     for op in map(json.loads, sys.stdin):
         try:
-            cursors = cursors or connect_to_group()
+            cursors = cursors or connect_to_primary()
             completion = {"type": "ok", **perform(*cursors, op)}
         except Rejected as error:
             completion, cursors = {"type": "fail", "reason": str(error)}, None

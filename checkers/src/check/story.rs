@@ -3,7 +3,7 @@
 //! ```text
 //! # What the story shows and why it matters.
 //! check linearizable            (for a situation: look two-leaders)
-//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | unavailable 2000 | majority-serves 5000 | complete | successor)
+//! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect known-limit faulty-disk the reason
 //! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
@@ -241,6 +241,7 @@ impl<'a> StoryLine<'a> {
             }
             "situation" => expectations.situations.push(self.next().to_owned()),
             "recovery" => expectations.recovery_limit_ms = self.number(),
+            "speed" => expectations.speed = u32::try_from(self.number()).ok(),
             "raft" => {
                 let (heartbeat_ms, election_ms) = (self.number(), self.number());
                 let [pre_vote, check_quorum, simulated] =

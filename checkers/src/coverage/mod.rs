@@ -5,6 +5,7 @@
 
 pub mod situations;
 
+use crate::history::Source;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::disturbance::{Disturbance, disturbances};
@@ -88,6 +89,18 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if expected.trace_coverage != TraceCoverage::Nothing {
         let changes = count(summary.leader_changes as usize, "leader change");
         exercised.insert(1, format!("{changes} up to term {}", summary.terms));
+    }
+    let receipts = history.incidents().iter().flat_map(|(_, event)| match event {
+        Event::Fault { receipt, .. } => &receipt.evidence[..],
+        _ => &[],
+    });
+    if let expired @ [first, ..] = &Vec::from_iter(receipts.filter(|seen| seen.source == Source::Expired))[..]
+    {
+        exercised.push(format!(
+            "{} expired, such as until {}",
+            count(expired.len(), "wait"),
+            printable(&first.seen, 100)
+        ));
     }
     if missing_items.is_empty() {
         let mut finding = with_counts(Finding::valid(exercised.join(", ")), &summary);

@@ -24,3 +24,8 @@ pub(crate) fn counted_between(history: &History, from: Time, until: Time) -> Tim
     });
     counted(until.saturating_sub(from), overlaps.fold(0, Time::saturating_add))
 }
+
+/// Whether the machine was overloaded at any time after `from`.
+pub(crate) fn was_overloaded(history: &History, from: Time) -> bool {
+    history.incidents().iter().any(|(_, event)| matches!(*event, Event::Overload { time, .. } if time > from))
+}

@@ -12,7 +12,6 @@ mod checker;
 mod kind;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
@@ -27,8 +26,11 @@ pub use kind::AnomalyKind;
 
 /// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
 /// of their verdicts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
 pub enum Verdict {
     /// The property holds for this run.
     Valid,
@@ -36,16 +38,6 @@ pub enum Verdict {
     Unknown,
     /// The property is violated. The anomalies describe the violations.
     Invalid,
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Verdict::Valid => "valid",
-            Verdict::Unknown => "unknown",
-            Verdict::Invalid => "invalid",
-        })
-    }
 }
 
 /// The result of one checker.

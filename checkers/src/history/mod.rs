@@ -347,8 +347,11 @@ impl TryFrom<RawMicroOp> for MicroOp {
 }
 
 /// A kind of operation, as named in the field `f` of a history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
 pub enum OpKind {
     /// [`Op::Read`].
     Read,
@@ -389,25 +392,7 @@ pub enum OpKind {
 impl OpKind {
     /// Returns the name of the kind in the field `f` of a history.
     pub fn name(self) -> &'static str {
-        match self {
-            OpKind::Read => "read",
-            OpKind::Write => "write",
-            OpKind::Cas => "cas",
-            OpKind::Delete => "delete",
-            OpKind::Append => "append",
-            OpKind::Add => "add",
-            OpKind::Enqueue => "enqueue",
-            OpKind::Dequeue => "dequeue",
-            OpKind::Acquire => "acquire",
-            OpKind::Release => "release",
-            OpKind::Campaign => "campaign",
-            OpKind::Resign => "resign",
-            OpKind::Renew => "renew",
-            OpKind::Txn => "txn",
-            OpKind::Watch => "watch",
-            OpKind::Drain => "drain",
-            OpKind::Other => "other",
-        }
+        self.into()
     }
 }
 

@@ -3,7 +3,8 @@
 use super::{History, Op, Operation, Reply};
 
 /// The kinds of objects that have a model.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::IntoStaticStr)]
+#[strum(serialize_all = "kebab-case")]
 pub enum Object {
     /// A register, or one key of a key-value store.
     Register,
@@ -47,16 +48,7 @@ impl Object {
 
     /// Returns the name of the kind of object, for reports.
     pub fn name(self) -> &'static str {
-        match self {
-            Object::Register => "register",
-            Object::List => "list",
-            Object::Set => "set",
-            Object::Counter => "counter",
-            Object::Queue => "queue",
-            Object::Lock => "lock",
-            Object::Election => "election",
-            Object::Lease => "lease",
-        }
+        self.into()
     }
 
     /// Returns whether the model supports the operation and the type of its reply. `reply` is `None` if the client

@@ -54,6 +54,8 @@ pub enum Source {
     Trigger,
     /// The condition for the end of the step.
     Until,
+    /// A condition for which a tactic has waited in vain.
+    Expired,
     /// A remark of the nemesis, such as the reason why it skipped a node.
     Nemesis,
     /// The reason why an earlier attempt had no effect.
@@ -128,6 +130,7 @@ impl Observation {
             Source::Params => "params",
             Source::Trigger => "trigger",
             Source::Until => "until",
+            Source::Expired => "expired",
             Source::Nemesis | Source::Retry => "nemesis",
             Source::Shape => "shape",
             Source::Error => "error",

@@ -121,8 +121,9 @@ impl Progress {
 }
 
 /// One event of a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, strum::IntoStaticStr, strum::VariantNames)]
 #[serde(tag = "event", rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum TraceEvent {
     /// The node has started and read its disk.
     Boot {
@@ -412,49 +413,7 @@ pub enum TraceEvent {
 impl TraceEvent {
     /// Returns the name of the event in a trace file.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::Boot { .. } => "boot",
-            Self::Term { .. } => "term",
-            Self::Role { .. } => "role",
-            Self::Vote { .. } => "vote",
-            Self::Append { .. } => "append",
-            Self::Truncate { .. } => "truncate",
-            Self::Durable { .. } => "durable",
-            Self::Commit { .. } => "commit",
-            Self::Apply { .. } => "apply",
-            Self::Snapshot { .. } => "snapshot",
-            Self::Restore { .. } => "restore",
-            Self::Members { .. } => "members",
-            Self::PreVote { .. } => "pre_vote",
-            Self::PreVoteAnswer { .. } => "pre_vote_answer",
-            Self::CampaignLost { .. } => "campaign_lost",
-            Self::Read { .. } => "read",
-            Self::MembersCommitted { .. } => "members_committed",
-            Self::Matched { .. } => "matched",
-            Self::SnapshotSent { .. } => "snapshot_sent",
-            Self::SnapshotChunk { .. } => "snapshot_chunk",
-            Self::Transfer { .. } => "transfer",
-            Self::Messages { .. } => "messages",
-            Self::VoteStored { .. } => "vote_stored",
-            Self::State { .. } => "state",
-            Self::Configuration(_) => "configuration",
-            Self::GroupRole { .. } => "group_role",
-            Self::Logged { .. } => "logged",
-            Self::SecondResponse(_) => "second_response",
-            Self::Failpoint { .. } => "failpoint",
-            Self::Reset => "reset",
-            Self::OlderTerm { .. } => "older_term",
-            Self::LeaderWithoutTerm => "leader_without_term",
-            Self::SharedTerms => "shared_terms",
-            Self::VoteReceived { .. } => "vote_received",
-            Self::VoteRefused { .. } => "vote_refused",
-            Self::VoteShown { .. } => "vote_shown",
-            Self::PreVoteReceived { .. } => "pre_vote_received",
-            Self::LogsCompared { .. } => "logs_compared",
-            Self::Voters { .. } => "voters",
-            Self::Progress(_) => "progress",
-            Self::Exit => "exit",
-        }
+        self.into()
     }
 
     /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of the node.
@@ -480,41 +439,7 @@ impl TraceEvent {
 }
 
 /// The names of all events in a trace.
-pub const EVENTS: &[&str] = &[
-    "boot",
-    "term",
-    "role",
-    "vote",
-    "append",
-    "truncate",
-    "durable",
-    "commit",
-    "apply",
-    "snapshot",
-    "restore",
-    "members",
-    "pre_vote",
-    "pre_vote_answer",
-    "campaign_lost",
-    "read",
-    "members_committed",
-    "matched",
-    "snapshot_sent",
-    "snapshot_chunk",
-    "transfer",
-    "messages",
-    "vote_stored",
-    "state",
-    "configuration",
-    "group_role",
-    "logged",
-    "second_response",
-    "failpoint",
-    "vote_received",
-    "vote_refused",
-    "voters",
-    "exit",
-];
+pub const EVENTS: &[&str] = <TraceEvent as strum::VariantNames>::VARIANTS;
 
 /// The answer to a PreVote request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

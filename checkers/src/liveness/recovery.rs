@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::evidence::overload::counted_between;
+use crate::evidence::overload::{counted_between, was_overloaded};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
 use crate::text::{count, seconds};
@@ -94,6 +94,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
 
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
+    // The timers of the nodes are not extended, so fast clocks can keep an overloaded cluster from electing a leader.
+    let is_hurried = expected.speed > Some(1) && was_overloaded(history, healed_at);
     let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
         let summary = format!(
             "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
@@ -101,6 +103,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             seconds(boot)
         );
         Finding::unknown(summary)
+    } else if !late.is_empty() && is_hurried {
+        Finding::unknown(
+            "the cluster did not recover, but its clocks were fast and the machine overloaded; lower --speed",
+        )
     } else if late.is_empty() && !undecided.is_empty() {
         let summary = format!(
             "the run ended {} after the heal, before these nodes had recovered: {}",

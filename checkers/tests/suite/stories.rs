@@ -83,7 +83,7 @@ stories! {
     recovery: empty_dequeues,
         one_node_only_writes, after_a_slow_boot, all_serve, cut_short, no_recovery_phase,
         one_node_silent, reads_only, slow_one_first, too_late, one_node_only_reads, followers_never_write,
-        late_on_an_overloaded_machine, never_on_an_overloaded_machine;
+        late_on_an_overloaded_machine, never_on_an_overloaded_machine, never_with_fast_clocks_on_an_overloaded_machine;
     bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within,
         overload_explains_no_term;
     crashes: a_slow_disk_is_no_reason_to_stop, a_death_is_judged_by_when_it_happened,

@@ -1,9 +1,7 @@
 //! Safe reading and writing of files that other users or programs may control.
 //!
-//! Files are read only up to a size limit, because a path may name an endless device. Text is written to a new file in
-//! the same directory, which is then renamed, so an interrupted write leaves no partial file under the final name. If
-//! another user has created a symbolic link with the final name, the rename replaces the link and does not change its
-//! target.
+//! Reads have a size limit, because a path may name an endless device. Writes rename a new file, so they leave no partial
+//! file, and replace a symbolic link instead of its target.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,8 +13,7 @@ use nix::unistd::geteuid;
 
 use crate::error::{Error, Result};
 
-/// The maximum size in bytes of a plan, a scenario, a description or a list of findings. Most of these files have a few
-/// thousand bytes.
+/// The maximum size of a plan, a scenario, a description or a list of findings.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 
 /// Reads a text file that was named on the command line or is in a run directory.
@@ -46,8 +43,6 @@ pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     let (temporary, mut file) = create_temporary(path)?;
     let written = file.write_all(text).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {
-        // Remove the partial file. Ignore an error of the removal, because the caller gets the error of the failed
-        // write.
         let _ = fs::remove_file(&temporary);
     }
     written
@@ -64,8 +59,7 @@ fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
         hidden.push(format!(".{}-{number}.new", std::process::id()));
         let temporary = path.with_file_name(hidden);
         match OpenOptions::new().write(true).create_new(true).open(&temporary) {
-            // A file with this name already exists: a killed process has left it, or another user has created it. Try
-            // the next number.
+            // A killed process has left this file, or another user has created it.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => (),
             opened => return opened.map(|file| (temporary, file)),
         }

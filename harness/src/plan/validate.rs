@@ -51,7 +51,9 @@ impl Plan {
         let check = || {
             self.check_ranges()?;
             self.check_consistency()?;
-            workload::find(&self.workload)?;
+            if workload::find(&self.workload)?.lease.is_some() && self.speed() > 1 {
+                return Err(Error::usage("--speed: the clients of this workload renew leases in real time"));
+            }
             systems::rules(self.settings.bug.as_deref())?;
             // The names of the system and of the bug must be known, because they are used as names of directories.
             let system = systems::of(&self.system, self.described.as_ref())?;

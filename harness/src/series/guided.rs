@@ -91,6 +91,10 @@ impl GuidedPlanner {
         let leading = &self.leading[(seed.wrapping_sub(1) % self.leading.len() as u64) as usize];
         let (mut config, options) = self.config(leading, covered, rng)?;
         let nodes = config.nodes;
+        // With a long retransmission timeout, a lost packet stalls a connection for longer than other tactics allow.
+        if config.tcp.rto_min_ms > self.admitted.tcp.rto_min_ms {
+            config.tactics.retain(|tactic| tactic.name == leading.name);
+        }
         for tactic in &mut config.tactics {
             let is_missing =
                 tactic.aims.iter().any(|aim| covered.never(Dimension::Exercised).any(|never| never == aim));
@@ -139,8 +143,8 @@ impl GuidedPlanner {
         spec.cluster.nodes = Some(3);
         // A description with its own workload may not keep the promises that other workloads check.
         let is_promised = |option: &&str| match option.split('=').next() {
-            Some("workload") => defaults.workload.is_none(),
-            Some("reads") => defaults.vary.iter().any(|listed| listed == option),
+            Some("workload") if defaults.workload.is_none() => true,
+            Some("workload" | "reads") => defaults.vary.iter().any(|listed| listed == option),
             _ => true,
         };
         let varied = VARIED.iter().copied().chain(defaults.vary.iter().map(|option| (&**option, DESCRIBED)));

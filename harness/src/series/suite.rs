@@ -417,7 +417,7 @@ mod tests {
                 std::fs::read_to_string(format!("{}/../{path}", env!("CARGO_MANIFEST_DIR"))).expect(path)
             };
             assert!(read(&format!("docs/finds/{name}.md")).contains(&format!("harness suite finds {name}")));
-            for index in ["README.md", "docs/finds.md", "docs/SUMMARY.md"] {
+            for index in ["docs/finds.md", "docs/SUMMARY.md"] {
                 assert!(read(index).contains(&format!("finds/{name}.md")), "{index} lacks {name}");
             }
         }

@@ -11,6 +11,7 @@ mod clock;
 mod common;
 mod disk;
 mod docs;
+mod downloads;
 mod etcd;
 mod evidence;
 mod hostile;

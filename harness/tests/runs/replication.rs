@@ -1,4 +1,4 @@
-//! Tests the systems in `examples/replication` on real processes.
+//! Tests the modes of replication on real processes.
 
 use serde_json::Value as Json;
 
@@ -13,11 +13,18 @@ fn run(name: &str, words: &str, status: i32) -> Json {
     object(&output)
 }
 
-/// Checks that the mode `lossy` loses writes in the scenario, and that the mode `safe` does not.
-fn check_losses(lossy: &str, safe: &str, scenario: &str) {
-    let summary = run(lossy, &format!("suite replication {lossy} {safe} --vary scenario={scenario}"), 0);
-    let lost = |case: usize| summary["cases"][case]["samples"]["1"]["values"]["lost_writes"].as_f64();
-    assert_eq!([0, 1].map(|case| lost(case).map(|lost| lost > 0.0)), [Some(true), Some(false)], "{summary}");
+/// Checks that the mode `lossy` loses writes, and that the mode `safe` does not.
+fn check_losses(lossy: &str, safe: &str) {
+    let summary = run(lossy, &format!("suite replication {lossy} {safe} --runs 1"), 0);
+    let lost = |name: &str| {
+        let mut cases = summary["cases"].as_array()?.iter();
+        cases.find(|case| case["name"].as_str().and_then(|text| text.split(' ').next()) == Some(name))?["samples"]["1"]["values"]["lost_writes"].as_f64()
+    };
+    assert_eq!(
+        [lossy, safe].map(|name| lost(name).map(|lost| lost > 0.0)),
+        [Some(true), Some(false)],
+        "{summary}"
+    );
 }
 
 #[test]
@@ -43,19 +50,13 @@ fn quorums_that_do_not_overlap_are_not_linearizable() {
 }
 
 #[test]
-#[ignore = "downloads MariaDB"]
+#[ignore = "downloads MySQL"]
 fn semi_synchronous_replication_loses_rows_after_its_timeout() {
-    check_losses("mariadb-semi-sync-1s", "mariadb-semi-sync", "first-node-cut-off");
+    check_losses("mysql-semi-sync-1s", "mysql-semi-sync");
 }
 
 #[test]
-#[ignore = "downloads MariaDB and Galera"]
-fn galera_keeps_its_rows_when_a_node_is_cut_off() {
-    run("galera", "suite replication galera --vary scenario=first-node-cut-off", 0);
-}
-
-#[test]
-#[ignore = "downloads ZooKeeper"]
+#[ignore = "downloads Kafka"]
 fn an_unclean_election_loses_committed_records() {
-    check_losses("isr-two-unclean", "isr-two-clean", "lagging-node-survives");
+    check_losses("kafka-two-unclean", "kafka-two-clean");
 }

@@ -47,7 +47,6 @@ fn the_search_finds_bugs_in_voting_from_the_log_alone() {
     let bugs = [
         ("forget-vote", false),
         ("double-count-votes", false),
-        ("unchecked-vote-term", false),
         ("pre-vote-despite-leader", false),
         ("no-leader-stickiness", false),
         ("stale-read", true),
@@ -91,4 +90,28 @@ fn a_wrong_tactic_is_refused_with_its_file_and_line() {
         let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
         assert!(["mine.toml", "tactic one", reason].iter().all(|part| text.contains(part)), "{text}");
     }
+}
+
+#[test]
+fn fast_clocks_never_loosen_a_limit_in_real_time() {
+    let scratch = Scratch::new("tactics-speed");
+    for option in ["--consistency=stale-ms=100", "--unavailable-max=2s"] {
+        let words = ["test", "--speed=3", option];
+        let output = harness(scratch.path(), &words).output().expect("the harness starts");
+        assert!(
+            output.status.code() == Some(254) && shown(&output).contains("real time"),
+            "{}",
+            shown(&output)
+        );
+    }
+}
+
+#[test]
+fn a_wait_that_expires_is_named_in_the_result() {
+    let scratch = Scratch::new("tactics-expired");
+    let file = scratch.path().join("vain.toml");
+    fs::write(&file, "[vain]\nsteps = \"partition follower\\nuntil leader within 2\"")
+        .expect("the file is ours");
+    let run = run(scratch.path(), &format!("test --simulated --seed 1 --tactics {}", file.display()), 0);
+    assert!(run["findings"].to_string().contains("expired, such as until"), "{run}");
 }

@@ -104,7 +104,7 @@ pub fn run_with(
     let mut nemesis = Nemesis {
         injector,
         pace,
-        records: Records { pace, write: record },
+        records: Records { pace, write: record, expired: Vec::new() },
         targets_seed,
         origin,
         limit: origin.saturating_add(time_limit),

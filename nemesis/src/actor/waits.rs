@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use checkers::history::Source;
+
 use super::injector::Injector;
 use super::record::waited_for;
 use super::{Nemesis, RunningTask};
@@ -65,6 +67,7 @@ impl<I: Injector> Nemesis<'_, '_, I> {
         if !holds && wait.tactic.is_some() {
             return false;
         }
+        self.records.expired.extend((!holds).then(|| Source::Expired.saw(wait.when.to_string())));
         let tactic = wait.tactic.as_ref().map(|name| format!("tactic {name}"));
         self.waited
             .push(tactic.unwrap_or_else(|| waited_for(&wait.when, holds, now - since, wait.within_ms)));

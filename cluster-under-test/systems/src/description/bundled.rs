@@ -18,11 +18,15 @@ include!(concat!(env!("OUT_DIR"), "/examples.rs"));
 /// The bundled descriptions.
 pub(crate) static DESCRIPTIONS: LazyLock<Vec<DescriptionFile>> = LazyLock::new(|| {
     let parse = |path: &&str| {
-        let (_, text) = FILES.iter().find(|(name, _)| name == path).expect("a bundled description exists");
+        let text = text(Path::new(path)).expect("a bundled description exists");
         DescriptionFile::parse(Path::new(path), text).expect("a bundled description is valid")
     };
     BUNDLED.iter().map(parse).collect()
 });
+
+pub(super) fn text(path: &Path) -> Option<&'static str> {
+    FILES.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| *text)
+}
 
 /// Returns the directory of the files in the cache. Its name depends on their contents, so that different builds of the
 /// harness can share the cache.

@@ -80,9 +80,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Kill the whole process group. If the client program is a script, its child processes must not send requests
-        // after the script was killed. `killpg` fails only if all processes of the group have already exited. So the
-        // client program has ended in any case, and `wait` reaps it without delay.
+        // The children of a script must not send requests later. `killpg` fails only if the whole group has already exited.
         let _ = killpg(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGKILL);
         let _ = self.child.wait();
     }

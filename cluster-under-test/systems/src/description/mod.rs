@@ -352,6 +352,15 @@ impl DescriptionFile {
         Ok(if parent.is_relative() { bundled::directory()?.join(parent) } else { parent.to_owned() })
     }
 
+    /// Returns the text of a file beside the description, or nothing if there is no such file.
+    pub(crate) fn beside(&self, name: &str) -> Result<String> {
+        match self.path.with_file_name(name) {
+            path if path.is_relative() => Ok(bundled::text(&path).unwrap_or_default().to_owned()),
+            path if path.exists() => crate::file::read(&path),
+            _ => Ok(String::new()),
+        }
+    }
+
     /// Lists the programs that a run executes and the files that the run writes, as text for the user. `program` is the
     /// program of the nodes.
     pub fn commands(&self, program: &Path) -> Vec<String> {

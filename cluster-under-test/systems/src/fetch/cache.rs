@@ -6,9 +6,9 @@
 //!     root/          their contents
 //!     fetched.json   their source, and the SHA-256 of each package and of the program
 //! ```
-//! `fetched.json` is written last, so an interrupted download is never mistaken for a complete one.
+//! `fetched.json` is written last, so an interrupted download is never mistaken for a complete one. Beside it, `SHA256SUMS` has
+//! the lines that pin the packages.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -16,27 +16,41 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::tool::{create_directory, entries};
-use super::{Package, debian, registries};
+use super::download::{Checksums, Download, RECORD, compare};
+use super::tool::create_directory;
+use super::{Package, debian};
 use crate::error::{Error, Result};
 use crate::file::{self, cache};
 use crate::node::program::{Program, sha256, sha256_of};
 use crate::system::System;
 
-const RECORD: &str = "fetched.json";
+/// The file beside a description that pins its downloads, with lines such as `HASH  etcd-3.5.1/FILE`.
+const PINS: &str = "SHA256SUMS";
 
 /// The contents of `fetched.json`.
 #[derive(Serialize, Deserialize)]
 struct Fetched {
     source: Package,
     /// The SHA-256 of each file in `packages/`.
-    packages: BTreeMap<String, String>,
+    packages: Checksums,
     program: Program,
 }
 
 fn directory(system: &dyn System, package: &Package) -> Result<PathBuf> {
     let hash = sha256_of(&serde_json::to_vec(package).expect("a package has string keys only"));
     Ok(cache()?.join(format!("{}-{}-{}", system.name(), package.version, &hash[..8])))
+}
+
+fn pins(system: &dyn System, package: &Package) -> Result<Checksums> {
+    let text = system.facts().described.map(|file| file.beside(PINS)).transpose()?.unwrap_or_default();
+    let (prefix, mut pins) = (format!("{}-{}/", system.name(), package.version), Checksums::new());
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let wrong = || Error::usage(format!("{PINS}: write `{line}` as HASH  {prefix}FILE"));
+        let (hash, path) = line.split_once(' ').filter(|(_, path)| path.contains('/')).ok_or_else(wrong)?;
+        let name = path.trim().trim_start_matches(['*', '.', '/']).strip_prefix(&prefix);
+        pins.extend(name.map(|name| (name.to_owned(), hash.to_owned())));
+    }
+    Ok(pins)
 }
 
 /// Returns the program of a version if the program is in the cache. Does not use the network.
@@ -48,7 +62,7 @@ pub fn cached(system: &dyn System, package: &Package) -> Result<Option<Program>>
     let directory = directory(system, package)?;
     let record = directory.join(RECORD);
     let Ok(text) = fs::read_to_string(&record) else { return Ok(None) };
-    let Fetched { source, program, .. } = serde_json::from_str(&text).map_err(|error| {
+    let Fetched { source, program, packages } = serde_json::from_str(&text).map_err(|error| {
         Error::machine(format!("{}: {error}", record.display()))
             .help(format!("remove {} and download it again", directory.display()))
     })?;
@@ -57,6 +71,7 @@ pub fn cached(system: &dyn System, package: &Package) -> Result<Option<Program>>
     if source != *package || !is_in_place {
         return Ok(None);
     }
+    compare(&packages, &pins(system, package)?)?;
     program.verify()?;
     Ok(Some(program))
 }
@@ -70,7 +85,7 @@ pub(super) fn obtain(system: &dyn System, package: &Package) -> Result<Program> 
     let directory = directory(system, package)?;
     let path = directory.with_added_extension("lock");
     let lock = File::create(&path).and_then(|lock| lock.lock().map(|()| lock));
-    let _lock = lock.map_err(|error| Error::io("lock", &path, &error))?;
+    let lock = lock.map_err(|error| Error::io("lock", &path, &error))?;
     // Another process may have downloaded the version while this process waited for the lock.
     if let Some(program) = cached(system, package)? {
         return Ok(program);
@@ -79,8 +94,7 @@ pub(super) fn obtain(system: &dyn System, package: &Package) -> Result<Program> 
     let _ = writeln!(std::io::stderr(), "  fetch    {name} {version} ({})", package.source());
     // The directory exists only after an interrupted download, or in a cache that was moved.
     let _ = fs::remove_dir_all(&directory);
-    download(system, package, &directory).map_err(|error| {
-        let _ = fs::remove_dir_all(&directory);
+    download(system, package, &directory, lock).map_err(|error| {
         let help = error.help.map(|help| help + "\n").unwrap_or_default();
         let option = system.facts().described.map_or(name.to_owned(), crate::DescriptionFile::selector);
         Error::machine(format!("failed to download {name} {version}: {}", error.message))
@@ -88,13 +102,14 @@ pub(super) fn obtain(system: &dyn System, package: &Package) -> Result<Program> 
     })
 }
 
-fn download(system: &dyn System, package: &Package, directory: &Path) -> Result<Program> {
+fn download(system: &dyn System, package: &Package, directory: &Path, lock: File) -> Result<Program> {
     create_directory(directory)?;
     let directory = directory.canonicalize().map_err(|error| Error::io("find", directory, &error))?;
-    let (archives, root) = (directory.join("packages"), directory.join("root"));
-    let exact = unpack(package, &archives, &root)?;
-    let path = root.join(&package.program);
-    if !path.canonicalize().is_ok_and(|file| file.is_file() && file.starts_with(&root)) {
+    let pins = pins(system, package)?;
+    let download = Download::begin(&directory, &pins, lock)?;
+    let (exact, packages, root) = (unpack(package, &download)?, download.verify()?, &download.root);
+    let path = root.join(package.fill(&package.program));
+    if !path.canonicalize().is_ok_and(|file| file.is_file() && file.starts_with(root)) {
         return Err(Error::machine(format!("the packages do not contain {}", package.program)));
     }
     // Not every wheel marks its programs as executable.
@@ -109,15 +124,15 @@ fn download(system: &dyn System, package: &Package, directory: &Path) -> Result<
     {
         return Err(Error::machine(format!("the packages contain version {found}, not {}", program.version)));
     }
-    let hashed = |archive: &PathBuf| {
-        let name = archive.file_name().expect("a file in a directory has a name");
-        Ok((name.to_string_lossy().into_owned(), sha256(archive)?))
-    };
-    let fetched = Fetched {
-        source: package.clone(),
-        packages: entries(&archives)?.iter().map(hashed).collect::<Result<_>>()?,
-        program,
-    };
+    let line = |(name, hash)| format!("{hash}  {}-{}/{name}\n", system.name(), package.version);
+    let (lines, list) = (packages.iter().map(line).collect::<String>(), directory.join(PINS));
+    fs::write(&list, lines).map_err(|error| Error::io("write", &list, &error))?;
+    let others = packages.keys().filter(|name| !name.ends_with(".deb")).count();
+    if pins.is_empty() && others > package.archive.iter().len() {
+        let advice = format!("to pin them, append {} to {PINS} beside the description", list.display());
+        let _ = writeln!(std::io::stderr(), "warning: no checksums are pinned for this version; {advice}");
+    }
+    let fetched = Fetched { source: package.clone(), packages, program };
     let text = serde_json::to_string_pretty(&fetched).map_err(Error::machine)? + "\n";
     let record = directory.join(RECORD);
     file::replace(&record, text.as_bytes()).map_err(|error| Error::io("write", &record, &error))?;
@@ -125,21 +140,18 @@ fn download(system: &dyn System, package: &Package, directory: &Path) -> Result<
 }
 
 /// Downloads and unpacks the packages of all sources. Returns the value of [`Program::package`].
-fn unpack(package: &Package, archives: &Path, root: &Path) -> Result<String> {
-    create_directory(archives)?;
-    create_directory(root)?;
-    let (pypi, npm) = (package.pinned(&package.pypi), package.pinned(&package.npm));
-    let mut exact = Vec::new();
-    if let Some(wanted) = &package.debian {
-        let state = root.with_file_name("apt");
-        exact.push(debian::unpack(wanted, &package.version, archives, root, &state)?);
-        fs::remove_dir_all(&state).map_err(|error| Error::io("remove", &state, &error))?;
-    }
-    if !pypi.is_empty() {
-        registries::pypi(&pypi, archives, root)?;
-    }
-    if !npm.is_empty() {
-        registries::npm(&npm, archives, root)?;
-    }
-    Ok([exact, pypi, npm].concat().join(", "))
+fn unpack(package: &Package, download: &Download<'_>) -> Result<String> {
+    let [conda, maven, pypi, npm] =
+        [&package.conda, &package.maven, &package.pypi, &package.npm].map(|names| package.filled(names));
+    // Conda comes first, because it creates the root itself.
+    (!conda.is_empty()).then(|| download.conda(&conda)).transpose()?;
+    create_directory(&download.root)?;
+    let debian = package.debian.as_ref().map(|wanted| debian::unpack(wanted, &package.version, download));
+    let debian = debian.transpose()?;
+    (!maven.is_empty()).then(|| download.maven(&maven)).transpose()?;
+    package.go.iter().try_for_each(|(name, module)| download.go(name, &package.fill(module)))?;
+    (!pypi.is_empty()).then(|| download.pypi(&pypi)).transpose()?;
+    (!npm.is_empty()).then(|| download.npm(&npm)).transpose()?;
+    package.archive.iter().try_for_each(|archive| download.archive(archive))?;
+    Ok(debian.unwrap_or_else(|| package.source()))
 }

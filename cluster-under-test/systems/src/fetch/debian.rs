@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Debian;
-use super::relocate::{relocate, relocate_scripts};
-use super::tool::{create_directory, entries, run, variable};
+use super::download::Download;
+use super::relocate::relocate;
+use super::tool::{create_directory, run, variable};
 use crate::error::{Error, Result};
 
 const MIRROR_VARIABLE: &str = "HARNESS_DEBIAN_MIRROR";
@@ -32,17 +33,10 @@ const FROM_HOST: &[&str] = &[
     "openjdk-",
 ];
 
-/// Downloads the packages into `archives` and unpacks them into `root`. `state` is a directory for temporary files.
-/// Returns the name and the full version of the first package.
-pub(super) fn unpack(
-    wanted: &Debian,
-    version: &str,
-    archives: &Path,
-    root: &Path,
-    state: &Path,
-) -> Result<String> {
-    let Debian { suite, packages, dependencies, script_paths } = wanted;
-    let apt = Apt::update(suite, state)?;
+/// Downloads and unpacks the packages. Returns the name and the full version of the first one.
+pub(super) fn unpack(wanted: &Debian, version: &str, download: &Download<'_>) -> Result<String> {
+    let Debian { suite, packages } = wanted;
+    let (apt, root) = (Apt::update(suite, &download.state)?, &download.root);
     let first = &packages[0];
     let full = apt.version(first)?;
     if upstream(&full) != version {
@@ -51,15 +45,13 @@ pub(super) fn unpack(
             upstream(&full)
         )));
     }
-    let names = if *dependencies { apt.closure(packages)? } else { packages.clone() };
-    run(apt.command("apt-get").arg("download").args(names).current_dir(archives))?;
-    for archive in entries(archives)? {
+    let names = apt.closure(packages)?;
+    download.run(apt.command("apt-get").arg("download").args(names).current_dir(&download.packages))?;
+    download.verify()?;
+    for archive in download.ending_with(".deb")? {
         run(Command::new("dpkg-deb").arg("--extract").arg(archive).arg(root))?;
     }
-    if *dependencies {
-        relocate(root)?;
-    }
-    script_paths.iter().try_for_each(|path| relocate_scripts(root, path))?;
+    relocate(root)?;
     Ok(format!("{first} {full}"))
 }
 

@@ -1,8 +1,4 @@
-//! Selects the program of a system, and downloads it from Debian, PyPI or npm with the ordinary package clients.
-//!
-//! The downloaded packages are unpacked into a cache, but not installed, and no service is started. The harness uses
-//! the network only for versions that are not in the cache. Before the harness runs a program from the cache, it checks
-//! that the program has not changed since the download.
+//! Selects the program of a system, and downloads it into a cache with the ordinary package clients. Nothing is installed.
 
 use std::path::Path;
 
@@ -12,14 +8,14 @@ use crate::node::program::Program;
 use crate::system::System;
 
 pub use crate::file::cache;
-pub use crate::node::package::{Debian, Package};
+pub use crate::node::package::{Debian, Package, is_installed};
 pub use cache::cached;
 
 mod cache;
 mod debian;
-
-mod registries;
+mod download;
 mod relocate;
+mod sources;
 mod tool;
 
 /// Returns the program of this version of a system, or of the default version if `version` is `None`. Downloads the
@@ -80,14 +76,14 @@ fn choose(system: &dyn System, version: Option<&str>) -> Result<Option<Package>>
         return Ok(Some(package.clone()));
     }
     // A later release with the same major version is expected in the source of the newest known release.
-    let source_has_version = newest.debian.is_some()
-        || newest.pypi.iter().chain(&newest.npm).any(|name| name.contains("{version}"));
+    let later = Package { version: version.to_owned(), ..newest.clone() };
+    let source_has_version = newest.debian.is_some() || later.source() != newest.source();
     if let (Some(wanted), Some(known)) = (numbers(version), numbers(&newest.version))
         && source_has_version
         && wanted[0] == known[0]
         && wanted > known
     {
-        return Ok(Some(Package { version: version.to_owned(), ..newest.clone() }));
+        return Ok(Some(later));
     }
     let name = system.name();
     let known = packages.iter().map(|package| package.version.as_str()).collect::<Vec<_>>().join(", ");
@@ -117,10 +113,9 @@ mod tests {
 
     #[test]
     fn a_later_release_comes_from_the_source_of_the_newest_version() {
-        let suite = |version| Some(choose(etcd(), Some(version)).ok()??.debian?.suite);
-        assert_eq!(suite("3.5.16").as_deref(), Some("trixie"));
-        assert_eq!(suite("3.5.100").as_deref(), Some("sid"));
-        assert_eq!([suite("3.5.4"), suite("9.0.0"), suite("3.6/..")], [None, None, None]);
+        let source = |version| Some(choose(etcd(), Some(version)).ok()??.source());
+        assert!(source("3.7.100").is_some_and(|source| source.contains("server/v3@v3.7.100")));
+        assert_eq!([source("3.5.4"), source("9.0.0"), source("3.8/..")], [None, None, None]);
     }
 
     #[test]

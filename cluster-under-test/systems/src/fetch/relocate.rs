@@ -8,17 +8,15 @@
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use super::tool::{entries, run};
+use super::tool::{files, run};
 use crate::error::{Error, Result};
 
 /// Makes all programs, libraries and symbolic links in `root` refer to the files in `root`, which contains `patchelf`.
 pub(super) fn relocate(root: &Path) -> Result<()> {
-    let mut files = Vec::new();
-    collect(root, &mut files)?;
-    let (links, files): (Vec<_>, Vec<_>) = files.into_iter().partition(|path| path.is_symlink());
+    let (links, files): (Vec<_>, Vec<_>) = files(root)?.into_iter().partition(|path| path.is_symlink());
     for link in &links {
         relink(root, link).map_err(|error| Error::io("change the link", link, &error))?;
     }
@@ -45,22 +43,6 @@ pub(super) fn relocate(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes `root` before each occurrence of the absolute `path` in the scripts in `root`.
-pub(super) fn relocate_scripts(root: &Path, path: &str) -> Result<()> {
-    let mut files = Vec::new();
-    collect(root, &mut files)?;
-    for script in files.iter().filter(|file| !file.is_symlink() && begins_with(file, *b"#!")) {
-        // Some scripts contain a binary archive, whose offsets must not change.
-        if let Ok(text) = fs::read_to_string(script)
-            && text.contains(path)
-        {
-            fs::write(script, text.replace(path, &format!("{}{path}", root.display())))
-                .map_err(|error| Error::io("write", script, &error))?;
-        }
-    }
-    Ok(())
-}
-
 /// Moves the absolute directories of the search path `old` into `root`, and appends `libraries`.
 fn search_path(root: &Path, old: &str, libraries: &str) -> String {
     let moved = old.split_terminator(':').map(|directory| match directory.starts_with('/') {
@@ -77,17 +59,6 @@ fn relink(root: &Path, link: &Path) -> std::io::Result<()> {
     {
         fs::remove_file(link)?;
         symlink(root.join(target), link)?;
-    }
-    Ok(())
-}
-
-fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
-    for path in entries(directory)? {
-        if path.is_dir() && !path.is_symlink() {
-            collect(&path, files)?;
-        } else {
-            files.push(path);
-        }
     }
     Ok(())
 }

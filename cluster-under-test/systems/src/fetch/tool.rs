@@ -3,25 +3,43 @@
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+
+use checkers::log_lines::printable;
 
 use crate::error::{Error, Result};
 
-/// The number of lines of a program's standard error that an error message quotes.
+/// The number of lines of a program's output that an error message quotes.
 const QUOTED_LINES: usize = 4;
 
 /// Runs a program until it exits, and returns its standard output.
 pub(super) fn run(command: &mut Command) -> Result<String> {
-    let name = command.get_program().to_string_lossy().into_owned();
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| Error::machine(format!("cannot run {name}: {error}")))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    let output = command.stdin(Stdio::null()).output().map_err(|error| cannot_run(command, &error))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(failure(command, output.status, &String::from_utf8_lossy(&output.stderr))),
     }
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let lines = stderr.lines().collect::<Vec<_>>();
-    let quoted = lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n");
-    Err(Error::machine(format!("{name} failed with {}\n{quoted}", output.status)))
+}
+
+pub(super) fn cannot_run(command: &Command, error: &std::io::Error) -> Error {
+    let name = command.get_program().display();
+    Error::machine(format!("cannot run {name}: {error}"))
+        .help(format!("install {name}, and put it on the PATH"))
+}
+
+/// Quotes the end of the output, or Maven's first errors, which advice follows.
+pub(super) fn failure(command: &Command, status: ExitStatus, output: &str) -> Error {
+    let lines = output.trim().lines().collect::<Vec<_>>();
+    let first = lines
+        .iter()
+        .position(|line| line.starts_with("[ERROR]"))
+        .unwrap_or(lines.len().saturating_sub(QUOTED_LINES));
+    let quoted = lines[first..].iter().take(QUOTED_LINES).map(|line| format!("\n{}", printable(line, 400)));
+    Error::machine(format!(
+        "{} failed with {status}{}",
+        command.get_program().display(),
+        quoted.collect::<String>()
+    ))
 }
 
 /// Returns the value of an environment variable, unless it is empty.
@@ -35,6 +53,13 @@ pub(super) fn entries(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut paths: Vec<_> = paths.map_err(|error| Error::io("read", directory, &error))?;
     paths.sort();
     Ok(paths)
+}
+
+/// Returns the files and symbolic links at any depth in a directory.
+pub(super) fn files(directory: &Path) -> Result<Vec<PathBuf>> {
+    let inside =
+        |path: PathBuf| if path.is_dir() && !path.is_symlink() { files(&path) } else { Ok(vec![path]) };
+    Ok(entries(directory)?.into_iter().map(inside).collect::<Result<Vec<_>>>()?.concat())
 }
 
 pub(super) fn create_directory(path: &Path) -> Result<()> {

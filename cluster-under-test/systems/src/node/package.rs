@@ -1,6 +1,6 @@
-//! A version of a system that can be downloaded. Adapters and the tables `[[download]]` of description files use the
-//! same type.
+//! A version of a system that can be downloaded: a table `[[download]]` of a description.
 
+use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::names::is_plain_name;
 
 /// A version of a system, and the packages that contain it. All packages are unpacked into one directory, the *root*.
+/// In `program` and in the names of packages, `{version}` stands for the version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table [[download]]")]
 pub struct Package {
@@ -18,12 +19,40 @@ pub struct Package {
     /// The packages from Debian.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub debian: Option<Debian>,
-    /// The packages from PyPI, each as `NAME==VERSION`. `{version}` stands for the version of the system.
+    /// The packages from conda-forge, each as `NAME==VERSION`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conda: Vec<String>,
+    /// The artifacts from Maven Central, each as `GROUP:NAME:VERSION`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub maven: Vec<String>,
+    /// The programs to build with Go, by their names, each as `PACKAGE@VERSION`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub go: BTreeMap<String, String>,
+    /// The packages from PyPI, each as `NAME==VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pypi: Vec<String>,
-    /// The packages from npm, each as `NAME@VERSION`. `{version}` stands for the version of the system.
+    /// The packages from npm, each as `NAME@VERSION`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub npm: Vec<String>,
+    /// A file from any server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Archive>,
+}
+
+/// A tar or zip file, or the program itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with `url` and `sha256`")]
+pub struct Archive {
+    /// The URL, whose path ends with the name of the file.
+    pub url: String,
+    /// The SHA-256 of the file, in hexadecimal.
+    pub sha256: String,
+}
+
+impl Archive {
+    pub(crate) fn name(&self) -> &str {
+        self.url.split(['?', '#']).next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
+    }
 }
 
 /// Packages from one suite of Debian.
@@ -32,56 +61,64 @@ pub struct Package {
 pub struct Debian {
     /// The code name of the suite, such as `trixie` or `sid`.
     pub suite: String,
-    /// The names of the packages. The first package must have the version of the system.
+    /// The names of the packages, whose dependencies are downloaded too. The first package must have the version of the system.
     pub packages: Vec<String>,
-    /// Whether the dependencies are downloaded too, including the C library of the suite.
-    #[serde(default = "with_dependencies")]
-    pub dependencies: bool,
-    /// Absolute paths in the scripts of the packages that must refer to the root instead, such as `/usr/lib/erlang`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub script_paths: Vec<String>,
-}
-
-fn with_dependencies() -> bool {
-    true
 }
 
 impl Package {
     /// Returns the root that contains this program, if the path ends with [`Self::program`].
     pub(crate) fn root_of<'a>(&self, program: &'a Path) -> Option<&'a Path> {
-        let depth = Path::new(&self.program).components().count();
-        program.ancestors().nth(depth).filter(|_| program.ends_with(&self.program))
+        let inside = self.fill(&self.program);
+        program
+            .ancestors()
+            .nth(Path::new(&inside).components().count())
+            .filter(|_| program.ends_with(&inside))
     }
 
-    /// Replaces `{version}` in the names of packages.
-    pub(crate) fn pinned(&self, names: &[String]) -> Vec<String> {
-        names.iter().map(|name| name.replace("{version}", &self.version)).collect()
+    pub(crate) fn fill(&self, text: &str) -> String {
+        text.replace("{version}", &self.version)
     }
 
-    /// Returns the archives and the packages, as text for the user.
-    pub fn source(&self) -> String {
-        let debian = self.debian.iter().map(|it| (format!("Debian {}", it.suite), it.packages.clone()));
-        let others = [("PyPI", &self.pypi), ("npm", &self.npm)];
-        let archives = debian.chain(others.map(|(archive, names)| (archive.to_owned(), self.pinned(names))));
-        let used = archives.filter(|(_, names)| !names.is_empty());
-        used.map(|(archive, names)| format!("{archive}: {}", names.join(", "))).collect::<Vec<_>>().join("; ")
+    pub(crate) fn filled<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+        names.into_iter().map(|name| self.fill(name)).collect()
     }
 
-    /// Returns the names of the programs that download and unpack the packages.
-    pub fn tools(&self) -> Vec<&'static str> {
-        let tools = [
-            ("apt-get", self.debian.is_some()),
-            ("dpkg-deb", self.debian.is_some()),
-            ("python3", !self.pypi.is_empty()),
-            ("npm", !self.npm.is_empty()),
+    /// Each source that is used: its field, its client, and its packages.
+    fn sources(&self) -> impl Iterator<Item = (&'static str, &'static str, Vec<String>)> {
+        let sources = [
+            (
+                "debian",
+                "apt-get",
+                self.debian
+                    .iter()
+                    .flat_map(|it| it.packages.iter().map(|name| format!("{name}/{}", it.suite)))
+                    .collect(),
+            ),
+            ("conda", conda(), self.filled(&self.conda)),
+            ("maven", "mvn", self.filled(&self.maven)),
+            ("go", "go", self.filled(self.go.values())),
+            ("pypi", "python3", self.filled(&self.pypi)),
+            ("npm", "npm", self.filled(&self.npm)),
+            ("archive", "curl", self.archive.iter().map(|archive| archive.url.clone()).collect()),
         ];
-        tools.into_iter().filter_map(|(tool, is_needed)| is_needed.then_some(tool)).collect()
+        sources.into_iter().filter(|(.., names)| !names.is_empty())
+    }
+
+    /// Returns the sources and the packages, as text for the user.
+    pub fn source(&self) -> String {
+        Vec::from_iter(self.sources().map(|(field, _, names)| format!("{field}: {}", names.join(", "))))
+            .join("; ")
+    }
+
+    /// Returns the names of the programs that download the packages.
+    pub fn tools(&self) -> impl Iterator<Item = &'static str> {
+        self.sources().map(|(_, tool, _)| tool)
     }
 
     /// Checks the fields, which become paths and arguments of the package clients. An error message begins with the
     /// name of the invalid field.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let Self { version, program, debian, pypi, npm } = self;
+        let Self { version, program, debian, archive, .. } = self;
         if !is_plain_name(version) {
             return Err(format!("version: `{version}` is not a version; write it like 2.15.1"));
         }
@@ -91,30 +128,50 @@ impl Package {
                 "program: `{program}` must be a path inside the packages, like usr/bin/server"
             ));
         }
-        if self.tools().is_empty() || debian.as_ref().is_some_and(|debian| debian.packages.is_empty()) {
-            return Err("debian: no package is named; name packages in `debian`, `pypi` or `npm`".to_owned());
+        if self.sources().next().is_none() || debian.as_ref().is_some_and(|debian| debian.packages.is_empty())
+        {
+            return Err("debian: no package is named; use `conda`, `maven`, `go`, `pypi`, `npm`, `archive` or `debian`".to_owned());
+        }
+        if archive.as_ref().is_some_and(|it| {
+            it.sha256.len() != 64 || !it.sha256.bytes().all(|byte| byte.is_ascii_hexdigit())
+        }) {
+            return Err("archive.sha256: write the 64 digits that `sha256sum` prints".to_owned());
+        }
+        if let Some(name) = self.go.keys().find(|name| !is_plain_name(name)) {
+            return Err(format!("go: `{name}` is not the name of a program"));
         }
         let mut names = debian.iter().flat_map(|debian| debian.packages.iter().chain([&debian.suite]));
         if let Some(name) = names.find(|name| !is_plain_name(name)) {
             return Err(format!("debian: `{name}` is not the name of a suite or a package"));
         }
-        if let Some(path) =
-            debian.iter().flat_map(|debian| &debian.script_paths).find(|path| !path.starts_with('/'))
-        {
-            return Err(format!("debian.script_paths: `{path}` must be an absolute path"));
-        }
-        for (field, packages, separator) in [("pypi", pypi, "=="), ("npm", npm, "@")] {
-            for package in self.pinned(packages) {
-                let (name, version) = package.rsplit_once(separator).unwrap_or_default();
-                // A package of npm can have a scope: `@scope/name`.
-                let name = name.strip_prefix('@').map_or(name.to_owned(), |name| name.replacen('/', "-", 1));
-                if !is_plain_name(&name) || !is_plain_name(version) {
-                    return Err(format!("{field}: write `{package}` as NAME{separator}VERSION"));
-                }
+        for (field, _, names) in self.sources() {
+            let (form, pattern) = match field {
+                "conda" | "pypi" => ("NAME==VERSION", "N==N"),
+                "maven" => ("GROUP:NAME:VERSION", "N:N:N"),
+                "go" => ("PACKAGE@vVERSION", "N(/N)+@vN"),
+                "npm" => ("NAME@VERSION", "(@N/)?N@N"),
+                "archive" => ("https://HOST/FILE", r"(https?|file)://[^\s?#{]*/\w[\w.+%-]*([?#]\S*)?"),
+                _ => continue,
+            };
+            let pattern = regex::Regex::new(&format!("^{}$", pattern.replace('N', r"\w[\w.+-]*")))
+                .expect("it is valid");
+            if let Some(name) = names.iter().find(|name| !pattern.is_match(name)) {
+                return Err(format!("{field}: write `{name}` as {form}"));
             }
         }
         Ok(())
     }
+}
+
+/// The client for conda-forge.
+pub(crate) fn conda() -> &'static str {
+    if is_installed("conda") && !is_installed("micromamba") { "conda" } else { "micromamba" }
+}
+
+/// Whether a program is on the `PATH`.
+pub fn is_installed(tool: &str) -> bool {
+    std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+        .any(|directory| directory.join(tool).is_file())
 }
 
 /// Returns the numbers of a version such as `3.5.30`, by which versions are ordered.
@@ -139,6 +196,11 @@ mod tests {
             ("debian", "program = 'a'\ndebian = { suite = 'sid', packages = ['-oX'] }"),
             ("pypi", "program = 'a'\npypi = ['a']"),
             ("npm", "program = 'a'\nnpm = ['user/repository@1']"),
+            ("conda", "program = 'a'\nconda = ['other::a==1']"),
+            ("maven", "program = 'a'\nmaven = ['a:<b>:1']"),
+            ("go", "program = 'a'\ngo.a = 'a.org/b@latest'"),
+            ("go", "program = 'a'\ngo.'../a' = 'a.org/b@v1'"),
+            ("archive.sha256", "program = 'a'\narchive = { url = 'http://a/b', sha256 = '' }"),
         ] {
             assert_eq!(invalid_field(text).as_deref(), Some(field), "{text}");
         }

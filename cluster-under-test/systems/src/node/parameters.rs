@@ -186,7 +186,7 @@ mod tests {
         };
         assert!(error("quorum", "w=4").contains("--param w=4: choose majority, all, or 1 to"));
         assert!(error("quorum", "read-repair=on").contains("did you mean `read_repair`?"));
-        assert!(error("isr", "partitions=0").contains("choose 1 to 16"));
+        assert!(error("redis", "wait_replicas=99").contains("choose 0 to 98"));
         assert!(error("redis", "appendonly=off").contains("choose one of yes, no"));
         assert!(error("raft-kv", "w=1").contains("raft-kv has no parameter `w`"));
         assert!("w".parse::<Assignments>().is_err());

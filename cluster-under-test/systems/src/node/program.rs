@@ -21,7 +21,7 @@ pub struct Program {
     pub path: PathBuf,
     /// The SHA-256 of the executable.
     pub sha256: String,
-    /// The name and the exact version of the downloaded package, such as `etcd-server 3.5.30-2`. `None` if the user
+    /// The source of a download; for Debian, the exact package, such as `etcd-server 3.4.23-4`. `None` if the user
     /// provided the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<String>,

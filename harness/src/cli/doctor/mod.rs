@@ -69,10 +69,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
 fn download_tools() -> (bool, String, String, Option<String>) {
     let packages = systems::all().flat_map(|system| system.facts().packages);
     let tools = packages.flat_map(Package::tools).collect::<BTreeSet<_>>();
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_installed =
-        |tool: &&&str| std::env::split_paths(&path).any(|directory| directory.join(tool).is_file());
-    let missing = tools.iter().filter(|tool| !is_installed(tool)).copied().collect::<Vec<_>>();
+    let missing = tools.iter().filter(|tool| !fetch::is_installed(tool)).copied().collect::<Vec<_>>();
     let name = "download of systems".to_owned();
     if missing.is_empty() {
         return (true, name, tools.into_iter().collect::<Vec<_>>().join(", "), None);

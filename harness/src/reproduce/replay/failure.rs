@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::results::findings::SavedFindings;
 
 /// How often a plan has the tactic that failed. A tactic hits its window only now and then.
-const REPETITIONS: usize = 8;
+pub(crate) const REPETITIONS: usize = 8;
 
 /// The earliest violation of a run. Later ones may be its consequences.
 pub(crate) struct Failure {
@@ -39,13 +39,13 @@ impl Failure {
 
     /// Returns a plan of tactics that ends with repetitions of the tactic that failed. Up to `earlier` of the tactics
     /// before it stay.
-    pub(crate) fn repeated(&self, plan: &Plan, earlier: usize) -> Plan {
+    pub(crate) fn repeated(&self, plan: &Plan, earlier: usize, times: usize) -> Plan {
         let last = self.begun.iter().max().and_then(|index| plan.schedule.steps.get(*index));
         let starts =
             plan.schedule.tactic_starts().filter(|(_, at_ms)| last.is_some_and(|step| *at_ms <= step.at_ms));
         let (nth, tactics) = (starts.count().saturating_sub(1), plan.schedule.tactics());
         let before = tactics[nth.saturating_sub(earlier)..nth].iter();
-        let again = std::iter::repeat_n(&tactics[nth], REPETITIONS);
+        let again = std::iter::repeat_n(&tactics[nth], times);
         let mut plan = plan.clone();
         plan.set_tactics(Schedule::join(before.chain(again).cloned()));
         plan

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 pub use anchor::{anchor, resolve};
 use checkers::Verdict;
-pub(crate) use failure::Failure;
+pub(crate) use failure::{Failure, REPETITIONS};
 use serde_json::json;
 
 use crate::error::{Error, Result};
@@ -70,7 +70,10 @@ pub fn replay(
     } else {
         let evidence = read_evidence(recorded)?.0;
         let failure = Failure::first(&evidence, &original).filter(|_| admitted.has_tactics());
-        failure.map_or_else(|| anchor(admitted, &evidence), |failure| failure.repeated(admitted, usize::MAX))
+        failure.map_or_else(
+            || anchor(admitted, &evidence),
+            |failure| failure.repeated(admitted, usize::MAX, REPETITIONS),
+        )
     };
     print_progress(&plan.summary());
     plan.commands().iter().for_each(|command| print_progress(command));

@@ -1,7 +1,4 @@
-//! Edits that make a plan smaller: fewer faults, nodes, waits and clients, default settings, and less time. Each edit
-//! returns a complete plan.
-//!
-//! Edits are pure functions. The caller runs the edited plans to find out which of these plans still fail.
+//! Pure functions that make a plan smaller: fewer faults, nodes, waits and clients, default settings, and less time.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +12,7 @@ use systems::Settings;
 
 use crate::plan::Plan;
 
-/// The minimum time without faults that an edited plan has before each fault: one election timeout. After the last
-/// fault, an edited plan has two election timeouts without faults.
+/// The least time without faults before each fault of an edited plan. Twice this time follows the last fault.
 fn idle_ms(plan: &Plan) -> u64 {
     plan.settings.election_ms
 }
@@ -45,10 +41,7 @@ impl Pass {
     }
 }
 
-/// All kinds of edits, in the order in which the search tries them. Idle time is removed first, because this edit needs
-/// only one candidate plan and makes all later runs shorter. Faults are removed next, because each fault takes seconds
-/// in every run. Nodes are removed after the faults, because each node needs a process. Edits that only make the result
-/// easier to read come last.
+/// All kinds of edits. Those that make later runs cheaper come first, and those that only make the result easier to read last.
 pub(super) const PASSES: &[Pass] = &[
     Pass { name: "idle time", edits: less_time, fits_tactics: false },
     Pass { name: "faults", edits: fewer_faults, fits_tactics: true },
@@ -60,8 +53,7 @@ pub(super) const PASSES: &[Pass] = &[
     Pass { name: "durations", edits: shorter_faults, fits_tactics: false },
 ];
 
-/// Removes all faults. The search tries this edit once, before all other edits. If the plan still fails, the search
-/// does not need to find out which faults matter.
+/// Removes all faults. The search tries this edit once, before all others.
 pub(super) fn no_faults(plan: &Plan) -> Option<Edit> {
     (!plan.schedule.steps.is_empty())
         .then(|| edit("without faults".to_owned(), plan, |plan| plan.schedule = Schedule::default()))
@@ -96,7 +88,7 @@ fn fewer_faults(plan: &Plan) -> Vec<Edit> {
     edits
 }
 
-/// Each edit removes half of the tactics, or all tactics of one name, or one fault from all of its repetitions.
+/// Each edit keeps one tactic or half of them, or removes all tactics of one name, or one fault from all of its repetitions.
 fn fewer_tactics(plan: &Plan) -> Vec<Edit> {
     let tactics = plan.schedule.tactics();
     let with = |about: String, left: Vec<Schedule>| {
@@ -108,11 +100,13 @@ fn fewer_tactics(plan: &Plan) -> Vec<Edit> {
     let name =
         |tactic: &Schedule| tactic.tactic_starts().map(|(name, _)| name.to_owned()).collect::<String>();
     let names = BTreeSet::from_iter(tactics.iter().map(name));
-    let half = tactics.len() / 2;
-    let mut edits = vec![with(
-        format!("with the last {half} of {} tactics", tactics.len()),
-        tactics[tactics.len() - half..].to_vec(),
-    )];
+    let last = |left: usize| {
+        with(
+            format!("with the last {left} of {} tactics", tactics.len()),
+            tactics[tactics.len() - left..].to_vec(),
+        )
+    };
+    let mut edits = vec![last(tactics.len().saturating_sub(1).min(1)), last(tactics.len() / 2)];
     edits.extend(names.iter().map(|one| {
         with(
             format!("without {one}"),
@@ -207,9 +201,7 @@ fn fewer_nodes(plan: &Plan) -> Vec<Edit> {
         .collect()
 }
 
-/// Adapts the target for a cluster of `from` nodes to a cluster of `to` nodes. The new target includes the leader if
-/// the old target includes the leader. The new target is a majority only if the old target is a majority. Returns
-/// `None` if no target in the smaller cluster meets these conditions.
+/// Adapts a target from `from` nodes to `to` nodes, so that it keeps the leader and does not become a majority, if possible.
 fn fit(target: &Target, from: u16, to: u16) -> Option<Target> {
     let (from, to) = (usize::from(from), usize::from(to));
     let size = target.count(from);

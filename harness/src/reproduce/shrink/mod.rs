@@ -1,22 +1,18 @@
 //! Finds the smallest plan that still fails. The search is delta debugging over faults, nodes, time, clients and
 //! settings, for failures that do not occur in every run.
 //!
-//! The search starts with the faults that were active when the failure occurred. If the plan with these faults does not
-//! fail again, the search tries plans with more of the recorded faults. Each candidate plan is run up to `tries` times,
-//! with several runs at the same time, until it is clear whether the candidate is accepted. A candidate is accepted if
-//! its failure rate is at least three quarters of the failure rate of the first plan. Each candidate is compared with
-//! the first plan and not with the previous plan. Otherwise, the failure rate could decrease a little with each
-//! accepted candidate. Each result is written to `shrink.json` immediately, so that an interrupted search can be
-//! continued.
+//! The search starts with the shortest plan that fails again. A candidate is accepted if its failure rate is at least three
+//! quarters of that of the first plan; a comparison with the previous plan would let the rate fall step by step. Each result
+//! is written to `shrink.json` at once, so that an interrupted search can be continued.
 //!
-//! At the end, the smallest plan is run again, and its failure rate is computed only from these final runs. The earlier
-//! runs of this plan are biased, because the search selected the plan by these runs. If the smallest plan fails too
-//! rarely in the final runs, the last edit is reverted, and the search continues from the previous plan.
+//! The runs that have selected the smallest plan are biased, so further runs measure its failure rate. If it is too low, the
+//! last edit is reverted, and the search continues.
 
 mod describe;
 mod edit;
 pub mod simulated;
 
+use std::cell::Cell;
 use std::fmt::Display;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -32,7 +28,7 @@ use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
 use crate::report::{ProgressView, labelled};
-use crate::reproduce::replay::{Failure, anchor, resolve};
+use crate::reproduce::replay::{Failure, REPETITIONS, anchor, resolve};
 use crate::results::evidence::read_evidence;
 use crate::results::findings::read_findings;
 use crate::results::run_dir::RunDir;
@@ -42,13 +38,11 @@ use crate::run::child::Runner;
 const FORMAT: u32 = 4;
 /// The minimum failure rate of an accepted candidate, as a share of the failure rate of the first plan.
 const KEPT: f64 = 0.75;
-/// The search for smaller plans starts with the first plan that has at least this failure rate. The plans are tried
-/// from the shortest to the longest, because each run of a longer plan takes more time.
+/// The search starts with the shortest plan that has at least this failure rate.
 const OFTEN: f64 = 0.5;
 /// The minimum number of runs that measure the failure rate of the first plan, with which all candidates are compared.
 const FIRST_TRIES: u32 = 4;
-/// The time that a run needs in addition to its time limit: the nodes start and recover, and the checkers judge the
-/// history.
+/// The time for the boot, the recovery and the checkers of a run.
 const RUN_OVERHEAD: Duration = Duration::from_secs(4);
 
 /// The limits of a search.
@@ -94,8 +88,7 @@ struct ShrinkState {
 struct TriedEdit {
     /// Description of the edit.
     about: String,
-    /// Number of candidates that had been accepted before this candidate. This number identifies the plan that was
-    /// edited.
+    /// Number of candidates that were accepted before this one, which identifies the edited plan.
     after: usize,
     hits: u32,
     tries: u32,
@@ -108,8 +101,7 @@ pub(crate) struct Shrunk {
     search: ShrinkState,
     /// The final runs of the smallest plan.
     confirmed: Repeated,
-    /// `true` if every edit that would make the plan even smaller was refused. `false` if the search reached its time
-    /// limit.
+    /// Whether every further edit was refused; otherwise the search has reached its time limit.
     is_minimal: bool,
 }
 
@@ -129,8 +121,8 @@ pub(crate) fn shrink(
 ) -> Result<Shrunk> {
     let (file, progress) =
         (&directory.join("shrink.json"), ProgressView::new("shrink", effort.budget.as_secs()));
-    let mut context =
-        SearchContext { original, runner, effort, file, began: Instant::now(), earlier_ms: 0, progress };
+    let (began, pace) = (Instant::now(), Cell::default());
+    let mut context = SearchContext { original, runner, effort, file, began, earlier_ms: 0, pace, progress };
     let mut search = match ShrinkState::read(file, original)? {
         Some(search) => {
             context.earlier_ms = search.spent_ms;
@@ -142,18 +134,19 @@ pub(crate) fn shrink(
     search.write(&context)?;
     let (outcome, is_minimal) = loop {
         let is_minimal = search.run(&context)?;
-        let confirmations = effort.confirmations;
-        let runs = count(confirmations as usize, "run");
-        context.progress.line(&format!("measuring the failure rate of the smallest plan in {runs}"));
-        let outcome = context.repeat(&search.best, &search.kinds, confirmations, &|_, _| true)?;
-        let is_frequent = outcome.hits >= search.needed_hits(confirmations);
+        context.progress.line("measuring the failure rate of the smallest plan");
+        let last = effort.budget.saturating_sub(2 * runner.jobs * context.pace.get());
+        let goes_on =
+            |hits, left| hits == 0 || effort.confirmations - left < FIRST_TRIES || began.elapsed() < last;
+        let outcome = context.repeat(&search.best, &search.kinds, effort.confirmations, &goes_on)?;
+        let is_frequent = outcome.hits >= search.needed_hits(outcome.tries);
         // A plan that never fails is no result, even if the time is over.
-        if is_frequent || (outcome.hits > 0 && context.is_over(&search.best)) || !search.revert(&outcome) {
+        if is_frequent || (outcome.hits > 0 && context.is_over()) || !search.revert(&outcome) {
             break (outcome, is_minimal);
         }
         search.write(&context)?;
-        let (hits, left) = (outcome.hits, search.best.summary());
-        context.progress.line(&format!("  failed in {hits} of {confirmations}, too rarely; back to {left}"));
+        let (hits, tries, left) = (outcome.hits, outcome.tries, search.best.summary());
+        context.progress.line(&format!("  failed in {hits} of {tries}, too rarely; back to {left}"));
     };
     context.progress.clear();
     search.write(&context)?;
@@ -225,8 +218,7 @@ impl ShrinkState {
             }
         }
         let (best, hits, tried) = best.expect("there are several first plans");
-        // The selected plan may have had fewer than `tries` runs. Execute the remaining runs to measure the failure
-        // rate of this plan.
+        // The selected plan may have had fewer than `tries` runs.
         let more = context.repeat(&best, &kinds, tries - tried, &|_, _| true)?;
         let hits = hits + more.hits;
         if hits == 0 {
@@ -261,7 +253,7 @@ impl ShrinkState {
                     context.report(pass.name, &self.best);
                     is_smaller = true;
                 }
-                if context.is_over(&self.best) {
+                if context.is_over() {
                     context.progress.line(&format!("reached the time limit while shrinking {}", pass.name));
                     return Ok(false);
                 }
@@ -280,15 +272,24 @@ impl ShrinkState {
             if self.refused.contains(&edit.plan) || !can_run {
                 continue;
             }
-            if context.is_over(&self.best) {
+            if context.is_over() {
                 return Ok(None);
             }
             let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
-            let is_undecided = |hits: u32, left: u32| hits < needed && hits + left >= needed;
-            let Repeated { hits, tries, .. } =
-                context.repeat(&edit.plan, &self.kinds, tries, &is_undecided)?;
-            let (after, is_accepted) = (self.accepted().count(), hits >= needed);
-            let candidate = TriedEdit { about: edit.about.clone(), after, hits, tries, taken: is_accepted };
+            // Half of the runs suffice if they all fail, because the final runs revert a wrong decision.
+            let is_clear =
+                |hits: u32, left: u32| hits >= needed || (hits + left == tries && hits >= left.max(3));
+            let is_undecided = |hits: u32, left: u32| !is_clear(hits, left) && hits + left >= needed;
+            let deadline = context.began + context.ends_after();
+            let goes_on = |hits, left| is_undecided(hits, left) && Instant::now() < deadline;
+            let Repeated { hits, tries: done, .. } =
+                context.repeat(&edit.plan, &self.kinds, tries, &goes_on)?;
+            if is_undecided(hits, tries - done) {
+                return Ok(None);
+            }
+            let (after, is_accepted) = (self.accepted().count(), is_clear(hits, tries - done));
+            let candidate =
+                TriedEdit { about: edit.about.clone(), after, hits, tries: done, taken: is_accepted };
             context.progress.line(&format!("  {}", candidate.summary()));
             self.log.push(candidate);
             self.candidates += 1;
@@ -342,11 +343,13 @@ fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>>
     let (evidence, _) = read_evidence(failed)?;
     let failure = Failure::first(&evidence, &read_findings(failed.path())?);
     if plan.has_tactics() {
-        let repeated = |(about, earlier)| Some((about, failure.as_ref()?.repeated(&plan, earlier)));
+        let repeated =
+            |(about, earlier, times)| Some((about, failure.as_ref()?.repeated(&plan, earlier, times)));
         let lengths = [
-            ("the tactic that failed", 0),
-            ("the same after the one before", 1),
-            ("the same after all before", usize::MAX),
+            ("the tactic that failed", 0, 1),
+            ("the same, repeated", 0, REPETITIONS),
+            ("the same after the one before", 1, REPETITIONS),
+            ("the same after all before", usize::MAX, REPETITIONS),
         ];
         let mut plans = Vec::from_iter(
             lengths.into_iter().filter_map(repeated).chain([("the original plan", plan.clone())]),
@@ -398,14 +401,19 @@ struct SearchContext<'a> {
     began: Instant,
     /// The duration of earlier commands for the same failed run.
     earlier_ms: u64,
+    /// The time per run of the last plan that has failed. It stays the same once the search is over.
+    pace: Cell<Duration>,
     progress: ProgressView,
 }
 
 impl SearchContext<'_> {
-    /// Whether the search must end, because the final runs of the smallest plan need the remaining time.
-    fn is_over(&self, best: &Plan) -> bool {
-        let rounds = self.effort.confirmations.div_ceil(self.runner.jobs);
-        self.began.elapsed() + rounds * run_duration(best) >= self.effort.budget
+    /// Whether the search must end, because the final runs need the remaining time. They get at most a third of the budget.
+    fn is_over(&self) -> bool {
+        self.began.elapsed() >= self.ends_after()
+    }
+
+    fn ends_after(&self) -> Duration {
+        self.effort.budget - (self.effort.confirmations * self.pace.get()).min(self.effort.budget / 3)
     }
 
     fn report(&self, pass: &str, best: &Plan) {
@@ -414,9 +422,7 @@ impl SearchContext<'_> {
         self.progress.at(self.began.elapsed().as_secs(), &text);
     }
 
-    /// Runs a plan up to `tries` times, while `goes_on` returns `true`. The arguments of `goes_on` are the number of
-    /// failed runs so far and the number of remaining runs. Keeps only the directory of the last failed run, so that a
-    /// search does not fill the disk.
+    /// Runs a plan up to `tries` times, while `goes_on(failed runs, remaining runs)` holds. Keeps only the last failed run.
     fn repeat(
         &self,
         plan: &Plan,
@@ -424,7 +430,7 @@ impl SearchContext<'_> {
         tries: u32,
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Repeated> {
-        let mut outcome = Repeated { hits: 0, tries: 0, failed: None };
+        let (mut outcome, began) = (Repeated { hits: 0, tries: 0, failed: None }, Instant::now());
         self.runner.repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
             outcome.tries += 1;
             outcome.hits += u32::from(ran.found.shows(kinds));
@@ -433,6 +439,9 @@ impl SearchContext<'_> {
             unneeded.map(RunDir::remove).transpose()?;
             Ok(goes_on(outcome.hits, tries - outcome.tries))
         })?;
+        if (outcome.hits > 0 || self.pace.get().is_zero()) && outcome.tries > 0 && !self.is_over() {
+            self.pace.set(began.elapsed() / outcome.tries);
+        }
         Ok(outcome)
     }
 }
