@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::{Expectations, ExpectedFault, MajorityService, SITUATIONS, ServiceTimes};
+use checkers::{Expectations, ExpectedFault, KnownLimit, MajorityService, SITUATIONS, ServiceTimes};
 use nemesis::draw::{DrawError, ScheduleSpec, draw, impossible};
 use nemesis::faults::Needs;
 use nemesis::schedule::Schedule;
@@ -90,6 +90,12 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let bounds =
         config.scenario.as_ref().map(|scenario| scenario.bounds(&config.settings)).unwrap_or_default();
     let description = config.described.as_ref().map(|file| &file.description);
+    let mut known_limits = description.map(|file| file.known_limits.clone()).unwrap_or_default();
+    let switches = [config.settings.pre_vote, config.settings.check_quorum];
+    if !config.tactics.is_empty() && switches.contains(&Some(false)) {
+        let reason = "without PreVote or CheckQuorum, a partial partition may prevent every election";
+        known_limits.entry(KnownLimit::PartialPartition).or_insert(reason.to_owned());
+    }
     let expectations = Expectations {
         nodes: config.node_ids(),
         operation_kinds,
@@ -114,7 +120,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
             .filter(|_| !is_check_quorum_drawn_off)
             .map(|limit_ms| limit_ms + config.idle_ms.unwrap_or(0)),
         majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
-        known_limits: description.map(|file| file.known_limits.clone()).unwrap_or_default(),
+        known_limits,
         bounds,
     };
     let mut plan = Plan {
@@ -201,15 +207,7 @@ fn majority_service(
     workload: &Workload,
     is_check_quorum_drawn_off: bool,
 ) -> MajorityService {
-    let [lacks_pre_vote, lacks_check_quorum] =
-        [config.settings.pre_vote, config.settings.check_quorum].map(|switch| switch == Some(false));
-    if !config.tactics.is_empty() && lacks_pre_vote {
-        return MajorityService::NotJudged(
-            "without PreVote, a node that hears nothing may keep a majority from electing a leader"
-                .to_owned(),
-        );
-    }
-    if is_check_quorum_drawn_off || (!config.tactics.is_empty() && lacks_check_quorum) {
+    if is_check_quorum_drawn_off {
         return MajorityService::NotJudged(
             "without CheckQuorum, an old leader may keep a majority from electing another".to_owned(),
         );

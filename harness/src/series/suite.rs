@@ -22,7 +22,7 @@ pub(crate) const FILES: [(&str, &str); 5] = [
     ("elections", include_str!("suites/elections.toml")),
 ];
 /// The number of runs of a search in the black box: three minutes on two cores.
-const BLACK_BOX_RUNS: u64 = 45;
+const BLACK_BOX_RUNS: u64 = 60;
 /// The measure that is not computed from the history: packets per second between nodes, or simulated messages.
 pub(crate) const PACKETS: &str = "packets_per_s";
 

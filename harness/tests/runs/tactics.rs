@@ -46,6 +46,7 @@ fn the_search_finds_bugs_in_voting_from_the_log_alone() {
     let scratch = Scratch::new("tactics-search");
     let bugs = [
         ("forget-vote", false),
+        ("unchecked-vote-term", false),
         ("double-count-votes", false),
         ("pre-vote-despite-leader", false),
         ("no-leader-stickiness", false),

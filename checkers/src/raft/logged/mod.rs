@@ -14,7 +14,6 @@ use crate::evidence::restorations::restorations;
 use crate::finding::Finding;
 use crate::history::trace::{Place, Role, TraceEvent};
 use crate::history::{Event, NodeId, Phase, Time};
-use crate::text::seconds;
 
 const NO_ENTRIES: &str = "a log does not show the entries of a node";
 const NOT_FIXED: &str = "the voters changed, and a log does not show which of them a node counts";
@@ -68,6 +67,6 @@ fn while_fixed(evidence: &Evidence, finding: Finding, promise: &str) -> Finding 
         Time::MAX => finding,
         0 => finding.skipped_if(true, NOT_FIXED),
         _ if finding.is_skipped => finding,
-        until => finding.without(&format!("{promise} after {}", seconds(until)), NOT_FIXED),
+        _ => finding.without(&format!("{promise} after a change of members"), NOT_FIXED),
     }
 }

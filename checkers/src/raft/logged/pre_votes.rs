@@ -193,10 +193,10 @@ fn timers(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
             began = (step.kind == StepKind::PreVote).then_some(step.at);
         }
     }
-    let limit = shortest.max(run.election) / 10 * 8;
+    let [limit, longest] = [8, 25].map(|tenths| (shortest.max(run.election) / 10).saturating_mul(tenths));
     let early = grants.iter().filter(|(_, until_round, _)| *until_round < limit).count();
-    // Two nodes that keep their timeouts can stay in phase, but their rounds are never longer than the longest timeout.
-    let stretched = grants.iter().filter(|(.., round)| *round > run.election * 21 / 10).count();
+    // Two nodes that keep their timeouts can stay in phase, but no timeout is more than twice as long as another.
+    let stretched = grants.iter().filter(|(.., round)| *round > longest).count();
     if grants.len() >= GRANTS_MIN && 5 * stretched >= grants.len() && early * GRANTS_MIN <= grants.len() {
         let (all, limit) = (grants.len(), seconds(limit));
         let what = format!(

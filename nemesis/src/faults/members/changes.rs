@@ -17,8 +17,7 @@ use crate::faults::Needs;
 use crate::faults::context::FaultContext;
 use crate::faults::error::FaultResult;
 
-/// The time limit for a membership change. This limit includes time for an election, and time for a learner to catch up
-/// with the log.
+/// The time limit for a membership change, including an election and the time that a learner needs to catch up.
 pub(in crate::faults) const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The interval at which the nemesis checks for answers.
@@ -157,14 +156,19 @@ pub(in crate::faults) fn make_voter(
     applied: Applied,
 ) -> FaultResult {
     let limit = deadline.saturating_sub(cx.cluster.now());
-    let (members, seen) = until(cx, node, limit, applied, &|membership, members| match members.get(&node) {
+    let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
         None => membership.add(node),
         // The system refuses the promotion until the node has caught up with the log.
         Some(_) => match rejoin(membership, node, members) {
             Ok(()) => membership.promote(node),
             Err(error) => Answer::known(Err(error)),
         },
-    })?;
+    };
+    let (mut members, mut seen) = until(cx, node, limit, applied, &request)?;
+    // A member that contradicts a leader and its majority for so long is a matter for the checkers.
+    if members.is_none() && cx.cluster.leader().is_some() {
+        (members, seen) = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, &request)?;
+    }
     cx.proof.require(members.is_some(), seen);
     // A system without learners has made the node a voter at once.
     members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
@@ -179,8 +183,7 @@ pub(super) fn is_voter_for_majority(survey: &MemberSurvey, node: NodeId) -> Opti
     survey.majority(|members| members.get(&node) == Some(&Suffrage::Voter))
 }
 
-/// In addition, no member reports otherwise. Such a member could be a former leader whose log still contains the removal of
-/// the node.
+/// In addition, no member reports otherwise, such as a former leader whose log still contains the removal of the node.
 pub(in crate::faults) fn is_voter_everywhere(
     survey: &MemberSurvey,
     node: NodeId,
