@@ -13,6 +13,7 @@ from pymongo.errors import NotPrimaryError, PyMongoError
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+ALREADY_INITIALIZED = 23
 # The server was not the primary when the command arrived. Other codes may follow a write.
 NOT_WRITABLE_PRIMARY = 10107
 connections = {}
@@ -83,7 +84,12 @@ def serve():
 
 
 if len(sys.argv) == 3:
-    with pymongo.timeout(8):
-        print(json.dumps(connect(sys.argv[1]).admin.command(json.loads(sys.argv[2])), default=str))
+    try:
+        # An earlier attempt may have initiated the replica set after its timeout.
+        with pymongo.timeout(8):
+            response = connect(sys.argv[1]).admin.command(json.loads(sys.argv[2]), allowable_errors=[ALREADY_INITIALIZED])
+    except PyMongoError as error:
+        sys.exit(str(error))
+    print(json.dumps(response, default=str))
 else:
     serve()

@@ -80,8 +80,9 @@ impl StablePeriod {
         traced: &Traced,
     ) -> Self {
         let mut voters: BTreeSet<NodeId> = evidence.expectations.nodes.iter().copied().collect();
+        let mut possible = voters.clone();
         self.running = voters.clone();
-        for Disturbance { effect, .. } in faults {
+        for Disturbance { effect, shown, .. } in faults {
             self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
             self.disturbed = true;
             self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
@@ -94,11 +95,13 @@ impl StablePeriod {
                 self.faults.extend(nodes);
             }
             voters.retain(|node| !effect.removed.contains(node));
+            possible.retain(|node| !shown || !effect.removed.contains(node));
         }
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
         self.configurations = known.cloned().collect();
         if self.configurations.is_empty() {
-            self.configurations.insert(voters);
+            // A removal without proof may or may not have happened.
+            self.configurations.extend([voters, possible]);
         }
         self
     }

@@ -1,5 +1,4 @@
-//! Exemptions: the reasons why a correct cluster may fail to serve clients for a long time. An exemption applies only if the
-//! evidence of the run shows that its conditions were met.
+//! Exemptions: the reasons why a correct cluster may fail to serve for a long time. The evidence must show that one applies.
 //!
 //! A setting that prevents a connected majority from electing a leader is not an exemption, but the cause of a violation.
 //! [`Outage::cause`] reports such settings, for example PreVote without CheckQuorum.
@@ -14,8 +13,7 @@ use crate::history::trace::{PreVoteAnswer, TraceEvent};
 use crate::history::{FaultEffect, NodeId, Time};
 use crate::raft::log_view::LogView;
 
-/// A disk hangs if a sync takes at least this number of election timeouts. Followers can notice that, like a leader that has
-/// stopped.
+/// A disk hangs if a sync takes at least this number of election timeouts. Followers notice that, like a stopped leader.
 const HANG_TIMEOUTS: u64 = 3;
 /// The number of election timeouts that a node gets to catch up after a fault.
 const CATCH_UP_TIMEOUTS: u64 = 5;

@@ -1,5 +1,4 @@
-//! Service: whether the nodes that must serve clients actually served clients. The result is derived from the requests,
-//! the connectivity of the nodes, and the exemptions for missing service.
+//! Service: whether the nodes that must serve clients did so, given the requests, the connectivity and the exemptions.
 
 use std::collections::BTreeMap;
 
@@ -68,12 +67,16 @@ impl<'a> Service<'a> {
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
         let served = self.served(|operation| is_update(operation) && is_write(operation));
-        let has_faults = !disturbances(evidence).is_empty();
+        let faults = disturbances(evidence);
+        let has_faults = !faults.is_empty();
+        let restarts = faults.iter().filter_map(|fault| fault.effect.down.first().and(fault.ended));
         let driven =
             |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
         for period in stable_periods(evidence, limit).iter().filter(driven) {
-            let limit = limit + TIMERS * self.delay(period);
+            // A node that has just restarted gets the time that the boot took.
+            let is_booting = restarts.clone().any(|at| (at..at + began).contains(&period.from));
+            let limit = limit + TIMERS * self.delay(period) + if is_booting { began } else { 0 };
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
                 period.serves(node)
@@ -133,8 +136,7 @@ impl<'a> Service<'a> {
         self.anomalies.push(Anomaly::new(kind, text, vec![history.locate(gap.event)]));
     }
 
-    /// Returns the delay that a busy machine caused: the longest time between the timeout of a request and the moment
-    /// when its client actually gave up.
+    /// Returns the delay that a busy machine caused: the longest time from the timeout of a request until its client gave up.
     fn delay(&self, period: &StablePeriod) -> Time {
         let delay = self.late.iter().filter_map(|operation| {
             let gave_up = matches!(operation.completion, Some(Completion::Info { .. }));

@@ -67,7 +67,7 @@ fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<No
             if let Some(silent) = lacking_voters(run, leader, period) {
                 return Some((period, silent));
             }
-            from += run.slack / 4;
+            from += run.slack.min(run.election) / 4;
         }
         from = next;
     }

@@ -1,8 +1,7 @@
 //! Draws the plan of a seed from a configuration, with the expectations of the checkers.
 //!
 //! Drawing a plan is a pure function: the same configuration and seed give the same plan, byte for byte. The plan
-//! defines the client requests and the faults. The plan does not define how the processes interleave, because the
-//! interleaving depends on the machine.
+//! defines the client requests and the faults, but not how the processes interleave, which depends on the machine.
 //!
 //! Each purpose (operations, faults, targets, packets, nodes) has its own stream of random numbers, so that adding a
 //! fault does not change the operations.
@@ -196,10 +195,8 @@ fn random(config: &RunConfig, seed: u64, system: &dyn System) -> Result<Schedule
     })
 }
 
-/// Whether the checkers require that a connected majority serves requests. Without CheckQuorum, even a correct system
-/// may stop serving requests. So if `--swarm` turned CheckQuorum off, the checkers do not judge whether a majority
-/// serves requests. If the user turned CheckQuorum off, the majority must still serve requests, and a violation shows
-/// the effect of the setting.
+/// Whether a connected majority must serve requests. Without CheckQuorum, even a correct system may not. So this is not
+/// judged if `--swarm` turned CheckQuorum off. If the user did, a violation shows the effect of the setting.
 fn majority_service(
     config: &RunConfig,
     schedule: &Schedule,
@@ -234,10 +231,13 @@ fn majority_service(
             },
         );
     };
+    // Without PreVote, a candidate that cannot win delays the one that can, and tactics bring that about.
+    let attempts = if !config.tactics.is_empty() && config.settings.pre_vote == Some(false) { 2 } else { 1 };
     let unobserved_ms =
         if config.operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS { config.operation_timeout_ms } else { 0 };
     MajorityService::Required(ServiceTimes {
         limit_ms: failover_ms
+            .saturating_mul(attempts)
             .saturating_add(schedule.packet_delay_ms() + unobserved_ms + config.idle_ms.unwrap_or(0)),
         answer_ms: config.settings.election_ms,
         operation_timeout_ms: config.operation_timeout_ms,

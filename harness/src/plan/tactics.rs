@@ -82,7 +82,10 @@ impl RunConfig {
             }
             misfits += 1;
         }
-        all.sort_by_key(|repeated| repeated.iter().any(|one| one.needs(Needs::Membership)));
+        // Changes of members come last, in reverse order, so that none repairs what the first tactic has exposed.
+        let changes =
+            Vec::from_iter(all.extract_if(.., |same| same.iter().any(|one| one.needs(Needs::Membership))));
+        all.extend(changes.into_iter().rev());
         let schedule = Schedule::join(all.concat());
         for (_, tactic) in
             order.iter().filter(|(_, tactic)| schedule.tactic_starts().all(|(name, _)| name != tactic.name))

@@ -70,8 +70,7 @@ impl MemberSurvey {
         Ok(())
     }
 
-    /// The reports of those nodes that list themselves as members. Other reports are ignored, because a removed node
-    /// does not receive later configurations.
+    /// The reports of the nodes that list themselves as members. A removed node does not receive later configurations.
     fn by_members(&self) -> impl Iterator<Item = (NodeId, &Members)> {
         self.reported
             .iter()
@@ -158,10 +157,10 @@ pub(in crate::faults) fn make_voter(
     let limit = deadline.saturating_sub(cx.cluster.now());
     let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
         None => membership.add(node),
-        // The system refuses the promotion until the node has caught up with the log.
-        Some(_) => match rejoin(membership, node, members) {
-            Ok(()) => membership.promote(node),
-            Err(error) => Answer::known(Err(error)),
+        // The system refuses a promotion until the node has caught up. A needless one could repair a member that is wrong.
+        Some(suffrage) => match rejoin(membership, node, members) {
+            Ok(()) if *suffrage == Suffrage::Learner => membership.promote(node),
+            rejoined => Answer::known(rejoined),
         },
     };
     let (mut members, mut seen) = until(cx, node, limit, applied, &request)?;
@@ -196,8 +195,7 @@ pub(in crate::faults) fn is_voter_everywhere(
 /// Finds the voters that report a change of this node as applied, and their configuration.
 type Applied = fn(&MemberSurvey, NodeId) -> Option<(Vec<NodeId>, &Members)>;
 
-/// Repeats a request until the change is applied, or until the time limit. Returns the new members, if it was applied, and
-/// the evidence.
+/// Repeats a request until the change is applied or the limit is reached. Returns the new members, if any, and the evidence.
 fn until(
     cx: &mut FaultContext<'_>,
     node: NodeId,
