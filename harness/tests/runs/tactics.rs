@@ -65,7 +65,7 @@ fn the_search_finds_bugs_in_voting_from_the_log_alone() {
 #[test]
 fn every_tactic_runs_without_an_alarm() {
     let scratch = Scratch::new("tactics-correct");
-    let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 40 --jobs 1", 0);
+    let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 60 --jobs 1", 0);
     let covered = &summary["cases"][0]["covered"];
     let tactics = include_str!("../../src/spec/tactics.toml")
         .lines()
