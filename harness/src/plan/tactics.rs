@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::{Reads, System};
 
-use super::RunConfig;
+use super::{RunConfig, validate::check_steps};
 use crate::error::{Error, Result};
 use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::tactics::{Stage, Tactic};
@@ -26,8 +26,8 @@ impl RunConfig {
     ) -> Result<Schedule, String> {
         let (settings, usual) = (&self.settings, system.settings());
         let allows = |fault: &Fault, params: &Params| {
-            // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
-            // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).
+            // A lease relies on clock rates. Without PreVote and CheckQuorum, a removed node deposes leaders (thesis, // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
+            // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).4.2.3).
             let breaks_lease = fault.needs == Needs::Clocks
                 && !params.has_word("clock", "realtime")
                 && settings.reads == Reads::Lease;
@@ -42,7 +42,8 @@ impl RunConfig {
             shows_leader: system.facts().shows_leader,
             allows: &allows,
         };
-        tactic.draw(&stage, rng)
+        let drawn = tactic.draw(&stage, rng)?;
+        check_steps(&drawn, system).map(|()| drawn).map_err(|error| error.message)
     }
 
     /// Draws tactics by their weights, each once per round, until the time limit is used. The first one need not fit.
@@ -83,10 +84,9 @@ impl RunConfig {
             misfits += 1;
         }
         // Changes of members come last, in reverse order, so that none repairs what the first tactic has exposed.
-        let changes =
-            Vec::from_iter(all.extract_if(.., |same| same.iter().any(|one| one.needs(Needs::Membership))));
-        all.extend(changes.into_iter().rev());
-        let schedule = Schedule::join(all.concat());
+        let changes = all.extract_if(.., |same| same.iter().any(|one| one.needs(Needs::Membership)));
+        let changes = Vec::from_iter(changes).into_iter().rev();
+        let schedule = Schedule::join(all.into_iter().chain(changes).flatten());
         for (_, tactic) in
             order.iter().filter(|(_, tactic)| schedule.tactic_starts().all(|(name, _)| name != tactic.name))
         {
