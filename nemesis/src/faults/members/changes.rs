@@ -33,8 +33,7 @@ pub(super) fn membership(cluster: &mut dyn Cluster) -> FaultResult<&mut dyn Memb
     Ok(cluster.membership().ok_or(Needs::Membership)?)
 }
 
-/// Collects the configurations that the nodes report. All nodes are asked independently, so a node that is paused or
-/// cut off does not delay the others.
+/// Collects the configurations that the nodes report. Each is asked by itself, so one that is cut off delays no other.
 #[derive(Default)]
 pub(in crate::faults) struct MemberSurvey {
     asked: BTreeMap<NodeId, Answer<Members>>,
@@ -166,7 +165,8 @@ pub(in crate::faults) fn make_voter(
     let (mut members, mut seen) = until(cx, node, limit, applied, &request)?;
     // A member that contradicts a leader and its majority for so long is a matter for the checkers.
     if members.is_none() && cx.cluster.leader().is_some() {
-        (members, seen) = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, &request)?;
+        let again = until(cx, node, APPLIED_WITHIN / 10, is_voter_for_majority, &request)?;
+        (members, seen) = if again.0.is_some() { again } else { (None, seen) };
     }
     cx.proof.require(members.is_some(), seen);
     // A system without learners has made the node a voter at once.
