@@ -26,8 +26,8 @@ impl RunConfig {
     ) -> Result<Schedule, String> {
         let (settings, usual) = (&self.settings, system.settings());
         let allows = |fault: &Fault, params: &Params| {
-            // A lease relies on clock rates. Without PreVote and CheckQuorum, a removed node deposes leaders (thesis, // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
-            // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).4.2.3).
+            // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
+            // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).
             let breaks_lease = fault.needs == Needs::Clocks
                 && !params.has_word("clock", "realtime")
                 && settings.reads == Reads::Lease;
