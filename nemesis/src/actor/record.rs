@@ -52,7 +52,7 @@ impl FaultRecord {
 pub(crate) struct Records<'a> {
     pub(crate) pace: &'a dyn TimeSource,
     pub(crate) write: &'a mut dyn FnMut(FaultRecord),
-    /// The waits that have expired since the last record.
+    /// The waits that have expired since the last record. They come first in its evidence: the last item explains the outcome.
     pub(crate) expired: Vec<Observation>,
 }
 
@@ -75,7 +75,7 @@ impl Records<'_> {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
-        receipt.evidence.append(&mut self.expired);
+        receipt.evidence.splice(..0, self.expired.drain(..));
         if let Some(step) = step {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
             receipt.evidence.insert(0, Source::Target.saw(seen).of(&step.target));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{FaultPhase, NodeId, Outcome};
+use checkers::history::{FaultPhase, NodeId, Outcome, Source};
 use nemesis::actor::{self, FaultRecord, NemesisError, NemesisStop, TimeSource, WaitEnd};
 use nemesis::faults::Params;
 use nemesis::schedule::trigger::Trigger;
@@ -542,4 +542,16 @@ fn a_step_can_target_the_nodes_of_a_delay_during_its_ramp() {
         {"at_ms": 0, "duration_ms": 900, "fault": "delay", "target": "n2", "params": {"ramp_ms": 500}},
         {"at_ms": 100, "duration_ms": 50, "fault": "partition", "target": "step-1"}]}"#;
     assert_eq!(run_plan(&mut TestCluster::new(3), plan).lines[0], "100 inject partition n2 installed");
+}
+
+/// The checkers read the last item. If it were the wait, a link that stays cut would not excuse an outage.
+#[test]
+fn an_expired_wait_does_not_hide_the_reason_for_an_outcome() {
+    let plan = r#"{"waits": [{"at_ms": 50, "when": "old-leader-asked", "within_ms": 10}], "steps": [
+        {"at_ms": 0, "duration_ms": 90000, "fault": "kill", "target": "n2"},
+        {"at_ms": 100, "duration_ms": 50, "fault": "pause", "target": "n2"}]}"#;
+    let receipt = run_plan(&mut TestCluster::new(3), plan).records.remove(1).receipt;
+    let sources = Vec::from_iter(receipt.evidence.iter().map(|seen| seen.source));
+    assert_eq!(receipt.outcome, Outcome::Skipped);
+    assert!(sources.contains(&Source::Expired) && sources.last() != Some(&Source::Expired), "{sources:?}");
 }
