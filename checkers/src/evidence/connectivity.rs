@@ -37,8 +37,7 @@ pub(crate) struct StablePeriod {
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// Links that carry no packets, as pairs of sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// The voters of each configuration that a running node uses. During a membership change, several configurations
-    /// can be in use.
+    /// The voters of each configuration that a running node may use; several during a membership change.
     configurations: BTreeSet<BTreeSet<NodeId>>,
 }
 
@@ -79,9 +78,8 @@ impl StablePeriod {
         faults: impl Iterator<Item = &'a Disturbance>,
         traced: &Traced,
     ) -> Self {
-        let mut voters: BTreeSet<NodeId> = evidence.expectations.nodes.iter().copied().collect();
-        let mut possible = voters.clone();
-        self.running = voters.clone();
+        self.running = evidence.expectations.nodes.iter().copied().collect();
+        let mut possible = BTreeSet::from([self.running.clone()]);
         for Disturbance { effect, shown, .. } in faults {
             self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
             self.disturbed = true;
@@ -94,15 +92,13 @@ impl StablePeriod {
                 self.faulty.extend(nodes);
                 self.faults.extend(nodes);
             }
-            voters.retain(|node| !effect.removed.contains(node));
-            possible.retain(|node| !shown || !effect.removed.contains(node));
+            // A removal without proof may or may not have happened.
+            let without = BTreeSet::from_iter(possible.iter().map(|voters| voters - &effect.removed));
+            possible = if *shown { without } else { &possible | &without };
         }
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
-        self.configurations = known.cloned().collect();
-        if self.configurations.is_empty() {
-            // A removal without proof may or may not have happened.
-            self.configurations.extend([voters, possible]);
-        }
+        let known = BTreeSet::from_iter(known.cloned());
+        self.configurations = if known.is_empty() { possible } else { known };
         self
     }
 
@@ -127,8 +123,7 @@ impl StablePeriod {
         self.configurations.iter().all(|voters| voters.contains(&node))
     }
 
-    /// Returns the nodes that could lead: the running nodes that are connected with a majority. Nodes with other
-    /// faults, such as a skewed clock, are included.
+    /// Returns the running nodes that are connected with a majority, even if they have faults such as a skewed clock.
     pub(crate) fn could_lead(&self) -> impl Iterator<Item = NodeId> {
         self.running.iter().copied().filter(|&node| {
             let reached = self.running.iter().copied().filter(|&other| self.connected(node, other));

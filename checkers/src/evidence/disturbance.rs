@@ -75,9 +75,13 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 injection: *injection,
                 heal: None,
             }),
-            Event::Fault { time, injection, fault, phase: FaultPhase::Heal, nodes, .. } => {
+            Event::Fault { time, injection, fault, phase: FaultPhase::Heal, nodes, receipt, .. } => {
                 for healed in undone(&mut all, *injection, fault, nodes) {
-                    (healed.ended, healed.heal) = (Some(*time), Some(index));
+                    // A change of members without proof can still commit later, so it stays possible until the recovery.
+                    let keeps_members = healed.effect.removed.is_empty();
+                    healed.shown &= keeps_members || receipt.outcome == Outcome::Installed;
+                    healed.ended = (keeps_members || healed.shown).then_some(*time);
+                    healed.heal = Some(index);
                 }
             }
             Event::Death { time, node, .. } => {
@@ -104,9 +108,8 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     all
 }
 
-/// Returns the disturbances that a heal ends. A heal with an injection number ends the injection with the same number.
-/// A heal without a number ends the oldest injection of the same fault on the same nodes. If no injection has exactly
-/// the nodes of the heal, the heal ends all injections of the fault.
+/// Returns the disturbances that a heal ends: the injection with its number. Without a number, it ends the oldest injection
+/// of its fault on the same nodes, or all injections of the fault if none has exactly these nodes.
 fn undone<'a>(
     all: &'a mut [Disturbance],
     injection: Option<usize>,
@@ -126,9 +129,8 @@ fn open(all: &mut [Disturbance]) -> impl Iterator<Item = &mut Disturbance> {
     all.iter_mut().filter(|disturbance| disturbance.ended.is_none())
 }
 
-/// Returns the period in which a node was down after it had exited on its own. The trace of the node shows when the
-/// node exited and when it restarted. If the trace does not show the exit, the period starts at `noticed`, when the
-/// harness noticed the death.
+/// Returns the period from the exit of a node on its own to its restart, according to its trace. If the trace does not
+/// show the exit, the period starts at `noticed`, when the harness noticed the death.
 fn death(evidence: &Evidence, node: NodeId, noticed: Time) -> (Time, Option<Time>) {
     let exits = evidence.of_node(node).filter(|(_, event)| matches!(event, TraceEvent::Exit));
     let ended = exits.map(|(at, _)| at).take_while(|at| *at <= noticed).last().unwrap_or(noticed);

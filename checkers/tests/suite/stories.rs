@@ -108,7 +108,8 @@ stories! {
         leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
         nobody_asked, old_leader_blocks_a_majority, one_node_down_is_not_exempt, the_minority_side,
         leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star, overloaded_outage,
-        short_faults, served_under_a_fault, removal_without_proof, restarted_node_boots;
+        short_faults, served_under_a_fault, removal_without_proof, removal_after_its_heal,
+        member_may_not_have_returned, restarted_node_boots;
     sequential: keys_contradict, lost_update, nothing_shown, out_of_budget, own_write_missed,
         queue_out_of_order, read_goes_back, repeated_values, stale_read, swapped_value_returns,
         value_from_nowhere, wrong_object;
