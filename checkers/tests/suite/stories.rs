@@ -41,6 +41,7 @@ stories! {
     elections: logged_outdated_log, logged_fewer_voters, logged_no_majority, early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
         vote_durable_late, vote_of_an_old_term;
     pre_vote: logged_isolated_campaign, logged_late_founder, logged_rounds_in_phase, logged_timer_reset, logged_without_a_round,
+        logged_resigned_leaders, logged_leaders_adopt_terms,
         fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
         newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
         round_and_transfer, tally_kept, timer_reset;

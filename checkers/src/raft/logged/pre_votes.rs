@@ -26,8 +26,7 @@ pub(in crate::raft) const PRE_VOTE: Logged = Logged {
 const HANDLED_WITHIN: Time = 3 * SECOND;
 /// The number of rounds in a passed term that is reported.
 const STALE_ROUNDS: usize = 4;
-/// The number of grants from which a reset of the timer is reported. About half of the grants of a correct node are
-/// followed by an early round.
+/// The number of grants from which a reset of the timer is reported. About half of correct grants precede an early round.
 const GRANTS_MIN: usize = 20;
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
@@ -99,11 +98,15 @@ fn campaign(run: &Conditions<'_>, node: &NodeSteps<'_>, step: &NodeStep<'_>, ano
     }
 }
 
-/// Only a campaign begins a term. A crash can swallow the line of one, and some logs do not name the term in it.
+/// Only a campaign begins a term, or a leader that has stepped down, as in Kafka. A log may lack the line of a campaign.
 fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
     let (steps, mut entered) = (run.steps(), Repeated::default());
-    let begun =
-        BTreeSet::from_iter(steps.all().filter(|step| step.role == Role::Candidate).map(|step| step.term));
+    let next = BTreeSet::from_iter(steps.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)));
+    let begins = |step: &&NodeStep<'_>| match (step.role, step.kind) {
+        (Role::Follower, StepKind::Term { .. }) => next.contains(&(step.place.node(), step.term)),
+        (role, _) => role == Role::Candidate,
+    };
+    let begun = BTreeSet::from_iter(steps.all().filter(begins).map(|step| step.term));
     for step in steps.all().filter(|step| step.term > 1 && !begun.contains(&step.term)) {
         if matches!(step.kind, StepKind::Term { reason: Reason::Message, .. }) {
             let what = format!("entered term {}, in which no node had campaigned", step.term);
