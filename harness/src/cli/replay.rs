@@ -7,7 +7,7 @@ use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Environment, Plan};
-use crate::report::files::judge_run;
+use crate::report::{files::judge_run, print_progress};
 use crate::reproduce::replay::replay;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
@@ -68,6 +68,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         plan.check(&args.run)?;
     }
     let plan = Admitted::plan(plan, args.allow_programs)?;
+    plan.commands().iter().for_each(|command| print_progress(command));
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let printed =
         super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);

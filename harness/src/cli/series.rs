@@ -57,7 +57,7 @@ impl SeriesArgs {
             night: date(SystemTime::now()),
             shard: self.shard.unwrap_or(Shard::WHOLE),
             budget: self.budget.map(Into::into),
-            jobs: self.jobs.map(|jobs| jobs as usize),
+            jobs: self.jobs,
             is_exhaustive: self.runs.is_some(),
             keeps_runs: self.keep_runs,
             allows_programs: true,

@@ -50,8 +50,7 @@ pub struct Runner {
     pub results: PathBuf,
     /// The path of the TUN device.
     pub tun: PathBuf,
-    /// Whether a run continues until its time limit even if a violation has been found. With `keep_going`, all runs
-    /// have the same length.
+    /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
     pub keep_going: bool,
     /// Whether a valid run keeps its packets and its long logs.
     pub keep_files: bool,

@@ -118,7 +118,7 @@ fn repeat(
     if plan.simulation.is_some() {
         return Ok(vec![keep(&simulated::shrink(&plan, &signature.checker, deadline))?]);
     }
-    let runner = child::Runner::new(results.to_owned(), &series.options.tun, None);
+    let runner = child::Runner::new(results.to_owned(), &series.options.tun, series.options.jobs);
     let (jobs, run_time) = (runner.jobs, plan.duration() + Duration::from_secs(5));
     let normal_time = if plan.speed() > 1 { plan.duration() * plan.speed() } else { Duration::ZERO };
     let Some(config) =

@@ -52,7 +52,7 @@ pub(crate) struct SeriesOptions {
     pub shard: Shard,
     pub budget: Option<Duration>,
     /// The number of runs at the same time. `None`: as many as the processors sustain.
-    pub jobs: Option<usize>,
+    pub jobs: Option<u32>,
     /// Whether every case gets all its runs, even if its entry is decided.
     pub is_exhaustive: bool,
     pub keeps_runs: bool,

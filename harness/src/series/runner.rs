@@ -154,7 +154,8 @@ impl<'a> SeriesRunner<'a> {
     pub(super) fn run(&self) -> Result<Option<SeriesEnd>> {
         let is_simulated = self.cases.iter().all(|known| known.case.spec.simulated);
         let is_paced = self.options.jobs.is_none() && !is_simulated;
-        let jobs = self.options.jobs.unwrap_or(cores() * if is_simulated { 1 } else { JOBS_PER_CORE });
+        let most = cores() * if is_simulated { 1 } else { JOBS_PER_CORE };
+        let jobs = self.options.jobs.map_or(most, |jobs| jobs as usize);
         let all_runs = (0..self.cases.len()).filter_map(|case| self.entry(case).runs).sum::<u64>()
             / self.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());

@@ -76,7 +76,6 @@ pub fn replay(
         )
     };
     print_progress(&plan.summary());
-    plan.commands().iter().for_each(|command| print_progress(command));
     let original_kinds = original.kinds();
     let mut runs = BTreeMap::new();
     let progress = ProgressView::new("replay", times.into());
