@@ -94,6 +94,19 @@ fn a_wrong_tactic_is_refused_with_its_file_and_line() {
 }
 
 #[test]
+fn a_tactic_with_a_learner_is_not_drawn_for_a_system_without_learners() {
+    let scratch = Scratch::new("tactics-learner");
+    let file = scratch.path().join("mine.toml");
+    let lines = include_str!("../../../examples/black-box/black-box.toml").lines();
+    let kept = Vec::from_iter(lines.filter(|line| !line.starts_with("promote =")));
+    fs::write(&file, kept.join("\n").replace("\"black-box\"", "\"mine\"")).expect("the file is ours");
+    let system = file.to_str().expect("UTF-8");
+    let words = ["test", "--system", system, "--nodes=4", "--tactics=leader-keeps-a-learner"];
+    let text = shown(&harness(scratch.path(), &words).output().expect("the harness starts"));
+    assert!(text.contains("no tactic is possible") && text.contains("cannot promote a learner"), "{text}");
+}
+
+#[test]
 fn fast_clocks_never_loosen_a_limit_in_real_time() {
     let scratch = Scratch::new("tactics-speed");
     for option in ["--consistency=stale-ms=100", "--unavailable-max=2s"] {
