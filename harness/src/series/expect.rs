@@ -13,8 +13,8 @@ use systems::names;
 
 use super::suite::{Suite, SuiteEntry};
 use crate::error::{Error, Result};
-use crate::results::run_dir::RunDir;
-use crate::results::signature::is_of_kind;
+use crate::plan::Plan;
+use crate::results::{run_dir::RunDir, signature::is_of_kind};
 use crate::spec::refuse_unused;
 
 /// The entries of the suite `finds`.
@@ -136,27 +136,26 @@ impl fmt::Display for Expect {
     }
 }
 
-/// The first find whose symptoms a finding has, unless this version is known to be fixed. This does not prove the same cause.
+/// The first find whose symptoms a finding has, unless the plan has a fixed version or lacks the parameters of the find.
 pub(super) fn known_find(
-    system_label: &str,
+    plan: &Plan,
     finding: &Finding,
     evidence: &Evidence,
     run: &RunDir,
 ) -> Option<&'static str> {
-    let variation = format!("system={system_label}");
-    let is_possible = |find: &&SuiteEntry| {
-        find.vary.iter().any(|affected| affected.split('@').next() == variation.split('@').next())
-            && !find.controls.contains(&variation)
+    let (variation, set) = (format!("system={}", plan.system_label()), plan.settings.parameters.to_string());
+    let is_affected = |affected: &String| {
+        affected.split('@').next() == variation.split('@').next()
+            && affected.split(",param.").skip(1).all(|needed| set.split(',').any(|one| one == needed))
     };
+    let is_possible =
+        |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
     let explains = |expect: &Expect| {
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
         is_of_kind(finding, &related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
     };
-    FINDS
-        .iter()
-        .filter(is_possible)
-        .find(|find| find.expect.as_ref().is_some_and(explains))
-        .map(|find| &*find.name)
+    let mut possible = FINDS.iter().filter(is_possible);
+    possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
 }
 
 #[cfg(test)]
@@ -165,15 +164,24 @@ mod tests {
 
     #[test]
     fn saved_failures_resemble_only_their_finds() {
-        let find = |name: &str| {
+        let find_in = |name: &str, edit: &dyn Fn(&mut Plan)| {
             let run =
                 RunDir::open(format!("{}/../results/saved/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
                     .expect(name);
             let (evidence, _) = crate::results::evidence::read_evidence(&run).expect(name);
-            let system = run.read_plan().expect(name).system_label();
+            let mut plan = run.read_plan().expect(name);
+            edit(&mut plan);
             let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
-            findings.iter().find_map(|finding| known_find(&system, finding, &evidence, &run))
+            findings.iter().find_map(|finding| known_find(&plan, finding, &evidence, &run))
         };
+        let find = |name| find_in(name, &|_| ());
+        for (parameters, expected) in [("unseal=repeat", Some("vault-stays-active")), ("unseal=once", None)] {
+            let as_vault = |plan: &mut Plan| {
+                plan.system = "vault".to_owned();
+                plan.settings.parameters = parameters.parse().expect("it has a value");
+            };
+            assert_eq!(find_in("zookeeper-lost-write", &as_vault), expected);
+        }
         assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));
         assert_eq!(find("zookeeper-lost-write"), Some("zookeeper-lost-write"));
         assert_eq!(find("power-loss-without-fsync"), None);

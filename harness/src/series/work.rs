@@ -174,7 +174,7 @@ impl SeriesRunner<'_> {
         let group = |finding: &Finding| {
             let mut signature = Signature::of(&system, finding, evidence);
             // A known find must not hide another failure that has the same signature.
-            if let Some(find) = run.and_then(|run| known_find(&label, finding, evidence, run)) {
+            if let Some(find) = run.and_then(|run| known_find(plan, finding, evidence, run)) {
                 signature.shape = format!("like {find}");
             }
             let (cases, seeds) = ([(known.name.clone(), 1)].into(), [(known.name.clone(), plan.seed)].into());
