@@ -21,7 +21,7 @@ use nix::sys::wait::WaitStatus;
 
 use super::page::Page;
 use super::tracee::Tracee;
-use super::tracer::{self, Tracer};
+use super::tracer;
 use super::{filter, inject};
 use crate::clock::ClockLevel;
 use crate::clock::child::{Child, Nudger, SharedExitStatus, pid_of};
@@ -96,7 +96,7 @@ fn traced(mut command: Command, page: &Arc<Page>) -> io::Result<Child> {
             // If the program could not be started or the caller has ended, the tracer thread exits. The kernel then
             // kills any process that this thread traces.
             if let (Ok(()), Some((nudger, leader))) = (sender.send(child), leader) {
-                Tracer::new(leader, page, exit_status, nudger).run();
+                tracer::trace(leader, page, &exit_status, &nudger);
             }
         }
     })?;

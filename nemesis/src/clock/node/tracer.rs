@@ -15,12 +15,12 @@
 //! A traced process reacts normally to SIGSTOP and SIGCONT only if it is traced with PTRACE_SEIZE. If the tracer thread
 //! ends, the kernel kills the traced processes.
 
-use std::collections::HashMap;
-use std::io;
+use std::collections::{BTreeMap, HashMap};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::{io, iter};
 
 use nix::sys::ptrace;
 use nix::sys::signal::{Signal, kill};
@@ -54,12 +54,9 @@ pub(super) fn seize(pid: Pid) -> io::Result<()> {
     Ok(kill(pid, Signal::SIGCONT)?)
 }
 
-/// Traces a process and its descendants until all of them have ended.
-pub(super) struct Tracer {
-    leader: Pid,
+/// The state of all traced threads of a node.
+struct Tracer {
     page: Arc<Page>,
-    exit_status: Arc<SharedExitStatus>,
-    nudger: Nudger,
     threads: HashMap<Pid, TracedThread>,
     timers: Timers,
 }
@@ -82,51 +79,30 @@ impl TracedThread {
     }
 }
 
-impl Tracer {
-    pub(super) fn new(
-        leader: Pid,
-        page: Arc<Page>,
-        exit_status: Arc<SharedExitStatus>,
-        nudger: Nudger,
-    ) -> Self {
-        let threads = HashMap::from([(leader, TracedThread::default())]);
-        Self { leader, page, exit_status, nudger, threads, timers: Timers::default() }
-    }
-
-    /// Handles all events until the last traced process has ended.
-    pub(super) fn run(mut self) {
-        loop {
-            let mut status = 0;
-            // Call `waitpid` from libc, because the result type of nix cannot contain both a stop signal and a ptrace
-            // event.
-            // SAFETY: the call writes only to `status`.
-            let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::__WALL | libc::__WNOTHREAD) };
-            if pid < 0 {
-                match io::Error::last_os_error() {
-                    error if error.kind() == io::ErrorKind::Interrupted => continue,
-                    // No traced process is left.
-                    _ => break,
-                }
-            }
-            let pid = Pid::from_raw(pid);
-            if libc::WIFSTOPPED(status) {
-                // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
-                // continued.
-                let _has_ended = self.stopped(pid, libc::WSTOPSIG(status), status >> 16);
-            } else {
-                self.threads.remove(&pid);
-                // The nudger needs another process to signal if its current process has just ended.
-                self.nudger.choose(self.threads.keys().copied());
-                if pid == self.leader {
-                    self.exit_status.get_or_init(|| ExitStatus::from_raw(status));
-                }
+/// Traces a process and its descendants until all of them have ended.
+pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, nudger: &Nudger) {
+    let threads = HashMap::from([(leader, TracedThread::default())]);
+    let mut tracer = Tracer { page, threads, timers: Timers::default() };
+    for (pid, status) in iter::from_fn(pending_events).flatten() {
+        if libc::WIFSTOPPED(status) {
+            // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
+            // continued.
+            let _has_ended = tracer.stopped(pid, libc::WSTOPSIG(status), status >> 16);
+        } else {
+            tracer.threads.remove(&pid);
+            // The nudger needs another process to signal if its current process has just ended.
+            nudger.choose(tracer.threads.keys().copied());
+            if pid == leader {
+                exit_status.get_or_init(|| ExitStatus::from_raw(status));
             }
         }
-        // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status is
-        // already set, and this call has no effect.
-        self.exit_status.get_or_init(|| ExitStatus::from_raw(libc::SIGKILL));
     }
+    // If the tracer never received the exit status of the main process, report SIGKILL. Otherwise the status is
+    // already set, and this call has no effect.
+    exit_status.get_or_init(|| ExitStatus::from_raw(libc::SIGKILL));
+}
 
+impl Tracer {
     fn stopped(&mut self, pid: Pid, signal: i32, event: i32) -> io::Result<()> {
         const SYSTEM_CALL_STOP: i32 = libc::SIGTRAP | 0x80;
         let tracee = Tracee(pid);
@@ -209,6 +185,21 @@ impl Tracer {
             // `interrupt` fails only if the thread has ended. A thread that has ended has no wait.
             let _has_ended = ptrace::interrupt(pid);
         }
+    }
+}
+
+/// Waits for an event, and returns the latest status of each thread that has one; `None` if no traced process is left.
+/// `waitpid` prefers the same threads each time, so the others would starve if each event were handled at once.
+fn pending_events() -> Option<BTreeMap<Pid, i32>> {
+    let (mut events, mut status) = (BTreeMap::new(), 0);
+    loop {
+        let flags = libc::__WALL | libc::__WNOTHREAD | if events.is_empty() { 0 } else { libc::WNOHANG };
+        // SAFETY: the call writes only to `status`. The result type of nix cannot hold both a signal and a ptrace event.
+        match unsafe { libc::waitpid(-1, &raw mut status, flags) } {
+            pid @ 1.. => events.insert(Pid::from_raw(pid), status),
+            -1 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => continue,
+            _ => return (!events.is_empty()).then_some(events),
+        };
     }
 }
 

@@ -29,6 +29,7 @@ tests!(
     a_program_without_inherited_descriptors_is_hooked,
     an_exec_removes_a_hook_without_traced_waits,
     a_traced_process_can_be_stopped_and_continued,
+    no_thread_starves_while_others_keep_the_tracer_busy,
     exit_statuses_are_reported,
     a_new_process_starts_with_the_current_clock,
     many_processes_start_and_end,
@@ -198,6 +199,11 @@ fn a_traced_process_can_be_stopped_and_continued() {
     }
     waiter.child.signal(Signal::SIGSTOP).expect("it is our child");
     // Dropping the waiter kills the stopped process with SIGKILL.
+}
+
+fn no_thread_starves_while_others_keep_the_tracer_busy() {
+    let mut waiter = Waiter::start(&clock(ClockLevel::Waits), "crowd");
+    eventually("each thread has its turns", || waiter.child.try_wait().expect("it is our child").is_some());
 }
 
 fn exit_statuses_are_reported() {

@@ -6,6 +6,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{ChildStdout, Command, ExitCode, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -65,6 +66,22 @@ pub(crate) fn main(way: &str) -> ExitCode {
             wait_for_timer(Expiration::OneShot(now + LENGTH.into()), TimerSetTimeFlags::TFD_TIMER_ABSTIME);
         }
         "spin" => while !left().is_zero() {},
+        // Each of many threads waits again and again, until all of them have waited 300 times.
+        "crowd" => {
+            let behind = AtomicUsize::new(100);
+            let wait = || thread::sleep(Duration::from_nanos(1));
+            thread::scope(|scope| {
+                for _ in 0..100 {
+                    scope.spawn(|| {
+                        (0..300).for_each(|_| wait());
+                        behind.fetch_sub(1, Ordering::Relaxed);
+                        while behind.load(Ordering::Relaxed) > 0 {
+                            wait();
+                        }
+                    });
+                }
+            });
+        }
         // Reads until the input is closed.
         "read" => {
             let _end = std::io::stdin().read_to_end(&mut Vec::new());
