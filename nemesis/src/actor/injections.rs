@@ -40,7 +40,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             assigned: &mut self.assigned,
         }
         .resolve(&step.target, &mut rng);
-        let resolved = resolved.and_then(|(nodes, links)| Ok((self.not_healing(fault, nodes)?, links)));
+        let resolved = resolved.and_then(|(nodes, links)| Ok((self.may_change(fault, nodes)?, links)));
         attempt.params = step.params.complete(fault.params, &mut rng).at_speed(self.pace.speed());
         let nodes = resolved.clone().unwrap_or_default().0;
         let state = match resolved {
@@ -152,17 +152,21 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         affected
     }
 
-    /// Returns `nodes`. Returns an error if the fault changes the membership and another membership fault is still
-    /// being healed on one of these nodes.
-    fn not_healing(&self, fault: &Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
-        let changes_membership = |fault: &Fault| fault.needs == Needs::Membership;
-        let mut heals = self.injections.iter().filter(|injection| injection.is_healing());
-        let conflicts = |injection: &&Injection<'_, I>| {
-            changes_membership(injection.fault) && injection.nodes.iter().any(|node| nodes.contains(node))
-        };
-        match heals.find(conflicts).filter(|_| changes_membership(fault)) {
-            Some(injection) => Err(format!("{} is still being healed", injection.fault.name)),
-            None => Ok(nodes),
+    /// Returns `nodes`, unless the fault changes the membership and must wait for other such faults: one is still being
+    /// healed on one of these nodes, or no member would be left. A heal can last much longer than the plan expects.
+    fn may_change(&mut self, fault: &Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
+        if fault.needs != Needs::Membership {
+            return Ok(nodes);
         }
+        let mut left = self.injector.nodes();
+        for other in self.injections.iter().filter(|other| other.fault.needs == Needs::Membership) {
+            if other.is_healing() && other.nodes.iter().any(|node| nodes.contains(node)) {
+                return Err(format!("{} is still being healed", other.fault.name));
+            }
+            left.retain(|node| other.fault.takes_links || !other.nodes.contains(node));
+        }
+        // A transfer of leadership, which takes links, removes no member.
+        let leaves_one = fault.takes_links || left.iter().any(|node| !nodes.contains(node));
+        if leaves_one { Ok(nodes) } else { Err("no member would be left".to_owned()) }
     }
 }

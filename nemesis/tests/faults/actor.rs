@@ -443,6 +443,15 @@ fn a_slow_heal_delays_no_other_step() {
 }
 
 #[test]
+fn the_last_member_is_not_removed_before_a_slow_heal_has_ended() {
+    let mut cluster = TestCluster::new(3);
+    cluster.catches_up_after = 40;
+    let steps = ["1000 500 remove-member n1", "1600 500 remove-member n2", "2200 500 remove-member n3"];
+    let ran = run(&mut cluster, &steps, NEVER);
+    assert!(ran.lines.iter().any(|line| line.ends_with("inject remove-member  skipped")), "{:?}", ran.lines);
+}
+
+#[test]
 fn a_fault_is_recorded_with_the_time_at_which_it_took_effect() {
     let mut cluster = TestCluster::new(2);
     // The fault checks every 5 ms whether the node has died at its failpoint.

@@ -96,6 +96,17 @@ fn a_removed_node_is_not_asked_for_the_members() {
 }
 
 #[test]
+fn the_last_voter_is_not_removed() {
+    let mut cluster = TestCluster::new(3);
+    injected(&mut cluster, "remove-member", &[1, 2]);
+    for fault in ["remove-member", "wipe"] {
+        let (receipt, _) = injected(&mut cluster, fault, &[3]);
+        assert_outcome(&receipt, Outcome::Indeterminate, "it is the last voter");
+    }
+    assert_eq!(members(&cluster), "n3");
+}
+
+#[test]
 fn members_that_do_not_change_are_detected() {
     let mut cluster = TestCluster::new(3).with(Flaw::MembersFixed);
     let (receipt, _) = injected(&mut cluster, "remove-member", &[2]);

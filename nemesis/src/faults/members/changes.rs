@@ -132,7 +132,14 @@ pub(super) fn is_voter(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult<b
 /// this node. With `is_abandoned`, verifies that this does not happen.
 pub(super) fn remove(cx: &mut FaultContext<'_>, node: NodeId, is_abandoned: bool) -> FaultResult {
     let applied: Applied = |survey, node| survey.majority(|members| !members.contains_key(&node));
-    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.remove(node))?;
+    let request = |membership: &mut dyn Membership, members: &Members| {
+        if members.iter().any(|(other, suffrage)| *other != node && *suffrage == Suffrage::Voter) {
+            return membership.remove(node);
+        }
+        let reason = "it is the last voter".to_owned();
+        Answer::known(Err(ClusterError::Refused { action: "remove", node, reason }))
+    };
+    let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &request)?;
     cx.proof.require(members.is_some() != is_abandoned, seen);
     Ok(())
 }

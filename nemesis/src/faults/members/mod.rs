@@ -78,10 +78,6 @@ fn is_abandoned(injection: &InjectionParams<'_>) -> bool {
 }
 
 fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
-    if injection.targets.len() == cx.cluster.nodes().len() {
-        cx.proof.note(Nemesis.saw("all nodes are targets, so no member would be left"));
-        return Ok(());
-    }
     for &node in injection.targets {
         if !is_voter(cx, node)? {
             cx.proof.note(MemberList.saw("no majority reports that it is a voter").on(node));
