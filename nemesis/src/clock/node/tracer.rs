@@ -83,7 +83,8 @@ impl TracedThread {
 pub(super) fn trace(leader: Pid, page: Arc<Page>, exit_status: &SharedExitStatus, nudger: &Nudger) {
     let threads = HashMap::from([(leader, TracedThread::default())]);
     let mut tracer = Tracer { page, threads, timers: Timers::default() };
-    for (pid, status) in iter::from_fn(pending_events).flatten() {
+    // The newest threads come first, so that a child is known when its parent ends.
+    for (pid, status) in iter::from_fn(pending_events).flat_map(|events| events.into_iter().rev()) {
         if libc::WIFSTOPPED(status) {
             // `stopped` fails only if the thread was killed in the meantime. A killed thread does not have to be
             // continued.
