@@ -110,7 +110,7 @@ fn with_occurrences(params: &Params, operation: DiskOperation, action: DiskActio
     from_nth(params, operation, action, Some(params.get(TIMES.name)).filter(|&times| times > 0))
 }
 
-/// Arms the rule on the disk of each target, with its own seed, and verifies the rule with a probe.
+/// Arms the rule on the disk of each target, with its own seed. The probes follow, because each may take a while.
 pub(in crate::faults) fn inject(
     cx: &mut FaultContext<'_>,
     targets: &[NodeId],
@@ -121,6 +121,8 @@ pub(in crate::faults) fn inject(
     let delay = Duration::from_millis(rule.delay_ms().unwrap_or(0));
     for &node in targets {
         arm(cx, &[node], &DiskRule { seed: rng.random(), ..rule.clone() })?;
+    }
+    for &node in targets {
         let (disk, path) = (disk(cx.cluster, node)?, rule.path.clone());
         let mut probe = Answer::of(move || match disk.probe(&path, delay) {
             // When a node ends, all delayed syncs on its disk fail, including that of the probe.
