@@ -4,9 +4,8 @@
 //! A request may take seconds. So each request runs in its own thread, and the nemesis polls for the response. Changes
 //! are sent one after the other: a request waits until the cluster has answered all earlier changes.
 //!
-//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal
-//! until its start as a new member. If a removed node ends before it is started as a new member, the harness does not
-//! report a death.
+//! In some systems, a removed node ends by itself. A node counts as removed from the request for its removal until its
+//! start as a new member, and the harness reports no death if it ends during this time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitStatus;
@@ -77,17 +76,14 @@ impl Membership for RunningCluster {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let (api, spec) = (self.api(), self.spec(asked).clone());
-        let position = ChangeOrder::new(&self.shared.changes, None);
+        let (cluster, position) = (self.clone(), ChangeOrder::new(&self.shared.changes, None));
         Answer::of(move || {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
-            Ok(api
-                .members(&spec)
-                .map_err(refused)?
-                .into_iter()
-                .map(|(node, (suffrage, _))| (node, suffrage))
-                .collect())
+            let members = api.members(&spec).map_err(refused)?;
+            cluster.states().joining.remove(&asked);
+            Ok(members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect())
         })
     }
 
@@ -100,18 +96,29 @@ impl Membership for RunningCluster {
         }
     }
 
+    /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
     fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
-        let is_removed = self.states().removed.contains(&node);
-        let is_due = is_removed && self.states().added.contains(&node);
-        if is_due { self.start_as_new_member(node, members) } else { Ok(()) }
+        if !self.states().removed.contains(&node) || !self.states().added.contains(&node) {
+            return Ok(());
+        }
+        // The old process of the node may still run, or may have been restarted.
+        match self.kill(node) {
+            Ok(_) | Err(ClusterError::Down(_)) => (),
+            Err(error) => return Err(error),
+        }
+        self.wipe(node)?;
+        self.states().wiped.insert(node, members.clone());
+        self.start(node)?;
+        self.states().removed.remove(&node);
+        self.states().joining.extend(self.api().has(Action::Promote).then_some(node));
+        Ok(())
     }
 
     fn promote(&mut self, node: NodeId) -> Answer<()> {
         // Without this action, the system promotes a learner by itself.
-        if self.api().has(Action::Promote) {
-            self.change(Action::Promote, "promote", node)
-        } else {
-            Answer::known(Ok(()))
+        match self.api().has(Action::Promote) {
+            true => self.change(Action::Promote, "promote", node),
+            false => Answer::known(Ok(())),
         }
     }
 
@@ -148,23 +155,14 @@ impl RunningCluster {
         })
     }
 
-    /// Whether a node ended by itself because it was removed from the cluster.
+    /// Whether a node ended by itself because it was removed from the cluster. A learner that exits before its first answer
+    /// counts as removed again, so that it is started anew: etcd exits if the member that it asks does not know it yet.
     pub(super) fn exited_because_removed(&self, node: NodeId, status: ExitStatus) -> bool {
         let is_orderly = status.code().is_some_and(|code| code != self.system().facts().panic_status);
-        is_orderly && self.states().removed.contains(&node)
-    }
-
-    /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
-    fn start_as_new_member(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
-        // The old process of the node may still run, or may have been restarted.
-        match self.kill(node) {
-            Ok(_) | Err(ClusterError::Down(_)) => (),
-            Err(error) => return Err(error),
+        if self.states().joining.remove(&node) && is_orderly {
+            tracing::warn!(%node, %status, "a new member exited before it had joined, and will be started again");
+            self.states().removed.insert(node);
         }
-        self.wipe(node)?;
-        self.states().wiped.insert(node, members.clone());
-        self.start(node)?;
-        self.states().removed.remove(&node);
-        Ok(())
+        is_orderly && self.states().removed.contains(&node)
     }
 }
