@@ -54,6 +54,13 @@ impl Stat {
     }
 }
 
+/// The end of a thread's `status` file, with its numbers of context switches; `None` unless the thread is stopped.
+pub(crate) fn switches_if_stopped(thread: u32) -> Option<String> {
+    let status = fs::read_to_string(format!("/proc/{thread}/status")).ok()?;
+    let (head, switches) = status.split_once("voluntary_ctxt_switches")?;
+    head.to_lowercase().contains("state:\tt").then(|| switches.to_owned())
+}
+
 /// The path of the `stat` file of a process, for receipts and messages.
 pub(crate) fn stat_path(pid: Pid) -> PathBuf {
     PathBuf::from(format!("/proc/{pid}/stat"))

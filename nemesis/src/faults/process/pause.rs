@@ -1,10 +1,8 @@
 //! Pauses nodes with SIGSTOP and resumes them with SIGCONT.
 //!
-//! A paused node keeps its memory and its sockets. So when a leader is resumed, it still considers itself the leader.
-//! Until the socket buffers are full, the kernel continues to acknowledge messages to the paused node. So the paused
-//! node seems slow and not dead to the other nodes.
+//! A paused node keeps its memory and its sockets, so a resumed leader still considers itself the leader. The kernel
+//! acknowledges messages to a paused node until its socket buffers are full, so it seems slow and not dead to the others.
 
-use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -32,8 +30,7 @@ pub(crate) const PAUSE: Fault = Fault {
     ..PROCESS
 };
 
-/// The time limit within which a signal must take effect. This time limit is long, because on a busy machine the kernel
-/// may schedule a thread late.
+/// The time limit within which a signal must take effect. It is long, because a busy machine may schedule a thread late.
 const SIGNAL_EFFECT_MAX: Duration = Duration::from_millis(500);
 
 fn pause(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: &mut Rng) -> FaultResult {
@@ -92,16 +89,15 @@ fn resume_held(cx: &mut FaultContext<'_>, node: NodeId, paused: Paused) -> Fault
 /// Sends SIGCONT to all processes of a node, and verifies that each of their threads has resumed.
 pub(in crate::faults) fn resume(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResult {
     cx.cluster.processes().resume(node)?;
-    let (mut pids, mut after) = (Vec::new(), Vec::new());
-    // A traced thread stops briefly at each wait, so a busy node may have some stopped thread at every instant.
-    let (mut resumed, mut stopped) = (BTreeSet::new(), 0);
+    let (pids, after) = threads(cx.cluster, node)?;
+    // A traced thread stops at each wait, so a busy one can be stopped whenever it is read. But its switches show that it runs.
+    let switches = |thread: &Stat| Some((thread.id, proc::switches_if_stopped(thread.id)?));
+    let mut stopped = after.iter().filter_map(switches).collect::<Vec<_>>();
     let all = eventually(|| {
-        (pids, after) = threads(cx.cluster, node)?;
-        resumed.extend(after.iter().filter(|thread| !thread.is_stopped()).map(|thread| thread.id));
-        stopped = after.iter().filter(|thread| !resumed.contains(&thread.id)).count();
-        Ok(!after.is_empty() && stopped == 0)
+        stopped.retain(|(id, before)| proc::switches_if_stopped(*id).as_ref() == Some(before));
+        Ok(!after.is_empty() && stopped.is_empty())
     })?;
-    let seen = format!("{stopped} of {} threads in state T after SIGCONT", after.len());
+    let seen = format!("{} of {} threads in state T after SIGCONT", stopped.len(), after.len());
     cx.proof.require(all, File.saw(seen).of(task_source(&pids)).on(node));
     Ok(())
 }
@@ -131,15 +127,12 @@ pub(super) fn eventually(mut holds: impl FnMut() -> FaultResult<bool>) -> FaultR
     }
 }
 
-fn are_stopped(threads: &[Stat]) -> bool {
-    !threads.is_empty() && threads.iter().all(|thread| thread.is_stopped())
-}
-
 /// Whether all threads are stopped in three successive checks. A single check is not enough: if the waits of a process
 /// are traced, its threads are also stopped for some microseconds at each wait.
 fn stays_stopped(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<bool> {
     for _ in 0..3 {
-        if !are_stopped(&threads(cluster, node)?.1) {
+        let (_, threads) = threads(cluster, node)?;
+        if threads.is_empty() || !threads.iter().all(|thread| thread.is_stopped()) {
             return Ok(false);
         }
         thread::sleep(Duration::from_millis(1));
