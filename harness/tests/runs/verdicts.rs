@@ -16,6 +16,7 @@ const DESCRIPTION: &str = r#"
         exec >&2
         if [ -e started ]; then AGAIN; else touch started; FIRST; fi
         exec sleep 600"""]
+    node.retry = "not a member yet"
     leader = { term = 'term (\d+)', leader = 'leader in', follower = 'follower in', reset = 'reset' }
     client.lines.operations = ["read", "write"]
     client.lines.command = ["sh", "-c", '''
@@ -100,4 +101,15 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
             });
         }
     });
+}
+
+#[test]
+fn only_an_exit_that_asks_for_a_retry_is_no_death() {
+    let again = |line| {
+        format!("[ -e failed ] || {{ touch failed; echo error: {line}; exit 1; }}; echo leader in term 5")
+    };
+    let (report, text) = run("retries", &again("not a member yet"));
+    assert_eq!(report["verdict"], "valid", "{text}");
+    let (report, text) = run("exits", &again("damaged log"));
+    assert!(report["verdict"] != "valid" && text.contains("n1 died at"), "{text}");
 }

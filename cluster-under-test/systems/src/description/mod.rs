@@ -154,6 +154,8 @@ pub struct NodeTable {
     /// Whether the harness, like a service manager, restarts a node that exits by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
+    /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, and has not died.
+    pub retry: Option<String>,
     /// A pattern for the line that the node logs when one of its threads panics. The default recognizes the panics of Rust
     /// and Go, and uncaught exceptions in threads of Java and Python.
     pub panic: Option<String>,

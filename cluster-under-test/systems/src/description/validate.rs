@@ -207,8 +207,9 @@ impl Description {
         require(is_in_range, "settings.failover_ms", format!("use 1 to {TIMEOUT_MAX_MS} milliseconds"))?;
         let has_both = self.settings.failover_ms.is_some() && self.settings.failover_timeouts.is_some();
         require(!has_both, "settings.failover_timeouts", "remove this field or `failover_ms`")?;
-        if let Some(Err(error)) = self.node.panic.as_deref().map(regex::Regex::new) {
-            require(false, "node.panic", error)?;
+        for (field, pattern) in [("node.panic", &self.node.panic), ("node.retry", &self.node.retry)] {
+            let error = pattern.as_deref().and_then(|pattern| regex::Regex::new(pattern).err());
+            error.map_or(Ok(()), |error| require(false, field, error))?;
         }
         for (table, faults) in
             [("excluded_faults", &self.excluded_faults), ("opt_in_faults", &self.opt_in_faults)]

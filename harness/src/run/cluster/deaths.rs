@@ -11,6 +11,7 @@ use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
+use regex::Regex;
 
 use super::RunningCluster;
 use super::errors::Errors;
@@ -92,26 +93,27 @@ impl RunningCluster {
         Ok(true)
     }
 
-    /// Handles a node that ended although the harness did not kill it. If the node exited at an armed failpoint, the
-    /// fault that armed the failpoint gets the exit status. Otherwise, the death is recorded in the history, unless the
-    /// node ended because it was removed from the cluster.
+    /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs to its fault.
+    /// Any other end is recorded as a death, unless the node was removed from the cluster or asks for a retry.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let NodeEnd { status, in_background, was_stopped } = end;
-        let may_abort = self.errors(node).end();
-        let crash = is_crash(status, self.shared.system.facts().panic_status, may_abort);
+        let (facts, may_abort) = (self.shared.system.facts(), self.errors(node).end());
+        let crash = is_crash(status, facts.panic_status, may_abort);
         if was_stopped {
             self.states().terminated.insert(node, describe_status(status));
         }
-        if (was_stopped && !crash) || self.exited_because_removed(node, status) {
+        let is_orderly = status.code().is_some_and(|code| code != facts.panic_status);
+        if (was_stopped && !crash) || (is_orderly && self.states().removed.contains(&node)) {
             return;
         }
-        let at_point = self.shared.system.facts().failpoints.map(|points| points.exit_status);
-        if self.shared.system.facts().restarts && !was_stopped {
+        let at_point = facts.failpoints.map(|points| points.exit_status);
+        let retries = is_orderly && self.asks_for_retry(node) == Some(true);
+        if (facts.restarts || retries) && !was_stopped {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
         }
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
             self.states().at_failpoint.insert(node, describe_status(status));
-        } else {
+        } else if !retries {
             let status_seen = match in_background {
                 false => describe_status(status),
                 true => format!(
@@ -125,6 +127,13 @@ impl RunningCluster {
             let (path, bytes) = self.log(node);
             self.states().unreported.push((death, path, bytes));
         }
+    }
+
+    /// Whether the last line of a node's log matches `node.retry`; `None` without that field or without a log.
+    fn asks_for_retry(&self, node: NodeId) -> Option<bool> {
+        let pattern = self.shared.system.facts().described?.description.node.retry.as_deref()?;
+        let (path, bytes) = self.log(node);
+        Some(Regex::new(pattern).ok()?.is_match(&logs::last_lines(&path, bytes, 1).ok()?.pop()?))
     }
 
     /// Starts a thread that records the errors of the nodes, and each node that ends by itself.

@@ -8,7 +8,6 @@
 //! start as a new member, and the harness reports no death if it ends during this time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::ExitStatus;
 use std::sync::Arc;
 
 use checkers::history::NodeId;
@@ -76,13 +75,12 @@ impl Membership for RunningCluster {
             return Answer::known(Err(ClusterError::Down(asked)));
         }
         let (api, spec) = (self.api(), self.spec(asked).clone());
-        let (cluster, position) = (self.clone(), ChangeOrder::new(&self.shared.changes, None));
+        let position = ChangeOrder::new(&self.shared.changes, None);
         Answer::of(move || {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
             let members = api.members(&spec).map_err(refused)?;
-            cluster.states().joining.remove(&asked);
             Ok(members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect())
         })
     }
@@ -98,6 +96,10 @@ impl Membership for RunningCluster {
 
     /// Starts a removed node as a new member, with an empty disk and with `members` in its configuration.
     fn rejoin(&mut self, node: NodeId, members: &BTreeSet<NodeId>) -> Result<(), ClusterError> {
+        // The members can change while the node retries its start.
+        if self.states().restarts.contains_key(&node) {
+            self.states().wiped.entry(node).and_modify(|known| known.clone_from(members));
+        }
         if !self.states().removed.contains(&node) || !self.states().added.contains(&node) {
             return Ok(());
         }
@@ -110,7 +112,6 @@ impl Membership for RunningCluster {
         self.states().wiped.insert(node, members.clone());
         self.start(node)?;
         self.states().removed.remove(&node);
-        self.states().joining.extend(self.api().has(Action::Promote).then_some(node));
         Ok(())
     }
 
@@ -153,16 +154,5 @@ impl RunningCluster {
             position.wait();
             api.change(change, &leader_spec, &spec).map_err(refused)
         })
-    }
-
-    /// Whether a node ended by itself because it was removed from the cluster. A learner that exits before its first answer
-    /// counts as removed again, so that it is started anew: etcd exits if the member that it asks does not know it yet.
-    pub(super) fn exited_because_removed(&self, node: NodeId, status: ExitStatus) -> bool {
-        let is_orderly = status.code().is_some_and(|code| code != self.system().facts().panic_status);
-        if self.states().joining.remove(&node) && is_orderly {
-            tracing::warn!(%node, %status, "a new member exited before it had joined, and will be started again");
-            self.states().removed.insert(node);
-        }
-        is_orderly && self.states().removed.contains(&node)
     }
 }

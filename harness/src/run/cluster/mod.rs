@@ -99,8 +99,6 @@ struct NodeStates {
     removed: BTreeSet<NodeId>,
     /// The removed nodes whose addition was requested.
     added: BTreeSet<NodeId>,
-    /// The learners that were started as new members and have not listed the members yet.
-    joining: BTreeSet<NodeId>,
     /// The nodes whose data was deleted after their last start.
     emptied: BTreeSet<NodeId>,
     /// The nodes that run the other program of the plan.
