@@ -45,7 +45,7 @@ scenarios! {
     "deaf-leader-returns", "leader-disk-is-full", "old-leader-receives-requests", "snapshot-to-old-leader",
     "restart-after-failed-sync", "crash-while-catching-up", "leader-cannot-store-term",
     "leader-restarts-at-once", "damaged-first-segment", "old-replies-confirm-read",
-    "second-leader-is-cut-off", "leader-resumes-after-deadline", "cut-off-while-connecting",
+    "second-leader-is-cut-off", "leader-resumes-after-deadline", "cut-off-while-connecting", "slow-rejoin",
 }
 
 /// A scenario.
