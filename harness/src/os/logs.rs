@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use checkers::log_lines::without_colours;
 use nix::fcntl::{FallocateFlags, fallocate};
 
 use crate::os::clock::monotonic_ns;
@@ -178,7 +179,7 @@ pub(crate) fn timed_lines(log: &Path, (from, until): (u64, u64)) -> Vec<(u64, St
     for line in String::from_utf8_lossy(&text).lines() {
         start += line.len() as u64 + 1;
         let noticed = growth.partition_point(|(_, length)| *length < start).min(end - 1);
-        lines.push((growth[noticed].0, line.to_owned()));
+        lines.push((growth[noticed].0, without_colours(line)));
     }
     lines
 }
@@ -198,7 +199,7 @@ pub(crate) fn last_lines(path: &Path, length: u64, count: usize) -> io::Result<V
         // The first line is incomplete.
         lines.remove(0);
     }
-    Ok(lines[lines.len().saturating_sub(count)..].iter().map(|&line| line.to_owned()).collect())
+    Ok(lines[lines.len().saturating_sub(count)..].iter().map(|line| without_colours(line)).collect())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Calculations with whole numbers, such as `nodes / 2 + 1`, and conditions, such as `version >= 3.5 and not joins`.
 
+use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::sync::LazyLock;
 
@@ -44,6 +45,7 @@ fn operand(tokens: &mut Tokens<'_>, level: usize, value: Lookup<'_>) -> Option<S
     let Some(operators) = LEVELS.get(level) else {
         return match tokens.next()? {
             "(" => operand(tokens, 0, value).filter(|_| tokens.next() == Some(")")),
+            "-" => Some(operand(tokens, level, value)?.parse::<i128>().ok()?.saturating_neg().to_string()),
             name if is_name(name) => value(name),
             number if number.starts_with(|c: char| c.is_ascii_digit()) => Some(number.to_owned()),
             quoted => Some(quoted.strip_prefix('\'')?.strip_suffix('\'')?.to_owned()),
@@ -70,9 +72,27 @@ fn operand(tokens: &mut Tokens<'_>, level: usize, value: Lookup<'_>) -> Option<S
 #[serde(try_from = "String")]
 pub struct Condition(pub(crate) String);
 
+fn split_outside_quotes<'a>(text: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
+    let (at, _) =
+        text.match_indices(separator).find(|(at, _)| text[..*at].matches('\'').count().is_multiple_of(2))?;
+    Some((&text[..at], &text[at + separator.len()..]))
+}
+
+/// Returns the parts of a condition that `and` joins.
+fn parts(mut text: &str) -> impl Iterator<Item = &str> {
+    let mut parts = Vec::new();
+    while let Some((part, rest)) = split_outside_quotes(text, " and ") {
+        parts.push(part.trim());
+        text = rest;
+    }
+    parts.push(text.trim());
+    parts.into_iter()
+}
+
 /// Returns the sides of a comparison with its operator. A placeholder alone holds unless it is `false`, 0 or empty.
 fn comparison(part: &str) -> (&str, Option<(&str, &str)>) {
-    let split = COMPARISONS.iter().find_map(|&operator| Some((operator, part.split_once(operator)?)));
+    let split =
+        COMPARISONS.iter().find_map(|&operator| Some((operator, split_outside_quotes(part, operator)?)));
     split.map_or((part, None), |(operator, (left, right))| (left, Some((operator, right))))
 }
 
@@ -80,14 +100,29 @@ impl TryFrom<String> for Condition {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let mut parts = text.split(" and ").map(|part| comparison(part.trim_start_matches("not ")));
-        if parts.all(|(left, right)| is_valid(left) && right.is_none_or(|(_, right)| is_valid(right))) {
+        if parts(&text)
+            .map(|part| comparison(part.strip_prefix("not ").unwrap_or(part)))
+            .all(|(left, right)| is_valid(left) && right.is_none_or(|(_, right)| is_valid(right)))
+        {
             return Ok(Self(text));
         }
         Err(format!(
             "`{text}` is not a condition; write for example `version >= 3.5 and not joins`, or `mode == 'sync'`"
         ))
     }
+}
+
+/// Compares two numbers, or two versions without their suffixes. A missing part of a version is 0.
+fn order(left: &str, right: &str) -> Option<Ordering> {
+    if let (Ok(left), Ok(right)) = (left.parse::<i128>(), right.parse::<i128>()) {
+        return Some(left.cmp(&right));
+    }
+    let mut left = numbers(left.split(['-', '+']).next()?)?;
+    let mut right = numbers(right.split(['-', '+']).next()?)?;
+    let parts = left.len().max(right.len());
+    left.resize(parts, 0);
+    right.resize(parts, 0);
+    Some(left.cmp(&right))
 }
 
 impl Condition {
@@ -98,7 +133,7 @@ impl Condition {
             let left = calculate(left, value)?;
             let Some((operator, right)) = right else { return Some(!["false", "0", ""].contains(&&*left)) };
             let right = calculate(right, value)?;
-            let order = || Some(numbers(left.split(['-', '+']).next()?)?.cmp(&numbers(&right)?));
+            let order = || order(&left, &right);
             Some(match operator {
                 "==" => left == right,
                 "!=" => left != right,
@@ -108,7 +143,7 @@ impl Condition {
                 _ => order()?.is_ge(),
             })
         };
-        self.0.split(" and ").all(|part| match part.strip_prefix("not ") {
+        parts(&self.0).all(|part| match part.strip_prefix("not ") {
             Some(part) => holds(part) != Some(true),
             None => holds(part) == Some(true),
         })
@@ -143,6 +178,11 @@ mod tests {
         assert!(
             !["version >= 3.5.10", "joins", "unset", "mode != 'sync'", "mode > 1"].into_iter().any(holds)
         );
+        for text in
+            ["nodes - 9 < 0", "0 > nodes - 9", "nodes - 9 > -5", "3.5 >= 3.5.0", "mode != 'a == b and c'"]
+        {
+            assert!(holds(text), "{text}");
+        }
         assert!(["a = 1", "a or b", ""].iter().all(|text| Condition::try_from((*text).to_owned()).is_err()));
     }
 }

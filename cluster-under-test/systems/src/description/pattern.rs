@@ -73,15 +73,38 @@ impl<'a> Subject<'a> {
     }
 
     pub(crate) fn json(&self) -> Option<&Json> {
-        let parse = |(at, _)| serde_json::Deserializer::from_str(&self.text[at..]).into_iter().next()?.ok();
-        // A prefix may contain brackets, as in `[INFO]`.
-        self.json.get_or_init(|| self.text.match_indices(['{', '[']).take(3).find_map(parse)).as_ref()
+        self.json.get_or_init(|| first_json(self.text)).as_ref()
     }
 
     fn field(&self, pointer: &str) -> Option<String> {
         let value = self.json()?.pointer(pointer)?;
         Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     }
+}
+
+/// Returns the first object or array in a text. A prefix may contain brackets, and even JSON, as in `kv[123]:`.
+fn first_json(text: &str) -> Option<Json> {
+    /// Limits the time for a long text with damaged JSON.
+    const ATTEMPTS_MAX: usize = 16;
+    let mut rest = text;
+    for _ in 0..ATTEMPTS_MAX {
+        let Some(start) = rest.find(['{', '[']) else { break };
+        let mut values = serde_json::Deserializer::from_str(&rest[start..]).into_iter::<Json>();
+        let Some(Ok(value)) = values.next() else {
+            rest = &rest[start + 1..];
+            continue;
+        };
+        rest = &rest[start + values.byte_offset()..];
+        // Before further brackets, a single number is a pid or a time, and an empty value is a context of the logger.
+        let is_one_number = value.as_array().is_some_and(|items| matches!(items[..], [Json::Number(_)]));
+        let is_empty = value.as_array().is_some_and(Vec::is_empty)
+            || value.as_object().is_some_and(serde_json::Map::is_empty);
+        let is_prefix = (is_one_number || is_empty) && rest.contains(['{', '[']);
+        if !is_prefix {
+            return Some(value);
+        }
+    }
+    None
 }
 
 impl Groups {
@@ -271,7 +294,14 @@ mod tests {
                 .iter()
                 .all(|form| extract(form, response).is_none())
         );
-        assert_eq!(extract("'/term'", r#"[INFO] raft {"term": 3}"#).as_deref(), Some("3"));
+        for prefix in ["[INFO] raft", "kv[123]:", "[12.5] [a] [b] [c] [] {}"] {
+            assert_eq!(
+                extract("'/term'", &format!(r#"{prefix} {{"term": 3}}"#)).as_deref(),
+                Some("3"),
+                "{prefix}"
+            );
+        }
+        assert_eq!(extract("'/0'", "200 [3]").as_deref(), Some("3"));
         assert_eq!(
             extract("'/raft.go'", "src/raft.go: elected").as_deref(),
             Some(""),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use checkers::log_lines::without_colours;
 use checkers::trace::{
     Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase,
 };
@@ -63,6 +64,7 @@ impl DescriptionFile {
             own_id: None,
             requester: None,
             shares_terms: false,
+            has_terms_beside_roles: false,
         };
         Observe::Log { logs, translator: Box::new(translator) }
     }
@@ -107,6 +109,7 @@ impl DescriptionFile {
 
     /// Returns what each pattern matches in the logs of a node.
     pub fn matches(&self, node: &NodeSpec, log: &str) -> Vec<PatternMatches> {
+        let log = &without_colours(log);
         let mut all = Vec::new();
         for (name, mut table) in self.tables() {
             table.patterns_mut().flatten().for_each(|pattern| {
@@ -147,7 +150,7 @@ pub fn recognize_library(logs: &[String]) -> Option<&'static str> {
         |(name, log)| {
             let table = LeaderTable::preset(name)?;
             let fields = table
-                .matches(log)
+                .matches(&without_colours(log))
                 .filter(|(_, lines)| !lines.is_empty())
                 .map(|(field, _)| field)
                 .collect::<Vec<_>>();
@@ -171,6 +174,8 @@ struct LogReader {
     /// The last node that has requested a vote or a PreVote.
     requester: Option<String>,
     shares_terms: bool,
+    /// Whether a line has shown both a role and its term.
+    has_terms_beside_roles: bool,
 }
 
 /// The state of a node in a Raft group.
@@ -256,6 +261,7 @@ impl LogReader {
             roles.into_iter().find_map(|(role, pattern)| Some((role, find(pattern)?))).unzip();
         let mut term =
             groups.and_then(|groups| term_in(&groups, false)).or_else(|| term_in(&find(&table.term)?, true));
+        self.has_terms_beside_roles |= role.is_some() && term.is_some();
         state.next = find(&table.next_term).and_then(|groups| term_in(&groups, true)).or(state.next);
         if table.terms == Some(Terms::None) && role == Some(Role::Leader) {
             // A leader that restarts as leader keeps its number, because a successor may have replaced it.
@@ -399,6 +405,17 @@ impl Translator for LogReader {
             .into_iter()
             .chain([boot, TraceEvent::Role { role: Role::Follower, term: 0 }])
             .collect()
+    }
+
+    fn is_whole(&self, line: &str) -> bool {
+        // If only the beginning of a line is written, its role would get an earlier term.
+        let subject = Subject::new(line);
+        let has_term = |table: &LeaderTable| {
+            table.patterns().into_iter().any(|(field, pattern)| {
+                pattern.find(&subject).is_some_and(|groups| term_in(&groups, field == "term").is_some())
+            })
+        };
+        !self.has_terms_beside_roles || self.tables.iter().any(|(_, table)| has_term(table))
     }
 
     fn read(&mut self, line: &str) -> LogLine {

@@ -35,6 +35,9 @@ pub trait Translator: Send {
     /// Returns the events of a start of the node. With `is_empty`, its data was deleted.
     fn start(&mut self, is_empty: bool) -> Vec<TraceEvent>;
 
+    /// Returns whether a line without a newline can be translated. A fault may have stopped the node in the middle of it.
+    fn is_whole(&self, line: &str) -> bool;
+
     /// Translates the next line of the log. The result contains no events if the line reports no event or cannot be
     /// parsed.
     fn read(&mut self, line: &str) -> LogLine;

@@ -20,15 +20,16 @@ use nemesis::cluster::{NodeSignals, Signals, Succession};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-pub(crate) use source::Tail;
 use source::TraceSource;
 use systems::Observe;
+pub(crate) use tail::Tail;
 
 use crate::error::{Error, Result};
 use crate::os::logs::BoundedLog;
 use crate::os::periodic::Periodic;
 
 mod source;
+mod tail;
 
 /// Time between two reads of the traces.
 const READ_PERIOD: Duration = Duration::from_millis(10);

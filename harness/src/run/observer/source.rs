@@ -14,7 +14,7 @@
 //! the resolution of the node's timestamps.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -22,13 +22,15 @@ use checkers::history::NodeId;
 use checkers::trace::{TraceEvent, TraceLine};
 use systems::{LogLine, Observe, Translator};
 
+use super::tail::{GrowingFile, Tail};
 use crate::os::clock::monotonic_ns;
 
 /// The source of the trace events of one node.
 pub(super) struct TraceSource {
     node: NodeId,
-    /// The trace, or the logs.
-    tails: Vec<Tail>,
+    /// The trace, which is read only if the node writes it.
+    trace: GrowingFile,
+    logs: Vec<Tail>,
     translation: Option<Translation>,
 }
 
@@ -36,12 +38,15 @@ impl TraceSource {
     /// `trace` is the file to which the translation of a log is written.
     pub(super) fn new(node: NodeId, observe: Observe, trace: PathBuf) -> io::Result<Self> {
         Ok(match observe {
-            Observe::Trace(path) => Self { node, tails: vec![Tail::new(path)], translation: None },
+            Observe::Trace(path) => {
+                Self { node, trace: GrowingFile::new(path), logs: Vec::new(), translation: None }
+            }
             Observe::Log { logs, translator } => {
-                let translation = Translation::new(node, translator, trace)?;
+                let translation = Translation::new(node, translator, trace.clone())?;
                 Self {
                     node,
-                    tails: logs.into_iter().map(Tail::new).collect(),
+                    trace: GrowingFile::new(trace),
+                    logs: logs.into_iter().map(Tail::new).collect(),
                     translation: Some(translation),
                 }
             }
@@ -55,11 +60,18 @@ impl TraceSource {
     /// Fails if the log cannot be read, or if its translation cannot be written. A trace that cannot be read causes no
     /// error here, because the trace is read again when the run is judged.
     pub(super) fn read(&mut self) -> io::Result<Vec<u8>> {
+        self.read_lines(false)
+    }
+
+    fn read_lines(&mut self, has_ended: bool) -> io::Result<Vec<u8>> {
         let read_ns = monotonic_ns();
         let Some(translation) = &mut self.translation else {
-            return Ok(self.tails[0].read().unwrap_or_default());
+            return Ok(self.trace.read().unwrap_or_default());
         };
-        let lines = self.tails.iter_mut().map(Tail::read).collect::<io::Result<Vec<_>>>()?.concat();
+        let mut lines = Vec::new();
+        for log in &mut self.logs {
+            lines.extend(log.read_with(has_ended, |line| translation.translator.is_whole(line))?);
+        }
         translation.translate(&lines, read_ns)
     }
 
@@ -78,7 +90,7 @@ impl TraceSource {
             .flat_map(|event| TraceLine { at_ns, event }.to_json(self.node).into_bytes())
             .collect::<Vec<_>>();
         let Some(translation) = &mut self.translation else {
-            File::options().create(true).append(true).open(&self.tails[0].path)?.write_all(&lines)?;
+            File::options().create(true).append(true).open(&self.trace.path)?.write_all(&lines)?;
             return self.read();
         };
         translation.last_ns = at_ns;
@@ -88,10 +100,10 @@ impl TraceSource {
     /// Records the end of the node's processes as an event in the trace. Returns the trace lines that were added since
     /// the last read. If the node never reported an event, its end is not recorded.
     pub(super) fn exit(&mut self) -> io::Result<Vec<u8>> {
-        let mut lines = self.read()?;
+        let mut lines = self.read_lines(true)?;
         let exit = |at_ns| TraceLine { at_ns, event: TraceEvent::Exit }.to_json(self.node).into_bytes();
         match &mut self.translation {
-            None => self.tails[0].append_line(&exit(monotonic_ns()))?,
+            None => self.trace.append_line(&exit(monotonic_ns()))?,
             Some(translation) if translation.trace.metadata()?.len() > 0 => {
                 let line = exit(translation.stamp(None, monotonic_ns()));
                 translation.trace.write_all(&line)?;
@@ -99,58 +111,7 @@ impl TraceSource {
             }
             Some(_) => {}
         }
-        // Discard an incomplete line of the ended process, because the first line after a restart does not continue
-        // this line.
-        self.tails.iter_mut().for_each(|tail| tail.partial_line.clear());
         Ok(lines)
-    }
-}
-
-/// Maximum number of bytes that are kept of an incomplete line. Without this limit, a node that writes no newlines
-/// would exhaust the memory.
-const LINE_BYTES_MAX: usize = 1 << 20;
-
-/// Reads the lines that are appended to a growing file.
-pub(crate) struct Tail {
-    path: PathBuf,
-    file: Option<File>,
-    /// The beginning of a line that is not complete yet.
-    partial_line: Vec<u8>,
-    /// The total length of all complete lines that were read, in bytes.
-    complete_bytes: u64,
-}
-
-impl Tail {
-    pub(crate) fn new(path: PathBuf) -> Self {
-        Self { path, file: None, partial_line: Vec::new(), complete_bytes: 0 }
-    }
-
-    /// Returns the complete lines that were added since the last read.
-    pub(crate) fn read(&mut self) -> io::Result<Vec<u8>> {
-        if self.file.is_none() {
-            // A node that was never started has no trace and no log.
-            self.file = File::open(&self.path).ok();
-        }
-        let Some(file) = &mut self.file else { return Ok(Vec::new()) };
-        file.read_to_end(&mut self.partial_line)?;
-        let end = self.partial_line.iter().rposition(|&byte| byte == b'\n').map_or(0, |last| last + 1);
-        let lines = self.partial_line.drain(..end).collect();
-        self.complete_bytes = file.stream_position()? - self.partial_line.len() as u64;
-        self.partial_line.truncate(LINE_BYTES_MAX);
-        Ok(lines)
-    }
-
-    /// Appends a line to the file. An incomplete last line is removed first, because otherwise the middle of the file
-    /// would contain a damaged line. A file without a complete line is not changed.
-    fn append_line(&mut self, line: &[u8]) -> io::Result<()> {
-        let Some(file) = &mut self.file else { return Ok(()) };
-        if self.complete_bytes > 0 {
-            file.seek(SeekFrom::Start(self.complete_bytes))?;
-            let mut file = File::options().append(true).open(&self.path)?;
-            file.set_len(self.complete_bytes)?;
-            file.write_all(line)?;
-        }
-        Ok(())
     }
 }
 
@@ -214,6 +175,10 @@ mod tests {
     impl Translator for LeaderTerms {
         fn start(&mut self, _is_empty: bool) -> Vec<TraceEvent> {
             Vec::new()
+        }
+
+        fn is_whole(&self, _line: &str) -> bool {
+            false
         }
 
         fn read(&mut self, line: &str) -> LogLine {
@@ -297,20 +262,5 @@ mod tests {
         source.exit().expect("the trace");
         assert_eq!(events(), expected);
         std::fs::remove_dir_all(dir).expect("the directory is ours");
-    }
-
-    #[test]
-    fn an_endless_line_does_not_exhaust_the_memory() {
-        let path = std::env::temp_dir().join(format!("harness-endless-line-{}", std::process::id()));
-        let mut file = File::options().create(true).append(true).open(&path).expect("a log");
-        let mut tail = Tail::new(path.clone());
-        for _ in 0..8 {
-            file.write_all(&vec![b'x'; LINE_BYTES_MAX / 2]).expect("there is room");
-            assert!(tail.read().expect("the log").is_empty());
-            assert!(tail.partial_line.len() <= LINE_BYTES_MAX);
-        }
-        file.write_all(b"\nnext\n").expect("there is room");
-        assert!(tail.read().expect("the log").ends_with(b"x\nnext\n"));
-        std::fs::remove_file(path).expect("the file is ours");
     }
 }
