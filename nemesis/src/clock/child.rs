@@ -145,6 +145,11 @@ impl Nudger {
         Self(Arc::new(Mutex::new(process)))
     }
 
+    /// Whether the tracer or the [`Child`] still exists.
+    pub(super) fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     /// If the process that receives the signals has ended, chooses one of the `traced` processes instead.
     pub(super) fn choose(&self, mut traced: impl Iterator<Item = Pid>) {
         let mut process = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,6 @@
 //! Replaces `node/mod.rs` on machines other than x86-64, where clocks cannot be skewed.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::process::Command;
@@ -43,6 +44,14 @@ impl NodeClock {
     }
 
     pub fn is_skewed(&self, _clock: Clock) -> bool {
+        match self.0 {}
+    }
+
+    pub fn unreached_by_speed(&self, _processes: &[Pid]) -> BTreeSet<String> {
+        match self.0 {}
+    }
+
+    pub fn unreached_by_faults(&self, _processes: &[Pid]) -> BTreeSet<String> {
         match self.0 {}
     }
 

@@ -41,9 +41,8 @@
 //!   code that runs at this time.
 //! - The level of a process is fixed when it starts, because a seccomp filter cannot be added to a running process or
 //!   removed from it.
-//! - Clock faults do not affect direct system calls for the time, the processor's time-stamp counter, file timestamps
-//!   and 32-bit programs. Clock faults also do not affect timerfd timers that were armed before the clock was changed,
-//!   and the timers of `setitimer`, `timer_settime` and io_uring.
+//! - Direct system calls for the time, the processor's time-stamp counter and file timestamps show the real time, and
+//!   their use cannot be noticed. Whatever else does not follow the clocks must be reported by `node/unreached.rs`.
 //! - `node/` supports only x86-64; other machines use `elsewhere.rs`.
 //!
 //! # Where to start reading

@@ -220,6 +220,8 @@ pub trait Clocks {
     fn probe(&self, node: NodeId) -> Result<ProbeProcess, ClusterError>;
     /// Whether the kernel reports that every process of the node has mapped the page that controls the clocks.
     fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError>;
+    /// Describes the timers of the node that do not follow a skew of MONOTONIC.
+    fn unreached_timers(&self, node: NodeId) -> Result<Vec<String>, ClusterError>;
 }
 
 /// The disks that contain the nodes' data directories and can inject faults.

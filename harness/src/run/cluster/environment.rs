@@ -101,6 +101,10 @@ impl Clocks for RunningCluster {
             .map_err(|source| os("start a probe of the clocks of", node, source))
     }
 
+    fn unreached_timers(&self, node: NodeId) -> std::result::Result<Vec<String>, ClusterError> {
+        Ok(self.clock(node).unreached_by_faults(&self.pids(node)?).into_iter().collect())
+    }
+
     fn is_hooked(&self, node: NodeId) -> std::result::Result<bool, ClusterError> {
         let deadline = Instant::now() + HOOK_TIMEOUT;
         loop {

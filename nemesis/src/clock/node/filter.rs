@@ -23,6 +23,8 @@ pub(super) enum Timed {
     IfPointer(u32),
     /// The system call has a timeout if the argument with this index, an `int`, is greater than zero.
     IfPositive(u32),
+    /// The system call sets a timeout if the argument with this index has this value.
+    IfEqual(u32, i32),
 }
 
 const ARCHITECTURE_X86_64: u32 = 0xc000_003e;
@@ -70,6 +72,12 @@ pub(super) fn program() -> Vec<libc::sock_filter> {
         let block = match timed {
             Timed::Always => vec![op(RETURN, TRACE)],
             Timed::IfPointer(nth) => if_pointer(nth),
+            Timed::IfEqual(nth, value) => vec![
+                op(LOAD, argument_low(nth)),
+                jump(IF_EQUAL, value.cast_unsigned(), 0, 1),
+                op(RETURN, TRACE),
+                op(RETURN, ALLOW),
+            ],
             Timed::IfPositive(nth) => vec![
                 op(LOAD, argument_low(nth)),
                 jump(IF_EQUAL, 0, 2, 0),

@@ -14,12 +14,15 @@
 //! be hooked as well.
 
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd, RawFd};
+
+use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 
 use super::hook::Hook;
 use super::page::PAGE_BYTES;
 use super::tracee::Tracee;
 use super::vdso::{HEADER_BYTES, Vdso, length};
+use crate::os::Pidfd;
 
 /// The functions of the original vDSO that the hook calls.
 #[derive(Clone, Copy, Debug)]
@@ -164,9 +167,42 @@ impl<'a> MemoryLayout<'a> {
             let harness = std::fs::canonicalize("/proc/self")?;
             self.tracee.write(at, format!("{}/fd/{descriptor}\0", harness.display()).as_bytes())?;
             let arguments = [at, libc::O_RDONLY as u64, 0, 0, 0, 0];
-            let file = self.tracee.system_call(self.instruction, libc::SYS_open, arguments)?;
+            let opened = self.tracee.system_call(self.instruction, libc::SYS_open, arguments);
+            let file = opened.or_else(|_| self.pass_descriptor(at, descriptor))?;
             map(file).and(self.call(libc::SYS_close, [file, 0, 0, 0, 0, 0]))
         })
+    }
+
+    /// Sends a descriptor to the process through a socket, and returns its number there. A process that has changed its user
+    /// may not open the descriptors of the harness. `at` is the address of unused memory.
+    fn pass_descriptor(&self, at: u64, descriptor: RawFd) -> io::Result<u64> {
+        self.call(libc::SYS_socketpair, [libc::AF_UNIX as u64, libc::SOCK_DGRAM as u64, 0, at, 0, 0])?;
+        let sockets = self.tracee.read_u64(at)?;
+        let sender = sockets & u64::from(u32::MAX);
+        let receiver = sockets >> 32;
+        let pass = || {
+            let socket = Pidfd::open(self.tracee.0)?.copy_descriptor(sender as RawFd)?;
+            sendmsg::<()>(
+                socket.as_raw_fd(),
+                &[],
+                &[ControlMessage::ScmRights(&[descriptor])],
+                MsgFlags::empty(),
+                None,
+            )?;
+            // A `msghdr` without a name and data, followed by room for one descriptor.
+            let control_at = at + size_of::<libc::msghdr>() as u64;
+            let descriptor_at = control_at + size_of::<libc::cmsghdr>() as u64;
+            let header = [0, 0, 0, 0, control_at, descriptor_at + 8 - control_at, 0];
+            self.tracee.write(at, &header.map(u64::to_le_bytes).concat())?;
+            self.tracee.write(descriptor_at, &u64::from(u32::MAX).to_le_bytes())?;
+            self.call(libc::SYS_recvmsg, [receiver, at, libc::MSG_DONTWAIT as u64, 0, 0, 0])?;
+            self.tracee.read_u64(descriptor_at)
+        };
+        let passed = pass();
+        for socket in [sender, receiver] {
+            self.call(libc::SYS_close, [socket, 0, 0, 0, 0, 0])?;
+        }
+        passed
     }
 
     fn originals(&self) -> io::Result<Originals> {

@@ -6,7 +6,9 @@
 //! returns to normal, but the running process keeps the accumulated offset. The next process of the node starts without
 //! this offset.
 
+mod arguments;
 mod filter;
+mod fixed_timers;
 mod hook;
 mod inject;
 mod launch;
@@ -15,10 +17,11 @@ mod page;
 mod timers;
 mod tracee;
 mod tracer;
+mod unreached;
 mod vdso;
 mod waits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::process::Command;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -41,7 +44,8 @@ pub struct NodeClock {
     level: ClockLevel,
     page: Arc<Page>,
     active: Mutex<ActiveChanges>,
-    nudger: Mutex<Option<Nudger>>,
+    /// One for each program that was started, because each has its own tracer.
+    nudgers: Mutex<Vec<Nudger>>,
 }
 
 /// The clocks that are skewed, each with its strobe if it has one.
@@ -68,7 +72,7 @@ impl NodeClock {
             level,
             page: Arc::new(Page::new(time)?),
             active: Mutex::default(),
-            nudger: Mutex::default(),
+            nudgers: Mutex::default(),
         })
     }
 
@@ -88,9 +92,7 @@ impl NodeClock {
         if !active.contains_key(&Clock::Monotonic) {
             self.page.clear(Clock::Monotonic);
         }
-        let child = self.spawn_with_same_clocks(command)?;
-        *self.nudger() = child.nudger();
-        Ok(child)
+        self.spawn_with_same_clocks(command)
     }
 
     /// Starts another program with the clocks of the node.
@@ -99,7 +101,11 @@ impl NodeClock {
     ///
     /// The same errors as [`spawn`](Self::spawn).
     pub fn spawn_with_same_clocks(&self, command: Command) -> io::Result<Child> {
-        launch(command, self.level, &self.page)
+        let child = launch(command, self.level, &self.page)?;
+        let mut nudgers = self.nudgers();
+        nudgers.retain(Nudger::is_in_use);
+        nudgers.extend(child.nudger());
+        Ok(child)
     }
 
     /// Skews a clock. The previous change of the same clock ends, but the clock keeps its accumulated offset. If the
@@ -159,11 +165,11 @@ impl NodeClock {
     }
 
     fn nudge(&self) -> io::Result<()> {
-        self.nudger().as_ref().map_or(Ok(()), Nudger::nudge)
+        self.nudgers().iter().try_for_each(Nudger::nudge)
     }
 
-    fn nudger(&self) -> MutexGuard<'_, Option<Nudger>> {
-        self.nudger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn nudgers(&self) -> MutexGuard<'_, Vec<Nudger>> {
+        self.nudgers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether [`skew`](Self::skew) changed the clock and [`restore`](Self::restore) was not called since then. To
@@ -188,6 +194,16 @@ impl NodeClock {
             fields.get(4) == Some(&inode.as_str())
                 && fields.get(5).is_some_and(|path| path.starts_with("/memfd:clock"))
         }))
+    }
+
+    /// Describes the programs and timers that have not followed the speed of the cluster. `processes` are those of the node.
+    pub fn unreached_by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
+        self.page.unreached.by_speed(processes)
+    }
+
+    /// Describes the programs and timers that do not follow a skew of MONOTONIC.
+    pub fn unreached_by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
+        self.page.unreached.by_faults(processes)
     }
 
     fn active(&self) -> MutexGuard<'_, ActiveChanges> {

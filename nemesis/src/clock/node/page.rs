@@ -27,6 +27,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 
 use super::mapping::{RATE_ONE, TimeMapping};
+use super::unreached::Unreached;
 use crate::clock::{Clock, ClusterTime, now_ns};
 
 const CLOCKS: usize = 16;
@@ -64,6 +65,7 @@ pub(super) struct Page {
     layout: NonNull<Layout>,
     writing: Mutex<()>,
     pub(super) time: ClusterTime,
+    pub(super) unreached: Unreached,
 }
 
 // SAFETY: the memory is mapped as long as the `Page` exists, and all fields in this memory are atomic.
@@ -80,7 +82,7 @@ impl Page {
         let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
         // SAFETY: the call maps a file of this length into unused memory, at an address that the kernel chooses.
         let layout = unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, &file, 0) }?.cast();
-        let page = Self { file, layout, writing: Mutex::default(), time };
+        let page = Self { file, layout, writing: Mutex::default(), time, unreached: Unreached::default() };
         Clock::ALL.into_iter().for_each(|clock| page.clear(clock));
         Ok(page)
     }

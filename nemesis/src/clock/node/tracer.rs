@@ -16,7 +16,7 @@
 //! ends, the kernel kills the traced processes.
 
 use std::collections::{BTreeMap, HashMap};
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -126,7 +126,9 @@ impl Tracer {
             }
             (0, SYSTEM_CALL_STOP) => {
                 if std::mem::take(&mut thread.in_exec) {
-                    hook_again(tracee, descriptor);
+                    if let Err(error) = inject::hook(tracee, descriptor, false) {
+                        self.page.unreached.add(tracee, process, &format!("reads the real time ({error})"));
+                    }
                 } else if let Some(wait) = &mut thread.wait {
                     if let Some((id, timer)) = wait.timer.take() {
                         self.timers.insert(id, timer);
@@ -138,6 +140,7 @@ impl Tracer {
             }
             (libc::PTRACE_EVENT_STOP, _) => {
                 if let Some(wait) = &mut thread.wait {
+                    wait.was_stopped |= is_stop(signal);
                     wait.interrupt(tracee)?;
                 }
                 if is_stop(signal) {
@@ -154,8 +157,9 @@ impl Tracer {
             }
             (0, signal) => {
                 deliver = signal;
-                if let Some(wait) = thread.wait.as_mut().filter(|_| signal != libc::SIGCONT) {
-                    wait.cancel_restart();
+                if let Some(wait) = &mut thread.wait {
+                    wait.was_stopped |= is_stop(signal);
+                    wait.deliver(tracee, process, signal)?;
                 }
             }
             // The thread has started a new thread or process, which reports its own first stop later.
@@ -201,14 +205,6 @@ fn pending_events() -> Option<BTreeMap<Pid, i32>> {
             -1 if io::Error::last_os_error().kind() == io::ErrorKind::Interrupted => continue,
             _ => return (!events.is_empty()).then_some(events),
         };
-    }
-}
-
-/// Installs the clock hook in a program that was just executed. If the installation fails, the program reads the real
-/// time. The harness can detect this failure, because the program has not mapped the control page.
-fn hook_again(tracee: Tracee, descriptor: RawFd) {
-    if let Err(error) = inject::hook(tracee, descriptor, false) {
-        tracing::warn!(pid = %tracee.0, %error, "failed to hook an executed program; its clocks show the real time");
     }
 }
 

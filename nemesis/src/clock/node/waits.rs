@@ -12,7 +12,9 @@ use std::io;
 
 use nix::unistd::Pid;
 
+use super::arguments::{Registers, read_timespec, read_timeval, scratch, timespec, timeval};
 use super::filter::Timed;
+use super::fixed_timers;
 use super::mapping::TimeMapping;
 use super::page::Page;
 use super::timers::{Timer, TimerId};
@@ -32,7 +34,18 @@ pub(super) const TRACED: &[(i64, Timed)] = &[
     (libc::SYS_pselect6, Timed::IfPointer(4)),
     (libc::SYS_nanosleep, Timed::Always),
     (libc::SYS_clock_nanosleep, Timed::Always),
+    (libc::SYS_rt_sigtimedwait, Timed::IfPointer(2)),
+    (libc::SYS_semtimedop, Timed::IfPointer(3)),
+    (libc::SYS_io_getevents, Timed::IfPointer(4)),
+    (libc::SYS_io_uring_enter, Timed::IfPointer(4)),
+    (libc::SYS_futex_waitv, Timed::IfPointer(3)),
+    (libc::SYS_mq_timedreceive, Timed::IfPointer(4)),
+    (libc::SYS_mq_timedsend, Timed::IfPointer(4)),
     (libc::SYS_timerfd_settime, Timed::Always),
+    (libc::SYS_timer_settime, Timed::Always),
+    (libc::SYS_setitimer, Timed::IfEqual(0, libc::ITIMER_REAL)),
+    (libc::SYS_alarm, Timed::Always),
+    (libc::SYS_setsockopt, Timed::IfEqual(2, libc::SO_RCVTIMEO)),
 ];
 
 /// The bits of a futex operation that contain the command. The other bits are flags.
@@ -41,6 +54,12 @@ pub(super) const FUTEX_COMMAND_MASK: u32 = 0x7f;
 pub(super) const FUTEX_WAITS: [u32; 3] = [0, 9, 11];
 const FUTEX_CLOCK_REALTIME: u64 = 256;
 
+/// Flags of io_uring_enter(2): its fifth argument points to a struct with a timeout; this timeout is a deadline.
+const RING_EXT_ARG: u64 = 8;
+const RING_ABS_TIMER: u64 = 32;
+/// The offset of the pointer to the timeout, which is the last field of that struct.
+const RING_TIMEOUT_AT: u64 = 16;
+
 /// The result of an interrupted system call that the kernel will continue with `restart_syscall`. Programs never get
 /// this result, because the kernel handles it internally.
 const ERESTART_RESTARTBLOCK: i64 = -516;
@@ -48,13 +67,7 @@ const ERESTART_RESTARTBLOCK: i64 = -516;
 /// handler runs first.
 const ERESTARTNOHAND: i64 = -514;
 
-const SECOND_NS: i64 = 1_000_000_000;
 const MILLISECOND_NS: i64 = 1_000_000;
-/// The distance in bytes from the stack pointer down to the new timeout. The distance exceeds 128, because the program
-/// may use the 128 bytes below its stack pointer.
-const BELOW_STACK: u64 = 256;
-
-type Registers = libc::user_regs_struct;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
@@ -64,6 +77,8 @@ pub(super) struct Wait {
     deadline_fake_ns: Option<i64>,
     /// Whether the wait was interrupted and the kernel will restart it.
     is_interrupted: bool,
+    /// Whether the process was stopped during the wait. Some waits then fail with EINTR, also without a tracer.
+    pub(super) was_stopped: bool,
     /// Whether the arguments of the wait were replaced.
     pub(super) is_rewritten: bool,
     /// The timer that the system call sets or disarms, until the call has returned.
@@ -80,10 +95,14 @@ impl Wait {
             original,
             deadline_fake_ns: None,
             is_interrupted: false,
+            was_stopped: false,
             is_rewritten: false,
             timer: None,
         };
-        let Some(timeout) = Timeout::of(tracee, &original) else { return Ok(wait) };
+        let Some(timeout) = Timeout::of(tracee, &original) else {
+            wait.is_rewritten = fixed_timers::begin(tracee, process, page, original).is_some();
+            return Ok(wait);
+        };
         let mut registers = original;
         wait.is_rewritten = match timeout {
             Timeout::Relative { ns, write } => {
@@ -138,8 +157,10 @@ impl Wait {
         (registers.r10, registers.r8) = (original.r10, original.r8);
         self.is_rewritten = false;
         self.restart(&mut registers);
-        tracee.set_registers(registers)?;
-        self.write_remaining_time(tracee, page)
+        fixed_timers::end(tracee, page, &self.original, &mut registers);
+        // Like the kernel, ignore a timeout in memory that cannot be written.
+        let _is_read_only = self.write_remaining_time(tracee, page);
+        tracee.set_registers(registers)
     }
 
     /// Called when the thread stops for a reason other than the start or end of a wait. If a wait was interrupted,
@@ -147,40 +168,54 @@ impl Wait {
     /// real time.
     pub(super) fn interrupt(&mut self, tracee: Tracee) -> io::Result<()> {
         let mut registers = tracee.registers()?;
-        if registers.rax.cast_signed() == ERESTART_RESTARTBLOCK && self.is_same(&registers) {
+        if self.is_same(&registers) {
+            // Only a traced thread wakes up for a nudge or an ignored signal, so these must not make `epoll_wait` fail.
+            if registers.rax.cast_signed() == -i64::from(libc::EINTR) && !self.was_stopped {
+                registers.rax = ERESTARTNOHAND as u64;
+            }
             self.restart(&mut registers);
             tracee.set_registers(registers)?;
         }
         Ok(())
     }
 
-    /// Called when a signal is delivered to the program. The kernel does not restart the interrupted wait, so the next
-    /// wait of the thread counts as a new wait.
-    pub(super) fn cancel_restart(&mut self) {
-        self.is_interrupted = false;
+    /// Called when a signal is delivered to the program. After a handler, the kernel does not restart the interrupted
+    /// wait, so the next wait is a new one. Without a handler, as is usual for SIGCHLD, the wait keeps its deadline.
+    pub(super) fn deliver(&mut self, tracee: Tracee, process: Pid, signal: i32) -> io::Result<()> {
+        self.interrupt(tracee)?;
+        if self.is_interrupted && has_handler(process, signal) {
+            self.is_interrupted = false;
+        }
+        Ok(())
     }
 
     fn restart(&mut self, registers: &mut Registers) {
-        if registers.rax.cast_signed() == ERESTART_RESTARTBLOCK {
+        if matches!(registers.rax.cast_signed(), ERESTART_RESTARTBLOCK | ERESTARTNOHAND) {
             registers.rax = ERESTARTNOHAND as u64;
             self.is_interrupted = true;
         }
     }
 
-    /// Replaces the remaining time that the kernel reports to a program when a signal interrupts a sleep. The kernel
+    /// Replaces the remaining time that the kernel reports after `select` or an interrupted sleep. The kernel
     /// reports real time, but the program expects the time on its skewed clock.
     fn write_remaining_time(&self, tracee: Tracee, page: &Page) -> io::Result<()> {
-        let rest_at = match self.original.orig_rax as i64 {
-            libc::SYS_nanosleep => self.original.rsi,
-            libc::SYS_clock_nanosleep => self.original.r10,
+        let number = self.original.orig_rax as i64;
+        let rest_at = match number {
+            libc::SYS_nanosleep if self.is_interrupted => self.original.rsi,
+            libc::SYS_clock_nanosleep if self.is_interrupted => self.original.r10,
+            libc::SYS_select | libc::SYS_pselect6 => self.original.r8,
+            libc::SYS_ppoll => self.original.rdx,
             _ => 0,
         };
-        let (Some(deadline), true, true) = (self.deadline_fake_ns, self.is_interrupted, rest_at != 0) else {
+        let Some(deadline) = self.deadline_fake_ns else { return Ok(()) };
+        if rest_at == 0 {
             return Ok(());
-        };
+        }
         let now = now_ns(libc::CLOCK_MONOTONIC)?;
         let fake_now = page.mapping(libc::CLOCK_MONOTONIC).map_or(now, |mapping| mapping.fake_ns(now));
-        tracee.write(rest_at, &timespec(deadline.saturating_sub(fake_now).max(0)))
+        let rest_ns = deadline.saturating_sub(fake_now).max(0);
+        let rest = if number == libc::SYS_select { timeval(rest_ns) } else { timespec(rest_ns) };
+        tracee.write(rest_at, &rest)
     }
 
     fn is_same(&self, registers: &Registers) -> bool {
@@ -204,6 +239,8 @@ enum Slot {
     Timespec(fn(&mut Registers) -> &mut u64),
     /// `r8` points to a `timeval`.
     TimevalR8,
+    /// `r8` points to the arguments of io_uring, which point to a `timespec`.
+    RingR8,
 }
 
 impl Slot {
@@ -212,7 +249,7 @@ impl Slot {
         // treats as a normal timeout of 24 days.
         let milliseconds = || ns.div_euclid(MILLISECOND_NS) + i64::from(ns.rem_euclid(MILLISECOND_NS) > 0);
         let milliseconds = || milliseconds().min(i64::from(i32::MAX)) as u64;
-        let scratch = (registers.rsp - BELOW_STACK) & !15;
+        let scratch = scratch(registers);
         match self {
             Self::Milliseconds(register) => *register(registers) = milliseconds(),
             Self::Timespec(register) => {
@@ -220,8 +257,17 @@ impl Slot {
                 *register(registers) = scratch;
             }
             Self::TimevalR8 => {
-                let microseconds = ns.div_euclid(1_000) + i64::from(ns.rem_euclid(1_000) > 0);
-                tracee.write(scratch, &pair(microseconds / 1_000_000, microseconds % 1_000_000))?;
+                tracee.write(scratch, &timeval(ns))?;
+                registers.r8 = scratch;
+            }
+            Self::RingR8 => {
+                let mut other_fields = [0; RING_TIMEOUT_AT as usize];
+                tracee.read(registers.r8, &mut other_fields)?;
+                let timeout_at = scratch + RING_TIMEOUT_AT + 8;
+                tracee.write(
+                    scratch,
+                    &[&other_fields[..], &timeout_at.to_le_bytes(), &timespec(ns)].concat(),
+                )?;
                 registers.r8 = scratch;
             }
         }
@@ -245,13 +291,12 @@ impl Timeout {
         match registers.orig_rax as i64 {
             libc::SYS_epoll_wait | libc::SYS_epoll_pwait => in_ms(|r| &mut r.r10),
             libc::SYS_poll => in_ms(|r| &mut r.rdx),
-            libc::SYS_epoll_pwait2 => relative(|r| &mut r.r10),
-            libc::SYS_ppoll => relative(|r| &mut r.rdx),
-            libc::SYS_pselect6 => relative(|r| &mut r.r8),
+            libc::SYS_epoll_pwait2 | libc::SYS_semtimedop => relative(|r| &mut r.r10),
+            libc::SYS_ppoll | libc::SYS_rt_sigtimedwait => relative(|r| &mut r.rdx),
+            libc::SYS_pselect6 | libc::SYS_io_getevents => relative(|r| &mut r.r8),
             libc::SYS_nanosleep => relative(|r| &mut r.rdi),
             libc::SYS_select => {
-                let [seconds, microseconds] = read_pair(tracee, registers.r8)?;
-                let ns = in_ns(seconds, microseconds.saturating_mul(1_000))?;
+                let ns = read_timeval(tracee, registers.r8)?;
                 Some(Self::Relative { ns, write: Slot::TimevalR8 })
             }
             libc::SYS_clock_nanosleep => {
@@ -261,6 +306,21 @@ impl Timeout {
                     true => Self::Absolute { ns, clock: registers.rdi as i32, pointer },
                     false => Self::Relative { ns, write: pointer },
                 })
+            }
+            libc::SYS_io_uring_enter if registers.r10 & RING_EXT_ARG != 0 => {
+                let ns = at(tracee.read_u64(registers.r8.wrapping_add(RING_TIMEOUT_AT)).ok()?)?;
+                if registers.r10 & RING_ABS_TIMER != 0 {
+                    return Some(Self::Absolute { ns, clock: libc::CLOCK_MONOTONIC, pointer: Slot::RingR8 });
+                }
+                Some(Self::Relative { ns, write: Slot::RingR8 })
+            }
+            libc::SYS_futex_waitv => {
+                let pointer = Slot::Timespec(|r| &mut r.r10);
+                Some(Self::Absolute { ns: at(registers.r10)?, clock: registers.r8 as i32, pointer })
+            }
+            libc::SYS_mq_timedreceive | libc::SYS_mq_timedsend => {
+                let pointer = Slot::Timespec(|r| &mut r.r8);
+                Some(Self::Absolute { ns: at(registers.r8)?, clock: libc::CLOCK_REALTIME, pointer })
             }
             libc::SYS_futex => {
                 let pointer = Slot::Timespec(|r| &mut r.r10);
@@ -299,7 +359,7 @@ fn put_timer(
         _ if is_absolute => mapping.real_ns(value_ns).max(1),
         _ => mapping.real_duration_ns(value_ns).max(1),
     };
-    let scratch = (registers.rsp - BELOW_STACK) & !15;
+    let scratch = scratch(registers);
     tracee.write(scratch, &timespec(mapping.real_duration_ns(interval_ns)))?;
     tracee.write(scratch + 16, &timespec(value))?;
     registers.rdx = scratch;
@@ -313,30 +373,9 @@ fn timer_clock((process, descriptor): TimerId) -> i32 {
     line.and_then(|clock| clock.trim().parse().ok()).unwrap_or(libc::CLOCK_MONOTONIC)
 }
 
-fn read_pair(tracee: Tracee, address: u64) -> Option<[i64; 2]> {
-    let mut bytes = [0; 16];
-    tracee.read(address, &mut bytes).ok()?;
-    let word = |at: usize| i64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-    Some([word(0), word(8)])
-}
-
-/// Reads a `timespec` and returns its value in nanoseconds, or `None` if the kernel would reject the `timespec`.
-fn read_timespec(tracee: Tracee, address: u64) -> Option<i64> {
-    let [seconds, ns] = read_pair(tracee, address)?;
-    if ns >= SECOND_NS { None } else { in_ns(seconds, ns) }
-}
-
-fn in_ns(seconds: i64, ns: i64) -> Option<i64> {
-    (seconds >= 0 && ns >= 0).then(|| seconds.saturating_mul(SECOND_NS).saturating_add(ns))
-}
-
-fn timespec(ns: i64) -> [u8; 16] {
-    pair(ns / SECOND_NS, ns % SECOND_NS)
-}
-
-fn pair(first: i64, second: i64) -> [u8; 16] {
-    let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&first.to_le_bytes());
-    bytes[8..].copy_from_slice(&second.to_le_bytes());
-    bytes
+fn has_handler(process: Pid, signal: i32) -> bool {
+    let status = proc::text(process, "status").ok().flatten().unwrap_or_default();
+    let caught =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    caught.is_none_or(|caught| caught >> (signal - 1) & 1 == 1)
 }

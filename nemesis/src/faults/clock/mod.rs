@@ -85,6 +85,9 @@ pub(super) fn skew(
             clocks.skew(node, clock, change)?;
         }
         let mapped = clocks.is_hooked(node)?;
+        cx.proof.note(
+            Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls show the real time").on(node),
+        );
         let seen = format!("{} process maps the control page", if mapped { "every" } else { "not every" });
         cx.proof.require(mapped, File.saw(seen).of("/proc/*/maps").on(node));
         for (&(clock, change), before) in changes.iter().zip(before) {
@@ -93,6 +96,11 @@ pub(super) fn skew(
         }
         if let Some((_, change)) = changes.iter().find(|(clock, _)| *clock == Clock::Monotonic) {
             probed(node, require_skewed_wait(probe, *change, node, &mut cx.proof))?;
+            let unreached = cx.cluster.clocks().ok_or(Needs::Clocks)?.unreached_timers(node)?;
+            if !unreached.is_empty() {
+                let seen = format!("not every timer follows the clock: {}", unreached.join(", "));
+                cx.proof.require(false, File.saw(seen).of("/proc").on(node));
+            }
         }
     }
     Ok(())

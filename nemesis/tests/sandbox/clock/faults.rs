@@ -187,6 +187,10 @@ impl Clocks for TestCluster {
         Ok(probe.expect("it starts"))
     }
 
+    fn unreached_timers(&self, node: NodeId) -> Result<Vec<String>, ClusterError> {
+        Ok(self.clocks[&node].unreached_by_faults(&[self.children[&node].pid()]).into_iter().collect())
+    }
+
     fn is_hooked(&self, node: NodeId) -> Result<bool, ClusterError> {
         Ok(self.clocks[&node].is_mapped_by(self.children[&node].pid()).expect("readable"))
     }

@@ -23,6 +23,7 @@ tests!(
     monotonic_time_never_goes_back,
     waits_last_as_long_as_on_the_skewed_clock,
     current_waits_are_adjusted_after_a_change,
+    ignored_signals_neither_restart_nor_end_a_wait,
     a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate,
     monotonic_cannot_be_skewed_if_waits_are_not_traced,
     a_program_that_is_executed_by_another_is_hooked,
@@ -124,6 +125,19 @@ fn current_waits_are_adjusted_after_a_change() {
         clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
         let fake = waiter.end();
         assert!(fake >= LENGTH, "{way}: ended early on its own clock: {fake:?}");
+    }
+}
+
+fn ignored_signals_neither_restart_nor_end_a_wait() {
+    for way in WAYS {
+        let clock = clock(ClockLevel::Waits);
+        // The wait takes 180 ms, so it would never end if each signal restarted it.
+        clock
+            .skew(Clock::Monotonic, ClockChange::Rate { percent: 2_000_000 })
+            .expect("the clock can be skewed");
+        let mut waiter = Waiter::start(&clock, way);
+        eventually(way, || waiter.child.signal(Signal::SIGCHLD).is_err());
+        assert!(waiter.end() >= LENGTH, "{way}: ended early");
     }
 }
 

@@ -26,10 +26,20 @@ pub(crate) const LENGTH: Duration = Duration::from_secs(3_600);
 /// A clock rate at which a wait of [`LENGTH`] takes 36 ms.
 pub(crate) const FAST: ClockChange = ClockChange::Rate { percent: 10_000_000 };
 
-/// The ways to wait: a relative sleep, two futex waits with a deadline, two system calls with a timeout in
-/// milliseconds, and three settings of a timer.
-pub(crate) const WAYS: [&str; 8] =
-    ["sleep", "park", "condvar", "poll", "epoll", "timer", "periodic-timer", "absolute-timer"];
+/// The ways to wait: a relative sleep, two futex waits with a deadline, four system calls with a
+/// timeout, and three settings of a timer.
+pub(crate) const WAYS: [&str; 10] = [
+    "sleep",
+    "park",
+    "condvar",
+    "poll",
+    "epoll",
+    "select",
+    "sigtimedwait",
+    "timer",
+    "periodic-timer",
+    "absolute-timer",
+];
 
 pub(crate) fn main(way: &str) -> ExitCode {
     print("began");
@@ -52,12 +62,20 @@ pub(crate) fn main(way: &str) -> ExitCode {
         "epoll" => {
             // SAFETY: the call takes an integer.
             let epoll = unsafe { libc::epoll_create1(0) };
-            // Check the clock after each wait, as language runtimes do, because a signal may end the wait early.
-            while !left().is_zero() {
-                let mut events = [libc::epoll_event { events: 0, u64: 0 }];
-                // SAFETY: there is room for one event.
-                unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), 1, timeout_ms(left())) };
-            }
+            let mut events = [libc::epoll_event { events: 0, u64: 0 }];
+            // SAFETY: there is room for one event.
+            unsafe { libc::epoll_wait(epoll, events.as_mut_ptr(), 1, timeout_ms(left())) };
+        }
+        "select" => {
+            let mut timeout = nix::sys::time::TimeVal::new(LENGTH.as_secs().cast_signed(), 0);
+            nix::sys::select::select(0, None, None, None, &mut timeout).expect("no handler runs");
+            assert_eq!(timeout.tv_sec(), 0, "`select` reports the remaining time");
+        }
+        "sigtimedwait" => {
+            let signals = nix::sys::signal::SigSet::empty();
+            let timeout = nix::sys::time::TimeSpec::from(LENGTH);
+            // SAFETY: the kernel only reads the set and the timeout.
+            unsafe { libc::sigtimedwait(signals.as_ref(), std::ptr::null_mut(), timeout.as_ref()) };
         }
         "timer" => wait_for_timer(Expiration::OneShot(LENGTH.into()), TimerSetTimeFlags::empty()),
         "periodic-timer" => wait_for_timer(Expiration::Interval(LENGTH.into()), TimerSetTimeFlags::empty()),

@@ -1,0 +1,89 @@
+//! The programs and timers of a node that do not follow its clocks. A probe cannot show them, because it is another program.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use nix::unistd::Pid;
+
+use super::tracee::Tracee;
+use crate::os::proc;
+
+/// The offset at which a process maps the requests of an io_uring, as `/proc/PID/maps` shows it.
+const RING_REQUESTS_OFFSET: &str = "10000000";
+const RING_REQUEST_BYTES: usize = 64;
+/// `IORING_OP_TIMEOUT` and `IORING_OP_LINK_TIMEOUT`. The operation is the first byte of a request.
+const RING_TIMEOUTS: [u8; 2] = [11, 15];
+
+/// What the tracers of a node have noticed.
+#[derive(Debug, Default)]
+pub(super) struct Unreached {
+    /// What has run in real time, also in processes that have ended.
+    real_time: Mutex<BTreeSet<String>>,
+    /// The processes that have set a [fixed timer](super::fixed_timers), each with the name of the call.
+    fixed_timers: Mutex<BTreeSet<(Pid, &'static str)>>,
+}
+
+impl Unreached {
+    /// Records a failure of the tracer, unless the cause is that the thread was killed meanwhile.
+    pub(super) fn add(&self, thread: Tracee, process: Pid, what: &str) {
+        if thread.registers().is_ok() {
+            self.real_time
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(format!("{} {what}", name(process)));
+        }
+    }
+
+    pub(super) fn add_fixed_timer(&self, process: Pid, call: &'static str) {
+        self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).insert((process, call));
+    }
+
+    pub(super) fn by_speed(&self, processes: &[Pid]) -> BTreeSet<String> {
+        let mut found = self.real_time.lock().unwrap_or_else(PoisonError::into_inner);
+        for &process in processes {
+            if has_ring_timeouts(process) {
+                found.insert(format!("{} submits timeouts to io_uring", name(process)));
+            }
+        }
+        found.clone()
+    }
+
+    pub(super) fn by_faults(&self, processes: &[Pid]) -> BTreeSet<String> {
+        let mut found = self.by_speed(processes);
+        for (process, call) in self.fixed_timers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if processes.contains(process) {
+                found.insert(format!("{} uses {call}", name(*process)));
+            }
+        }
+        found
+    }
+}
+
+fn name(process: Pid) -> String {
+    format!("`{}`", proc::text(process, "comm").ok().flatten().unwrap_or_default().trim())
+}
+
+/// Requests reach an io_uring through shared memory, where the latest ones remain. Requests that cannot be read may be timeouts.
+fn has_ring_timeouts(process: Pid) -> bool {
+    let maps = proc::text(process, "maps").ok().flatten().unwrap_or_default();
+    for (start, end) in maps.lines().filter_map(ring_requests) {
+        let mut requests = vec![0; (end - start) as usize];
+        if let Err(error) = Tracee(process).read(start, &mut requests) {
+            return error.raw_os_error() != Some(libc::ESRCH);
+        }
+        if requests.iter().step_by(RING_REQUEST_BYTES).any(|operation| RING_TIMEOUTS.contains(operation)) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Returns the addresses in a line of `/proc/PID/maps`, if it shows the requests of an io_uring.
+fn ring_requests(line: &str) -> Option<(u64, u64)> {
+    let mut fields = line.strip_suffix("[io_uring]")?.split(' ');
+    let (start, end) = fields.next()?.split_once('-')?;
+    if fields.nth(1)? != RING_REQUESTS_OFFSET {
+        return None;
+    }
+    Some((u64::from_str_radix(start, 16).ok()?, u64::from_str_radix(end, 16).ok()?))
+}
