@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use super::locations::Locations;
 use crate::error::{Error, Result};
-use crate::plan::consent::Admitted;
 use crate::plan::{Environment, Plan};
 use crate::report::{files::judge_run, print_progress};
+use crate::reproduce::local::{Replacements, localize};
 use crate::reproduce::replay::replay;
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
@@ -34,11 +34,13 @@ pub(super) struct ReplayArgs {
     #[arg(long)]
     real: bool,
     /// Run the plan of a real run of raft-kv in the simulation; each repetition has other election timeouts and latencies
-    #[arg(long, conflicts_with_all = ["real", "jobs", "keep_going"])]
+    #[arg(long, conflicts_with_all = ["real", "jobs", "keep_going", "system", "binary"])]
     simulated: bool,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
+    #[command(flatten)]
+    replacements: Replacements,
     /// Allow this plan to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -67,17 +69,20 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         plan = plan.at_speed(speed);
         plan.check(&args.run)?;
     }
-    let plan = Admitted::plan(plan, args.allow_programs)?;
+    let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
-    let printed =
-        super::print_report(args.json, replayed.to_json(), &replayed.to_text(), &replayed.plan.left_out);
+    let mut object = replayed.to_json();
+    object["ran"] = serde_json::json!(local);
+    let text = local.to_text() + &replayed.to_text();
+    let printed = super::print_report(args.json, object, &text, &replayed.plan.left_out);
     super::conclude(replayed.verdict(), replayed.error.take().map_or(printed, Err))
 }
 
 /// Simulates a recorded run again and checks that it has the same events.
 fn simulated(recorded: &RunDir, plan: &Plan, args: &ReplayArgs) -> Result<ExitCode> {
     let options = [
+        ("--system or --binary", args.replacements != Replacements::default()),
         ("--runs", args.runs.is_some()),
         ("--jobs", args.jobs.is_some()),
         ("--as-planned", args.as_planned),

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::plan::Plan;
-use crate::plan::consent::Admitted;
 use crate::report::files::judge_run;
 use crate::report::print_progress;
+use crate::reproduce::local::{Replacements, localize};
 use crate::reproduce::shrink::{Effort, options, shrink, simulated};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
@@ -30,6 +30,8 @@ pub(super) struct ShrinkArgs {
     /// Time for the search; the same command continues it
     #[arg(long, default_value = "10m", value_name = "TIME")]
     budget: Span,
+    #[command(flatten)]
+    replacements: Replacements,
     /// Allow this plan to start programs that you have not run before
     #[arg(long)]
     allow_programs: bool,
@@ -43,7 +45,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     if plan.simulation.is_some() {
         return simulated(&failed, &plan, args);
     }
-    let plan = Admitted::plan(plan, args.allow_programs)?;
+    let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
+    super::print(&local.to_text())?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
@@ -66,7 +69,11 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
 
 /// Finds a smaller simulated run, and saves it as a run directory.
 fn simulated(failed: &RunDir, plan: &Plan, args: &ShrinkArgs) -> Result<ExitCode> {
-    let options = [("--runs", args.runs.is_some()), ("--jobs", args.jobs.is_some())];
+    let options = [
+        ("--system or --binary", args.replacements != Replacements::default()),
+        ("--runs", args.runs.is_some()),
+        ("--jobs", args.jobs.is_some()),
+    ];
     super::refuse_unused("for a simulated run", &options)?;
     let Some(diagnosis) = judge_run(failed)?.diagnosis else {
         return Err(Error::usage("this run is not invalid, so there is nothing to shrink"));

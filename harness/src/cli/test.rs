@@ -13,6 +13,7 @@ use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
 use crate::report::files::judge_run;
 use crate::report::{self, JudgedRun, ProgressView};
+use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, RunOptions};
@@ -36,6 +37,9 @@ pub(super) struct TestArgs {
     /// Allow this plan to start programs that you have not run before
     #[arg(long, requires = "plan")]
     allow_programs: bool,
+    /// The harness that starts this run has already found the programs of the plan on this machine
+    #[arg(long, hide = true, requires = "plan")]
+    localized: bool,
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
@@ -102,12 +106,31 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
     let admitted = match &args.plan {
         Some(path) => {
-            let options = args.spec.to_options();
+            let mut spec = args.spec.clone();
+            let named = Replacements {
+                system: spec.cluster.system.take(),
+                binary: spec.cluster.binary.take(),
+                other_binary: spec.other_binary.take(),
+            };
+            let options = spec.to_options();
             super::refuse_unused(
                 "with --plan",
                 &[(&options, !options.is_empty()), ("--seed", series.seed.is_some())],
             )?;
-            let plan = Admitted::plan(Plan::read(path)?, args.allow_programs)?;
+            let recorded = Plan::read(path)?;
+            let plan = if args.localized || recorded.simulation.is_some() {
+                super::refuse_unused(
+                    "in the simulation",
+                    &[("--system or --binary", named != Replacements::default())],
+                )?;
+                Admitted::plan(recorded, args.allow_programs)?
+            } else {
+                let (plan, local) = localize(&recorded, path, &named, args.allow_programs)?;
+                for line in local.to_text().lines() {
+                    report::print_progress(line.trim_start());
+                }
+                plan
+            };
             plan.check_system()?;
             if plan.simulation.is_some() {
                 return args.simulate(&plan);

@@ -110,7 +110,7 @@ impl Runner {
 
     fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
         let mut command = this_program();
-        command.args(["test", "--json", "--allow-programs", "--plan", "/dev/stdin"]);
+        command.args(["test", "--json", "--allow-programs", "--localized", "--plan", "/dev/stdin"]);
         command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
         command.args(self.keep_going.then_some("--keep-going")).args(self.keep_files.then_some("--pcap"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());

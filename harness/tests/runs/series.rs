@@ -438,7 +438,7 @@ fn the_state_of_a_search_starts_no_other_program() {
     place.ends(
         concat!("shrink ", env!("CARGO_MANIFEST_DIR"), "/../results/saved/forget-vote --budget 0"),
         254,
-        "--allow-programs",
+        "shrink.json",
     );
     assert!(!place.path("ran").exists());
 }

@@ -46,7 +46,7 @@ pub(crate) use text::fill;
 pub const MAIN_PROCESS: &str = "main";
 
 /// The path and the contents of a description file. The plan of a run contains the description, so that the run can be
-/// checked and replayed without the file.
+/// checked without the file, and a replay can say what has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptionFile {

@@ -26,10 +26,9 @@ impl DescriptionFile {
     pub(crate) fn program(&self, given: Option<&Path>) -> Result<Program> {
         let description = &self.description;
         let named = |field, name: &str| self.find(field, &[CommandArgument::One(name.to_owned())], None);
-        let path = match (given, &description.program) {
-            (Some(path), _) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
-            (None, Some(name)) => named("program", name)?,
-            (None, None) => self.find("node.command", &description.node.command, None)?,
+        let path = match given {
+            Some(path) => std::path::absolute(path).map_err(|error| Error::io("find", path, &error))?,
+            None => self.program_path()?,
         };
         // Do not resolve symbolic links: the behavior of some programs depends on the name under which they are called.
         let hash = sha256(&path).map_err(|error| Error::usage(error.message))?;
@@ -52,6 +51,18 @@ impl DescriptionFile {
         let digits = wrapped.unwrap_or(&program.sha256)[..8].to_owned();
         program.version = self.version_of(&program)?.or(description.version.clone()).unwrap_or(digits);
         Ok(program)
+    }
+
+    /// Finds the program that the description names, without starting it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the program does not exist.
+    pub fn program_path(&self) -> Result<PathBuf> {
+        match &self.description.program {
+            Some(name) => self.find("program", &[CommandArgument::One(name.clone())], None),
+            None => self.find("node.command", &self.description.node.command, None),
+        }
     }
 
     /// Returns the first version number that `version_command` prints; `None` if there is no such command.

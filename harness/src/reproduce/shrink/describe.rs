@@ -7,6 +7,7 @@ use nemesis::schedule::trigger::Condition;
 use nemesis::target::Target;
 
 use crate::plan::Plan;
+use crate::reproduce::local::was_given;
 use crate::spec::scenario::Scenario;
 use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span};
 
@@ -118,6 +119,11 @@ pub(crate) fn options(plan: &Plan) -> String {
     let spec = RunSpec {
         cluster: ClusterSpec {
             system: Some(system).filter(|system| system != SYSTEM),
+            binary: plan
+                .program
+                .as_ref()
+                .filter(|program| was_given(plan, program))
+                .map(|program| program.path.display().to_string()),
             param: Some(parameters).filter(|changed| !changed.is_empty()),
             pre_vote: switch(settings.pre_vote, defaults.pre_vote),
             check_quorum: switch(settings.check_quorum, defaults.check_quorum),

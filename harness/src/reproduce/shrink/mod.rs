@@ -167,16 +167,21 @@ impl ShrinkState {
             Error::usage(format!("{}: {reason}", file.display()))
                 .help("delete the file to start a new search")
         };
-        let search: Self =
+        let mut search: Self =
             serde_json::from_str(&systems::file::read(file)?).map_err(|error| refuse(&error))?;
         if search.format != FORMAT {
             return Err(refuse(&format_args!("unknown format {}", search.format)));
         }
+        for plan in search.before.iter_mut().chain(&mut search.refused).chain([&mut search.best]) {
+            // The search may have begun in another checkout, and the file must not decide which programs start.
+            plan.system.clone_from(&original.system);
+            plan.described.clone_from(&original.described);
+            plan.program.clone_from(&original.program);
+            plan.other_program.clone_from(&original.other_program);
+        }
         for plan in search.before.iter().chain([&search.best]) {
             plan.check(file)?;
-            if original.admit(plan.clone()).map_err(|error| error.within(file.display()))?.streams
-                != original.streams
-            {
+            if plan.streams != original.streams {
                 return Err(refuse(&"this search belongs to another run"));
             }
         }

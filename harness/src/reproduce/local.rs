@@ -1,0 +1,292 @@
+//! Gives a recorded plan the programs of this checkout, and says how they differ from the recorded ones.
+//!
+//! The paths in a plan are those of the machine that recorded it. They may not exist here, or belong to another checkout.
+//! The faults of scenarios and tactics are part of the plan, so their files are not needed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde_json::json;
+use systems::program::Program;
+use systems::{DescriptionFile, System, fetch, shell};
+
+use crate::error::{Error, Result};
+use crate::plan::Plan;
+use crate::plan::consent::Admitted;
+
+const HELP: &str =
+    "name the description in this checkout with --system FILE.toml, or the program with --binary PATH";
+
+/// What the user names in place of the recorded system.
+#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
+pub(crate) struct Replacements {
+    /// System to run, as NAME[@VERSION] or FILE.toml [default: the recorded one, as the current directory has it]
+    #[arg(long, value_name = "NAME")]
+    pub system: Option<String>,
+    /// Program file of the system
+    #[arg(long, value_name = "PATH")]
+    pub binary: Option<String>,
+    /// Program file of the other version, for a run that changes versions
+    #[arg(long, value_name = "PATH")]
+    pub other_binary: Option<String>,
+}
+
+/// What a recorded plan runs on this machine.
+#[derive(Debug, Serialize)]
+pub(crate) struct LocalSystem {
+    system: String,
+    description: Option<PathBuf>,
+    program: PathBuf,
+    differences: Vec<Difference>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+enum Difference {
+    Harness { recorded: String },
+    Version { recorded: String },
+    Moved { recorded: PathBuf },
+    Field { name: String },
+    File { name: PathBuf, recorded: Option<String>, now: Option<String> },
+}
+
+/// Admits the plan from the file or run directory `record`, with the programs of this checkout.
+///
+/// # Errors
+///
+/// Fails if a program is not found, needs consent, or cannot run the plan.
+pub(crate) fn localize(
+    recorded: &Plan,
+    record: &Path,
+    named: &Replacements,
+    allows_programs: bool,
+) -> Result<(Admitted<Plan>, LocalSystem)> {
+    let (system, version) = match &named.system {
+        Some(text) => systems::find_version(text)?,
+        None => (find_system(recorded, record)?, None),
+    };
+    let facts = system.facts();
+    let mut plan = recorded.clone();
+    env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
+    system.name().clone_into(&mut plan.system);
+    plan.described = facts.described.cloned();
+    if plan.described != recorded.described {
+        let shown = facts.evidence();
+        plan.expectations.trace_coverage = shown.trace_coverage;
+        plan.expectations.observables = shown.observables;
+    }
+
+    // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.
+    let own = |path: PathBuf| Program { path, ..Program::default() };
+    let absolute = |path: &String| std::path::absolute(path).map_err(Error::usage);
+    let keeps_version = version.is_none() && plan.system == recorded.system;
+    let mut is_named = named.system.is_some()
+        || (named.binary.is_some() && facts.described.is_none_or(DescriptionFile::is_bundled));
+    plan.program = match (&named.binary, &recorded.program, facts.described) {
+        (Some(path), ..) => Some(own(absolute(path)?)),
+        (None, _, None) => None,
+        (None, Some(program), _) if keeps_version && was_given(recorded, program) => {
+            is_named = false;
+            Some(own(find_program(&program.path, record)?))
+        }
+        (None, _, Some(file)) if facts.packages.is_empty() => {
+            Some(own(file.program_path().map_err(|error| Error::from(error).help(HELP))?))
+        }
+        (None, Some(program), _) if keeps_version && named.system.is_none() => Some(program.clone()),
+        (None, Some(program), _) if keeps_version => fetch::program(system, Some(&program.version))?,
+        (None, ..) => fetch::program(system, version)?,
+    };
+    match (&named.other_binary, &mut plan.other_program) {
+        (Some(_), None) => {
+            return Err(Error::usage("--other-binary has no effect on a run with one version"));
+        }
+        (Some(path), Some(other)) => *other = own(absolute(path)?),
+        (None, Some(other)) => {
+            is_named = false;
+            if other.package.is_none() {
+                *other = own(find_program(&other.path, record)?);
+            }
+        }
+        (None, None) => {}
+    }
+    let admitted = Admitted::plan(plan, allows_programs || is_named)?;
+
+    let mut plan = Plan::clone(&admitted);
+    for program in plan.program.iter_mut().chain(&mut plan.other_program) {
+        if program.package.is_none() {
+            *program = fetch::from_file(system, None, "--binary", &program.path)?;
+        }
+    }
+    if let Some(spec) = &mut plan.spec {
+        // The new run is a record too.
+        spec.cluster.system = named.system.clone().or(spec.cluster.system.take());
+        spec.cluster.binary = named.binary.clone().or(spec.cluster.binary.take());
+    }
+    plan.check(record)?;
+    plan.check_system()?;
+    let local = LocalSystem {
+        system: plan.system_label(),
+        description: plan.described.as_ref().map(|file| file.path.clone()),
+        program: match &plan.program {
+            Some(program) => program.path.clone(),
+            None => std::env::current_exe().unwrap_or_default(),
+        },
+        differences: differences(recorded, &plan),
+    };
+    Ok((admitted.admit(plan)?, local))
+}
+
+/// Whether the program was given with `--binary` or by an edit of the plan, so that the description does not lead to it.
+pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
+    let has_option = plan.spec.as_ref().is_some_and(|spec| spec.cluster.binary.is_some());
+    let is_described = plan.described.as_ref().is_some_and(|file| {
+        file.description.download.is_empty() && file.first_word().file_name() == program.path.file_name()
+    });
+    program.package.is_none() && (has_option || !is_described)
+}
+
+fn find_system(recorded: &Plan, record: &Path) -> Result<&'static dyn System> {
+    let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
+        return Ok(systems::find(&recorded.system)?);
+    };
+    let typed = recorded.spec.as_ref().and_then(|spec| spec.cluster.system.as_ref()).map(PathBuf::from);
+    let typed = typed.filter(|path| path.is_relative() && path.is_file());
+    for path in typed.into_iter().chain(places(&file.path, record)) {
+        // A damaged description in this checkout must not lead to that of another checkout.
+        let (system, _) = systems::find_version(&path.to_string_lossy())?;
+        if system.name() == recorded.system {
+            return Ok(system);
+        }
+    }
+    // The copy in the plan is enough for a description that needs no files beside it.
+    if json!(file.description).to_string().contains("{here}") && !file.path.parent().is_some_and(Path::is_dir)
+    {
+        let message = format!(
+            "the description {} is neither there nor in the current directory",
+            shell::quoted(&file.path)
+        );
+        return Err(Error::usage(message).help(HELP));
+    }
+    Ok(systems::of(&recorded.system, Some(file))?)
+}
+
+fn find_program(recorded: &Path, record: &Path) -> Result<PathBuf> {
+    let message =
+        format!("the program {} is neither there nor in the current directory", shell::quoted(recorded));
+    places(recorded, record).into_iter().next().ok_or_else(|| Error::usage(message).help(HELP))
+}
+
+/// Returns the files whose paths end like the recorded one: first those in the current checkout, then those in the
+/// directories around the record. The last of these is the root, which gives the recorded path itself.
+fn places(recorded: &Path, record: &Path) -> Vec<PathBuf> {
+    let current = std::env::current_dir().unwrap_or_default();
+    let depth = current.ancestors().position(|directory| directory.join(".git").exists()).unwrap_or(0);
+    let record = current.join(record);
+    let record = record.canonicalize().unwrap_or(record);
+    let mut found = Vec::new();
+    for directory in current.ancestors().take(depth + 1).chain(record.ancestors()) {
+        if recorded.starts_with(directory) {
+            found.push(recorded.to_owned());
+        }
+        let mut ending = recorded.components();
+        while ending.next().is_some() {
+            found.push(directory.join(ending.as_path()));
+        }
+    }
+    found.retain(|path| path.is_file());
+    found
+}
+
+fn differences(recorded: &Plan, plan: &Plan) -> Vec<Difference> {
+    let mut found = Vec::new();
+    if recorded.harness != plan.harness {
+        found.push(Difference::Harness { recorded: recorded.harness.clone() });
+    }
+    if recorded.system_label() != plan.system_label() {
+        found.push(Difference::Version { recorded: recorded.system_label() });
+    }
+    if let (Some(old), Some(new)) = (&recorded.described, &plan.described) {
+        if old.path != new.path {
+            found.push(Difference::Moved { recorded: old.path.clone() });
+        }
+        let old = json!(old.description);
+        let new = json!(new.description);
+        let fields = old.as_object().into_iter().chain(new.as_object()).flat_map(serde_json::Map::keys);
+        for name in fields.collect::<BTreeSet<_>>() {
+            if old[name] != new[name] {
+                found.push(Difference::Field { name: name.clone() });
+            }
+        }
+    }
+    let old = digests(recorded);
+    let new = digests(plan);
+    for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        if old.get(name) != new.get(name) {
+            found.push(Difference::File {
+                name: name.clone(),
+                recorded: old.get(name).cloned(),
+                now: new.get(name).cloned(),
+            });
+        }
+    }
+    found
+}
+
+/// Returns the SHA-256 of each program and script, by a name that is the same in every checkout.
+fn digests(plan: &Plan) -> BTreeMap<PathBuf, String> {
+    let directory = plan.described.as_ref().and_then(|file| file.path.parent());
+    let mut digests = BTreeMap::new();
+    if let Some(program) = &plan.program {
+        for (path, digest) in program.others.iter().chain([(&program.path, &program.sha256)]) {
+            let beside = directory.and_then(|directory| path.strip_prefix(directory).ok());
+            let name = beside.or(path.file_name().map(Path::new)).unwrap_or(path);
+            digests.insert(name.to_owned(), digest.clone());
+        }
+    }
+    if let Some(other) = &plan.other_program {
+        digests.insert("the other version".into(), other.sha256.clone());
+    }
+    digests
+}
+
+impl LocalSystem {
+    /// The lines for the terminal.
+    pub(crate) fn to_text(&self) -> String {
+        let mut lines = vec![format!("program  {} ({})", shell::quoted(&self.program), self.system)];
+        if let Some(description) = &self.description {
+            let is_elsewhere = description.is_absolute()
+                && !std::env::current_dir().is_ok_and(|current| description.starts_with(current));
+            let remark =
+                if is_elsewhere { ", outside the current directory; --system selects another" } else { "" };
+            lines.push(format!("system   {}{remark}", shell::quoted(description)));
+            if !self.differences.iter().any(|difference| matches!(difference, Difference::File { .. })) {
+                lines.push(
+                    "same     the program and the files that the description names are as recorded"
+                        .to_owned(),
+                );
+            }
+        }
+        lines.extend(self.differences.iter().map(|difference| format!("differs  {difference}")));
+        lines.iter().map(|line| format!("  {}\n", checkers::plain::one_line(line))).collect()
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Harness { recorded } => write!(f, "the record was made by harness {recorded}"),
+            Self::Version { recorded } => write!(f, "the record was made with {recorded}"),
+            Self::Moved { recorded } => write!(f, "the recorded description was {}", shell::quoted(recorded)),
+            Self::Field { name } => write!(f, "`{name}` in the description has changed"),
+            Self::File { name, recorded: None, .. } => write!(f, "{} is new", name.display()),
+            Self::File { name, now: None, .. } => {
+                write!(f, "{} is missing or no longer used", name.display())
+            }
+            Self::File { name, recorded: Some(recorded), now: Some(now) } => {
+                write!(f, "{} has changed: SHA-256 {now:.8}, recorded {recorded:.8}", name.display())
+            }
+        }
+    }
+}
