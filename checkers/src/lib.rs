@@ -42,17 +42,17 @@ pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
 pub use evidence::summary::{AIMS, Summary};
 pub use evidence::{
-    Bound, Consistency, Evidence, Expectations, ExpectedFault, KnownLimit, MajorityService, Observable,
+    Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
     RaftSettings, ServiceTimes, TraceCoverage, overload,
 };
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::Diagnosis;
 pub use explain::picture;
 pub use explain::timeline::{self, Timeline};
-pub use finding::{Budget, Checker, Finding, NotChecked, Verdict, verdict};
+pub use finding::{Budget, Checker, Finding, NotChecked, UnknownReason, Verdict, verdict};
 pub use history::History;
 pub use history::json::{Malformed, Warning};
 pub use history::trace::{self, Trace};
 pub use linearizable::CHECKER as LINEARIZABLE;
-pub use liveness::{STOP_AFTER_DISK_ERROR_NS, measures};
+pub use liveness::{STOP_LIMIT_NS, measures};
 pub use text::{log_lines, plain};

@@ -9,8 +9,9 @@ use crate::evidence::Evidence;
 use crate::evidence::receipts::failed_heal;
 use crate::evidence::restorations::{Restored, restorations, view};
 use crate::explain::{cause, diagnosis};
-use crate::finding::{Budget, Checker, Clusters, Finding, Verdict};
-use crate::history::History;
+use crate::finding::{
+    Budget, Checker, Clusters, Doubt, Finding, Symptom, UnknownReason, Verdict, exceptions,
+};
 
 use crate::{client, coverage, linearizable, liveness, raft};
 
@@ -76,7 +77,7 @@ const EITHER_FIRST: [[&Checker; 2]; 4] = [
 ];
 
 /// Runs the given checkers that apply to the run, in the given order. A checker that could not have failed has no finding.
-/// The last finding, which is that of `coverage` for a run, lists its promise as not checked.
+/// The last finding, which is that of `coverage` for a run, lists its promise as not checked, and its exceptions.
 pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let restorations = restorations(&evidence.history);
     let all = checkers.iter().filter_map(|&checker| {
@@ -84,8 +85,11 @@ pub fn check(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<
             || (checker.applies)(evidence).then(|| check_clusters(checker, evidence, &restorations, budget));
         survive(checker.name, &check).unwrap_or_else(|finding| Some(*finding))
     });
-    let (skipped, mut findings) = all.partition::<Vec<_>, _>(|finding| finding.is_skipped);
+    let (skipped, mut findings) = all.partition::<Vec<_>, _>(Finding::is_skipped);
     if let Some(last) = findings.last_mut() {
+        for (exception, times) in exceptions(&skipped) {
+            *last.exceptions.entry(exception).or_default() += times;
+        }
         last.not_checked.extend(skipped.into_iter().flat_map(|finding| finding.not_checked));
     }
     completed(evidence, findings)
@@ -104,13 +108,13 @@ pub fn survive<T>(checker: &str, check: &dyn Fn() -> T) -> Result<T, Box<Finding
             "the checker panicked ({}); this is a bug in harness, please report it",
             message.unwrap_or("no message")
         );
-        Box::new(Finding::named(checker, Verdict::Unknown, summary))
+        Box::new(Finding::unknown(UnknownReason::CheckerFailed, summary).by(checker))
     })
 }
 
 /// Sorts findings, adds their likely causes, and makes their texts safe to show.
 pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding> {
-    discount_outages(&evidence.history, &mut findings);
+    discount_outages(evidence, &mut findings);
     for [one, other] in EITHER_FIRST {
         diagnosis::order(evidence, &mut findings, [one.name, other.name]);
     }
@@ -119,7 +123,8 @@ pub fn completed(evidence: &Evidence, mut findings: Vec<Finding>) -> Vec<Finding
     findings.into_iter().map(Finding::escaped).collect()
 }
 
-/// Runs a checker on the whole run, or on the views of the clusters. Returns the worst finding.
+/// Runs a checker on the whole run, or on the views of the clusters. Returns the worst finding, with the violations and
+/// doubts of the others.
 fn check_clusters(
     checker: &Checker,
     evidence: &Evidence,
@@ -136,28 +141,45 @@ fn check_clusters(
         let (traces, expectations) = (evidence.traces.clone(), evidence.expectations.clone());
         checker.check(&Evidence { history, traces, expectations }, budget)
     });
-    findings.max_by_key(|finding| finding.verdict).expect("a run has at least one cluster")
+    let mut findings = findings.collect::<Vec<_>>();
+    findings.sort_by_key(Finding::verdict);
+    let mut worst = findings.pop().expect("a run has at least one cluster");
+    for other in findings {
+        worst.anomalies.extend(other.violations().cloned());
+        worst.total += other.total;
+        worst = worst.doubting(other.doubts);
+    }
+    worst
 }
 
-/// Changes the findings about outages from invalid to unknown if the harness left a fault in force.
-fn discount_outages(history: &History, findings: &mut [Finding]) {
-    let is_outage =
-        |finding: &&mut Finding| finding.verdict == Verdict::Invalid && finding.symptom.depends_on_heals();
-    for finding in findings.iter_mut().filter(is_outage) {
-        let Some(failed) = history.incidents().iter().find_map(|(_, event)| failed_heal(event)) else {
-            return;
-        };
-        finding.summary = format!("not judged, because {failed}");
-        finding.verdict = Verdict::Unknown;
-        finding.anomalies.clear();
+/// Replaces the violations of liveness by a doubt if the harness left a fault in force. An earlier outage still counts.
+fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
+    let mut incidents = evidence.history.incidents().iter();
+    let Some((failed_at, failed)) =
+        incidents.find_map(|(_, event)| Some((event.time(), failed_heal(event)?)))
+    else {
+        return;
+    };
+    for finding in findings {
+        if finding.verdict() != Verdict::Invalid || !finding.symptom.depends_on_heals() {
+            continue;
+        }
+        let is_outage = finding.symptom == Symptom::Outage;
+        finding.anomalies.retain(|anomaly| {
+            is_outage && diagnosis::completed_at(evidence, anomaly).is_some_and(|at| at < failed_at)
+        });
+        finding.total = finding.anomalies.len();
+        finding.doubts.push(Doubt::new(UnknownReason::UnprovenHeal, format!("not judged, because {failed}")));
+        finding.summarize();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Header;
+    use crate::finding::{Anomaly, AnomalyKind};
     use crate::history::{Event, FaultPhase, Outcome, Receipt, Source};
+    use crate::history::{Header, History};
 
     fn verdicts_after_an_unproven_heal(source: Source) -> [Verdict; 2] {
         let evidence = vec![source.saw("nothing")];
@@ -174,10 +196,11 @@ mod tests {
         let header = Header { origin_ns: 0, system: "test".into(), workload: "register".into(), seed: 0 };
         let mut findings = [&liveness::recovery::CHECKER, &linearizable::CHECKER].map(|checker| Finding {
             symptom: checker.symptom,
-            ..Finding::named(checker.name, Verdict::Invalid, "")
+            anomalies: vec![Anomaly::new(AnomalyKind::NodeDidNotRecover, Vec::new(), Vec::new())],
+            ..Finding::default()
         });
-        discount_outages(&History::new(header, vec![heal]).expect("well-formed"), &mut findings);
-        findings.map(|finding| finding.verdict)
+        discount_outages(&History::new(header, vec![heal]).expect("well-formed").into(), &mut findings);
+        findings.map(|finding| finding.verdict())
     }
 
     #[test]

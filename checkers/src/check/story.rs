@@ -4,7 +4,7 @@
 //! # What the story shows and why it matters.
 //! check linearizable            (for a situation: look two-leaders)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
-//! expect known-limit faulty-disk the reason
+//! expect exception faulty-disk the reason
 //! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
@@ -257,7 +257,7 @@ impl<'a> StoryLine<'a> {
             }
             "complete" => expectations.complete = true,
             "successor" => expectations.successor = true,
-            "known-limit" => expectations.known_limits.extend([(self.named(), self.rest())]),
+            "exception" => expectations.exceptions.extend([(self.named(), self.rest())]),
             "traces" => {
                 expectations.trace_coverage = self.named();
                 while !self.words.is_empty() {
@@ -295,9 +295,21 @@ impl<'a> StoryLine<'a> {
                 Event::NodeError { time, node: self.node(), panic: word == "panic", text: self.rest() }
             }
             "death" => {
-                let (node, crash) = (self.node(), self.next() == "crash");
-                let last = if crash { "panicked: the log is empty" } else { "no space left on device" };
-                Event::Death { time, node, status: self.rest(), crash, log: vec![last.to_owned()] }
+                let node = self.node();
+                let word = self.next();
+                let crash = word == "crash";
+                let intent = serde_json::from_value(word.into()).ok();
+                let cause =
+                    if crash { "panicked: the log is empty" } else { "no space left on device" }.to_owned();
+                Event::Death {
+                    time,
+                    node,
+                    status: self.rest(),
+                    crash,
+                    log: vec![cause.clone()],
+                    cause,
+                    intent,
+                }
             }
             process => {
                 let process = ProcessId(process.parse().unwrap_or_else(|_| self.fail("a process")));

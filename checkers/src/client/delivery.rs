@@ -6,7 +6,7 @@
 //! all missing elements, the verdict is unknown. These are the rules of the checker `total-queue` of Jepsen.
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder, Opportunities};
 use crate::history::{History, Op, Operation, Phase, Reply, Time, by_key};
 use crate::linearizable::queue::{Duplicates, QueueCalls};
 use crate::text::count;
@@ -34,13 +34,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         queue.check_sources(Duplicates::Allowed, &mut report);
         check_lost(&queue, emptied(&evidence.history, operations), &mut report);
     }
-    if delivered == 0 {
-        report.undecided("no element was dequeued, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(delivered, "no element was dequeued");
     report.checked("elements", delivered);
     report.checked("duplicates", repeated);
     let valid = format!("none of {} was lost; {}", count(delivered, "element"), count(repeated, "duplicate"));
-    report.finish(CHECKER.name, &valid)
+    report.finish(CHECKER.name, opportunities, &valid)
 }
 
 /// Returns the operation that emptied the queue at the end. In a run, this is the last reply of the final reads if it shows
@@ -96,10 +94,8 @@ pub fn unordered_queue(history: &History) -> Finding {
         dequeued += queue.elements.iter().map(|element| element.dequeues.len()).sum::<usize>();
         queue.check_sources(Duplicates::Forbidden, &mut report);
     }
-    if dequeued == 0 {
-        report.undecided("no dequeue returned an element, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(dequeued, "no dequeue returned an element");
     report.checked("dequeued elements", dequeued);
     let valid = format!("all dequeued elements had been enqueued before ({})", count(dequeued, "element"));
-    report.finish("unordered-queue", &valid)
+    report.finish("unordered-queue", opportunities, &valid)
 }

@@ -4,7 +4,7 @@
 //! must return the sum of all acknowledged additions and of any selection of the additions with an unknown outcome. Other
 //! reads may lack any addition.
 
-use crate::finding::{AnomalyKind, Finding, FindingBuilder};
+use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use crate::history::{History, by_key};
 use crate::linearizable::counter::CounterCalls;
 /// The maximum number of separate ranges of possible sums. Additions of small amounts need only a few ranges.
@@ -13,13 +13,19 @@ const RANGES_MAX: usize = 1_000;
 /// Checks that the final reads of the counters of a history contain all additions.
 pub fn eventual_counter(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);
+    let mut reads = 0;
     for operations in by_key(history.operations()).into_values() {
         let counter = CounterCalls::of(history, &operations);
         report.checked("additions", counter.additions.len());
         report.checked("reads", counter.reads.len());
+        reads += counter.reads.len();
         check(&counter, &mut report);
     }
-    report.finish("counter", "all final reads agree with the additions")
+    report.finish(
+        "counter",
+        Opportunities::new(reads, "no read returned"),
+        "all final reads agree with the additions",
+    )
 }
 
 fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {

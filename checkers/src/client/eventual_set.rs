@@ -15,7 +15,7 @@
 //! Lost elements, elements that no operation added, and elements that occur twice in one read are violations. The rules
 //! agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no operation added.
 
-use crate::finding::{AnomalyKind, Finding, FindingBuilder};
+use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use crate::history::{History, Time, Value, Values, by_key};
 use crate::linearizable::set::{Elements, SetRead};
 use crate::text::{count, seconds};
@@ -38,13 +38,13 @@ pub fn eventual_set(history: &History) -> Finding {
         }
         delays.extend(delays_of_stable(&set));
     }
-    if reads == 0 {
-        report.undecided("no read returned a set, so there is nothing to check");
+    let opportunities = if reads == 0 {
+        Opportunities::new(reads, "no read returned a set")
     } else if additions == 0 {
-        report.undecided("no element was added, so there is nothing to check");
-    } else if delays.is_empty() {
-        report.undecided("no read returned an element, so there is nothing to check");
-    }
+        Opportunities::new(additions, "no element was added")
+    } else {
+        Opportunities::new(delays.len(), "no read returned an element")
+    };
     let stale = delays.iter().filter(|(delay, _)| *delay > 0).count();
     report.checked("reads", reads);
     report.checked("elements", additions);
@@ -57,7 +57,7 @@ pub fn eventual_set(history: &History) -> Finding {
             quantiles(&mut delays, history.values())
         ));
     }
-    report.finish("set-full", &valid)
+    report.finish("set-full", opportunities, &valid)
 }
 
 fn check_lost(set: &Elements<'_>, report: &mut FindingBuilder<'_>) {

@@ -6,7 +6,7 @@
 //! election service can guarantee: one leader at a time from the view of the service, with increasing fencing tokens.
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::{Completion, EventIndex, History, Op, Operation, Recorded, Reply, Time, Value};
 use crate::text::{count, seconds};
 
@@ -23,7 +23,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let replies = history.operations().iter().filter_map(Operation::reply);
     let elections = replies.filter(|reply| matches!(reply, Reply::Elected { .. })).count();
     if elections == 0 {
-        return Finding::unknown("not checked: no process was elected");
+        return Finding::unknown(UnknownReason::MissedAim, "not checked: no process was elected");
     }
     // The campaigns of the processes that consider themselves leader, each followed by the later elections of its key.
     let mut claims: Vec<Vec<Elected<'_>>> = Vec::new();
@@ -54,7 +54,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, at most one at a time", count(elections, "leader"));
-    Finding::from_all(anomalies, valid).with_checked("leaders", elections)
+    Finding::new(Opportunities::new(elections, "no process was elected"), anomalies, valid)
+        .with_checked("leaders", elections)
 }
 
 /// A successful campaign, with its token and the time of the reply.

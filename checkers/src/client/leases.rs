@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::evidence::{Evidence, Exception};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::{Completion, Object, Recorded, Reply};
 use crate::text::{count, seconds};
 
@@ -49,9 +49,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, and no lease ended early", count(renewals, "renewal"));
-    let finding = Finding::from_all(anomalies, valid).with_checked("renewals", renewals);
-    match skewed {
-        0 => finding.skipped_if(renewals == 0, "no lease was renewed"),
-        _ => finding.without("leases under skewed clocks", "a fast clock may end a lease early"),
-    }
+    Finding::new(Opportunities::new(renewals, "no lease was renewed"), anomalies, valid)
+        .with_checked("renewals", renewals)
+        .excusing(Exception::LeaseUnderSkewedClock, skewed)
 }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::Evidence;
 use crate::evidence::{Observable, TraceCoverage};
-use crate::finding::Logged;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Logged, Opportunities, UnknownReason, listed,
+};
 use crate::history::trace::{LogIndex, Trace, TraceEvent};
 use crate::history::{NodeId, Op, Operation};
 use crate::text::{count, names};
@@ -50,12 +51,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     if entries == 0 {
-        return Finding::unknown("not checked: the logs contain no operation of the history");
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            "not checked: the logs contain no operation of the history",
+        );
     }
-    let listed = repeated.values().take(ANOMALIES_MAX);
+    let listed = listed(repeated.values(), |(operations, _, indexes)| indexes.len() > operations.len());
     let anomalies = listed.map(|(operations, node, indexes)| anomaly(evidence, operations, *node, indexes));
     let valid = format!("{} in the logs, none repeated", count(entries, "operation"));
-    let finding = Finding::from_anomalies(anomalies.collect(), repeated.len(), valid);
+    let finding = Finding::new(Opportunities::new(entries, "the logs are empty"), anomalies.collect(), valid)
+        .of_total(repeated.len());
     let mut unread = evidence.expectations.nodes.clone();
     unread.retain(|&node| {
         !evidence.traces.iter().any(|trace| trace.node() == node && logged(trace).next().is_some())

@@ -25,7 +25,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Suspect};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason,
+};
 use crate::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
 use crate::text::{count, seconds};
 use rustc_hash::FxHashSet;
@@ -49,7 +51,7 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let Some(end) = history.phase_start(Phase::FinalReads) else {
-        return Finding::unknown("the run ended before its final reads");
+        return Finding::unknown(UnknownReason::Incomplete, "the run ended before its final reads");
     };
     let (mut checked, mut lost) = (Scope::default(), Vec::new());
     let mut all = Scope::default();
@@ -67,7 +69,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         lost.extend(writes.into_iter().filter(|&write| is_lost(write)).map(|(write, _)| (write, read)));
     }
     if checked.writes == 0 {
-        return Finding::unknown("not checked: no key was read from a majority of the nodes at the end");
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            "not checked: no key was read from a majority of the nodes at the end",
+        );
     }
     lost.sort_by_key(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;
@@ -80,9 +85,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = anomaly(evidence, &lost, checked, all).into_iter().collect::<Vec<_>>();
     anomalies.iter_mut().for_each(|anomaly| anomaly.text.extend(rest.clone()));
     let valid = format!("none of {} was lost", count(checked.writes, "acknowledged write"));
-    let finding = Finding::from_anomalies(anomalies, 1, valid)
-        .with_checked("acknowledged writes", checked.writes)
-        .with_checked("lost writes", lost.len());
+    let finding = Finding::new(
+        Opportunities::new(checked.writes, "no written key was read at the end"),
+        anomalies,
+        valid,
+    )
+    .with_checked("acknowledged writes", checked.writes)
+    .with_checked("lost writes", lost.len());
     rest.iter().fold(finding, |finding, rest| finding.without("no write at all is lost", rest))
 }
 

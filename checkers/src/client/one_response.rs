@@ -4,7 +4,7 @@
 //! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
 use crate::history::trace::{Place, SecondResponse, TraceEvent};
 use crate::history::{Completion, OpKind, Operation};
 use crate::text::count;
@@ -19,7 +19,10 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let all = second_responses(evidence).count();
     if all == 0 {
-        return Finding::unknown("not checked: no client reported a second response");
+        return Finding::unknown(
+            UnknownReason::MissedAim,
+            "not checked: no client reported a second response",
+        );
     }
     let mut wrong =
         second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
@@ -27,10 +30,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     wrong.sort_by_key(|(_, responses)| {
         (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
     });
-    let anomalies =
-        wrong.iter().take(ANOMALIES_MAX).map(|&(place, responses)| anomaly(evidence, place, responses));
+    let anomalies = listed(&wrong, |(_, responses)| matches!(responses.first, Completion::Fail { .. }))
+        .map(|&(place, responses)| anomaly(evidence, place, responses));
     let valid = format!("{}, without a contradiction", count(all, "second response"));
-    Finding::from_anomalies(anomalies.collect(), wrong.len(), valid).with_checked("second responses", all)
+    Finding::new(Opportunities::new(all, "no request had two responses"), anomalies.collect(), valid)
+        .of_total(wrong.len())
+        .with_checked("second responses", all)
 }
 
 fn second_responses(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, &SecondResponse)> {

@@ -9,7 +9,7 @@
 use crate::client::lost_writes::{Shown, written};
 use crate::evidence::Evidence;
 use crate::evidence::restorations::{Restored, restorations, view};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::{History, Object, Operation, Time, by_key, is_write};
 use crate::text::{count, seconds};
 
@@ -24,7 +24,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let all = restorations(history);
     let Some(last) = all.last() else {
-        return Finding::unknown("not checked: the cluster was not restored");
+        return Finding::unknown(UnknownReason::MissedAim, "not checked: the cluster was not restored");
     };
     let of_cluster = |(index, restored)| missing_write(&view(history, &all, index + 1), restored);
     let anomalies = all.iter().enumerate().filter_map(of_cluster).collect::<Vec<_>>();
@@ -46,7 +46,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     };
     if anomalies.is_empty() && (kept == 0 || resumed(last).is_none()) {
         let when = if kept == 0 { "before the backup" } else { "after the restoration" };
-        return Finding::unknown(format!("not checked: no update succeeded {when}"));
+        return Finding::unknown(
+            UnknownReason::MissedAim,
+            format!("not checked: no update succeeded {when}"),
+        );
     }
     let slowest = all.iter().filter_map(resumed).max().unwrap_or(0);
     let valid = format!(
@@ -55,7 +58,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(all.len(), "restoration"),
         seconds(slowest),
     );
-    Finding::from_all(anomalies, valid)
+    Finding::new(Opportunities::new(kept, "no update preceded a backup"), anomalies, valid)
         .with_checked("updates before a backup", kept)
         .with_checked("updates during a backup", uncertain)
         .with_checked("updates lost after a backup", lost)

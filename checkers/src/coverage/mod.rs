@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
-use crate::evidence::{Evidence, TraceCoverage, receipts};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding};
+use crate::evidence::{Evidence, Exception, TraceCoverage, receipts};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 use crate::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_write};
 use crate::text::log_lines::printable;
 use crate::text::{count, joined, names, seconds};
@@ -25,6 +25,79 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let summary = Summary::of(evidence);
+    let expected = &evidence.expectations;
+    let history = &evidence.history;
+    let mut doubts = Vec::new();
+    let mut doubt = |reason, text| doubts.push(Doubt::new(reason, text));
+    let has_ended = history.phase_start(Phase::End).is_some();
+    let unread = unread_keys(history);
+
+    if let Some(text) = invalid_responses(history) {
+        doubt(UnknownReason::UnreadableResponse, text);
+    }
+    for text in missed_aims(evidence, &summary) {
+        doubt(UnknownReason::MissedAim, text);
+    }
+    for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
+        doubt(UnknownReason::UnprovenHeal, text);
+    }
+    if has_ended {
+        for text in never_healed(history) {
+            doubt(UnknownReason::UnprovenHeal, text);
+        }
+        let lost = unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
+        if let Some(key) = lost.first() {
+            let text =
+                format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"));
+            doubt(UnknownReason::MissingEvidence, text);
+        }
+    } else if expected.complete {
+        doubt(UnknownReason::Incomplete, "the run ended early".to_owned());
+    }
+
+    let mut exercised = exercised(&summary);
+    if expected.trace_coverage != TraceCoverage::Nothing {
+        let changes = count(summary.leader_changes as usize, "leader change");
+        exercised.insert(1, format!("{changes} up to term {}", summary.terms));
+    }
+    let receipts = history.incidents().iter().flat_map(|(_, event)| match event {
+        Event::Fault { receipt, .. } => &receipt.evidence[..],
+        _ => &[],
+    });
+    let expired = Vec::from_iter(receipts.filter(|seen| seen.source == Source::Expired));
+    if let Some(first) = expired.first() {
+        exercised.push(format!(
+            "{} expired, such as until {}",
+            count(expired.len(), "wait"),
+            printable(&first.seen, 100)
+        ));
+    }
+    let events =
+        Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
+    let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
+    if doubts.is_empty() {
+        finding = finding
+            .excusing(Exception::SkippedStep, not_installed(&summary))
+            .excusing(Exception::ExpiredWait, expired.len());
+        if let Some((key, (nodes, _))) = unread.first_key_value() {
+            let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
+            let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+            finding = finding.without("every node has every key", &missing);
+        }
+        let is_unseen =
+            expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
+        return if is_unseen {
+            finding.without("a successor takes over", "no log patterns show leaders and terms")
+        } else {
+            finding
+        };
+    }
+    finding.anomalies.push(Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new()));
+    finding.doubting(doubts)
+}
+
+/// Describes what the run was meant to exercise, but did not.
+fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     let expected = &evidence.expectations;
     let history = &evidence.history;
     let mut missing_items = Vec::new();
@@ -60,6 +133,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             missing_items.extend(not_injected(history, counts));
         }
     }
+    let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
+    let others = not_installed(summary);
+    if missing_items.is_empty() && installed < others && history.phase_start(Phase::Recovery).is_some() {
+        missing_items.push(format!("only {installed} of {} injections were installed", installed + others));
+        missing_items.extend(summary.faults.iter().find_map(|counts| not_injected(history, counts)));
+    }
     let injected = history.incidents().iter().filter_map(|(_, event)| match event {
         Event::Fault { injection, receipt, .. } if receipt.outcome != Outcome::Skipped => *injection,
         _ => None,
@@ -67,59 +146,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if injected.max() < expected.last_tactic && history.phase_start(Phase::Recovery).is_some() {
         missing_items.push("the last tactic injected no fault; a tactic needs a known leader and service from all nodes within the recovery limit".to_owned());
     }
-    missing_items.extend(invalid_responses(history));
+
     missing_items.extend(missed_situations(evidence));
     if expected.successor && history.phase_start(Phase::Recovery).is_some() {
         missing_items.extend(no_successor(evidence));
     }
-    missing_items.extend(history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)));
-    let unread = unread_keys(history);
-    if history.phase_start(Phase::End).is_some() {
-        missing_items.extend(never_healed(history));
-        let lost = unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
-        missing_items.extend(lost.first().map(|key| {
-            format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"))
-        }));
-    }
-    if expected.complete && history.phase_start(Phase::End).is_none() {
-        missing_items.push("the run ended early".to_owned());
-    }
+    missing_items
+}
 
-    let mut exercised = exercised(&summary);
-    if expected.trace_coverage != TraceCoverage::Nothing {
-        let changes = count(summary.leader_changes as usize, "leader change");
-        exercised.insert(1, format!("{changes} up to term {}", summary.terms));
-    }
-    let receipts = history.incidents().iter().flat_map(|(_, event)| match event {
-        Event::Fault { receipt, .. } => &receipt.evidence[..],
-        _ => &[],
-    });
-    if let expired @ [first, ..] = &Vec::from_iter(receipts.filter(|seen| seen.source == Source::Expired))[..]
-    {
-        exercised.push(format!(
-            "{} expired, such as until {}",
-            count(expired.len(), "wait"),
-            printable(&first.seen, 100)
-        ));
-    }
-    if missing_items.is_empty() {
-        let mut finding = with_counts(Finding::valid(exercised.join(", ")), &summary);
-        if let Some((key, (nodes, _))) = unread.first_key_value() {
-            let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
-            let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
-            finding = finding.without("every node has every key", &missing);
-        }
-        let is_unseen =
-            expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
-        return if is_unseen {
-            finding.without("a successor takes over", "no log patterns show leaders and terms")
-        } else {
-            finding
-        };
-    }
-    let finding = Finding::unknown(missing_items.join("; "));
-    let anomaly = Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new());
-    with_counts(Finding { anomalies: vec![anomaly], ..finding }, &summary)
+/// Returns the number of injections that were skipped, or whose effect was not proven.
+fn not_installed(summary: &Summary) -> usize {
+    summary.faults.iter().map(|fault| (fault.skipped + fault.indeterminate) as usize).sum()
 }
 
 /// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.

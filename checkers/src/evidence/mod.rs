@@ -3,6 +3,7 @@
 
 pub(crate) mod connectivity;
 pub(crate) mod disturbance;
+mod exception;
 pub(crate) mod leadership;
 pub(crate) mod level;
 mod observable;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{History, NodeId, OpKind, Time};
+pub use exception::Exception;
 use level::Level;
 pub use observable::Observable;
 
@@ -110,9 +112,9 @@ pub struct Expectations {
     pub unavailable_max_ms: Option<u64>,
     /// Whether a connected majority must serve clients, and within what time.
     pub majority_service: MajorityService,
-    /// The conditions under which the system is known not to serve clients, each with its reason.
+    /// The exceptions that the system declares, each with its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub known_limits: BTreeMap<KnownLimit, String>,
+    pub exceptions: BTreeMap<Exception, String>,
     /// Which events the nodes' traces contain.
     #[serde(default, skip_serializing_if = "TraceCoverage::is_everything")]
     pub trace_coverage: TraceCoverage,
@@ -179,16 +181,6 @@ pub struct RaftSettings {
     /// Whether the timers of the system only resemble those above. The checkers of timers and messages then cannot judge it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approximate: bool,
-}
-
-/// A condition under which a majority could serve clients, but some systems do not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum KnownLimit {
-    /// Two nodes are cut off from each other, and a third node is connected with both, as in a chain or a star.
-    PartialPartition,
-    /// The disk of a node hangs or fails, and the node keeps running.
-    FaultyDisk,
 }
 
 /// Whether a connected majority of nodes must serve its clients, whatever happens to the other nodes.

@@ -16,11 +16,11 @@ use crate::text::{names, seconds};
 /// or if an earlier power loss with `mode=strict` removed directory entries
 /// that common file systems keep.
 pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
-    if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
+    if findings.iter().all(|finding| finding.verdict() != Verdict::Invalid) {
         return;
     }
     if !evidence.expectations.trace_coverage.is_everything() {
-        let invalid = findings.iter_mut().filter(|finding| finding.verdict == Verdict::Invalid);
+        let invalid = findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid);
         for anomaly in invalid
             .filter(|finding| !finding.symptom.depends_on_heals())
             .flat_map(|finding| &mut finding.anomalies)
@@ -34,7 +34,7 @@ pub(crate) fn add(evidence: &Evidence, findings: &mut [Finding]) {
     if strict.is_empty() {
         return;
     }
-    for finding in findings.iter_mut().filter(|finding| finding.verdict == Verdict::Invalid) {
+    for finding in findings.iter_mut().filter(|finding| finding.verdict() == Verdict::Invalid) {
         let complete = finding.anomalies.first().and_then(|anomaly| completed_at(evidence, anomaly));
         let complete = complete.unwrap_or(Time::MAX);
         let Some(fault) = strict.iter().rfind(|fault| fault.began <= complete) else { continue };

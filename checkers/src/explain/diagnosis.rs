@@ -53,7 +53,7 @@ impl Diagnosis {
     /// Diagnoses the first violation in the findings, which must be in causal order. Returns `None` if no finding is
     /// invalid.
     pub fn of(evidence: &Evidence, findings: &[Finding]) -> Option<Self> {
-        let mut invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let mut invalid = findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let first = invalid.next()?;
         let others = invalid.map(|finding| (finding.checker.clone(), finding.summary.clone())).collect();
         let (checker, symptom) = (first.checker.clone(), first.symptom);
@@ -82,8 +82,7 @@ impl Diagnosis {
             faults => Some(faults_sentence(evidence, faults, at)),
         };
         let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
-        let mut errors =
-            Vec::from_iter(node_error(evidence, &nodes, from, at, anomaly.kind == AnomalyKind::NodePanicked));
+        let mut errors = Vec::from_iter(node_error(evidence, &nodes, from, at, symptom == Symptom::Crash));
         if symptom.is_failure() {
             errors.extend(client_error(evidence, &nodes, symptom, case.first_event()));
         }

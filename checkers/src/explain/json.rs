@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::counterexample::Counterexample;
-use crate::evidence::Evidence;
-use crate::finding::{Anomaly, Finding, NotChecked, Verdict, not_checked, verdict};
+use crate::evidence::{Evidence, Exception};
+use crate::finding::{Anomaly, Doubt, Finding, NotChecked, Verdict, not_checked, verdict};
 
 /// The version of `findings.json`.
 const FORMAT: u32 = 1;
@@ -26,6 +26,11 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         checker: &'a str,
         verdict: Verdict,
         summary: &'a str,
+        opportunities: usize,
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        doubts: &'a [Doubt],
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        exceptions: &'a BTreeMap<Exception, usize>,
         anomalies: Vec<AnomalyWithCore<'a>>,
         checked: &'a BTreeMap<String, u64>,
     }
@@ -36,10 +41,20 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         core: Counterexample,
     }
     let mut entries = Vec::new();
-    for Finding { checker, verdict, summary, anomalies, checked, .. } in findings {
+    for finding in findings {
+        let Finding { checker, summary, doubts, exceptions, anomalies, checked, .. } = finding;
         let with_core = |anomaly| AnomalyWithCore { anomaly, core: Counterexample::of(evidence, anomaly) };
         let anomalies = anomalies.iter().map(with_core).collect();
-        entries.push(FindingWithCores { checker, verdict: *verdict, summary, anomalies, checked });
+        entries.push(FindingWithCores {
+            checker,
+            verdict: finding.verdict(),
+            summary,
+            opportunities: finding.opportunities,
+            doubts,
+            exceptions,
+            anomalies,
+            checked,
+        });
     }
     let file = File {
         format: FORMAT,

@@ -44,10 +44,10 @@ pub fn explain(checkers: &[&Checker], evidence: &Evidence, findings: &[Finding])
     let (system, workload) = (one_line(&header.system), one_line(&header.workload));
     let verdict = crate::finding::verdict(findings);
     let mut text = format!("{system} · {workload} · seed {}: {verdict}\n", header.seed);
-    let invalid = findings.iter().find(|finding| finding.verdict == Verdict::Invalid);
+    let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
     let (Some(diagnosis), Some(finding)) = (Diagnosis::of(evidence, findings), invalid) else {
         text += "\nNo violation was found, so there is nothing to explain.\n";
-        for finding in findings.iter().filter(|finding| finding.verdict == Verdict::Unknown) {
+        for finding in findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown) {
             text += &format!("\nNot decided by {}: {}\n", finding.checker, finding.summary);
         }
         return text;

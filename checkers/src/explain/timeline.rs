@@ -171,7 +171,7 @@ impl Timeline {
         let history = &evidence.history;
         let last = history.last_time();
         let case = diagnosis.and_then(|_| {
-            let invalid = findings.iter().find(|finding| finding.verdict == Verdict::Invalid)?;
+            let invalid = findings.iter().find(|finding| finding.verdict() == Verdict::Invalid)?;
             Some(AnomalyCase::new(evidence, invalid.anomalies.first()?))
         });
         let period = case.as_ref().and_then(AnomalyCase::period);
@@ -263,13 +263,13 @@ fn marks(case: &AnomalyCase<'_>, diagnosis: Option<&Diagnosis>) -> Vec<TimelineM
 }
 
 fn shown_finding(evidence: &Evidence, finding: &Finding) -> ShownFinding {
-    let anomaly = finding.anomalies.first().filter(|_| finding.verdict == Verdict::Invalid);
+    let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
     let core = anomaly.map(|anomaly| Counterexample::of(evidence, anomaly));
     let operations = core.iter().flat_map(|core| &core.operations);
     let times = core.as_ref().map(Counterexample::times).unwrap_or_default();
     ShownFinding {
         checker: finding.checker.clone(),
-        verdict: finding.verdict,
+        verdict: finding.verdict(),
         title: short(anomaly.map_or(&finding.summary, |anomaly| &anomaly.title)),
         text: anomaly
             .map(|anomaly| anomaly.text.iter().map(|line| short(line)).collect::<Vec<_>>().join("\n"))

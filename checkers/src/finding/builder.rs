@@ -1,6 +1,6 @@
 //! Collects the anomalies of a checker that judges the objects of a history one after the other.
 
-use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Verdict};
+use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason};
 use crate::history::{History, ONLY_KEY, Operation};
 use crate::text::count;
 
@@ -95,27 +95,28 @@ impl<'a> FindingBuilder<'a> {
         self.checked.push((what, number));
     }
 
-    /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly.
-    pub fn finish(mut self, checker: &str, valid: &str) -> Finding {
-        let mut finding = match self.undecided {
-            Some(reason) if self.total == 0 => Finding::named(checker, Verdict::Unknown, reason),
-            None if self.total == 0 && !self.unfinished.is_empty() => {
-                let summary = format!(
-                    "{} undecided: {}",
-                    count(self.unfinished.len(), "key"),
-                    self.unfinished[0].text[0]
-                );
-                self.unfinished.truncate(ANOMALIES_MAX);
-                Finding { anomalies: self.unfinished, ..Finding::named(checker, Verdict::Unknown, summary) }
-            }
-            _ => Finding {
-                checker: checker.to_owned(),
-                ..Finding::from_anomalies(self.anomalies, self.total, valid)
-            },
+    /// Returns the finding. `valid` is the summary if everything was judged and there is no anomaly. Judging these
+    /// operations is the purpose of a history, so one without an opportunity has missed its aim.
+    pub fn finish(mut self, checker: &str, opportunities: Opportunities<'_>, valid: &str) -> Finding {
+        let mut finding = if self.total > 0 {
+            Finding::new(opportunities, self.anomalies, valid).of_total(self.total)
+        } else if let Some(reason) = self.undecided {
+            Finding::unknown(UnknownReason::Undecided, reason)
+        } else if opportunities.count == 0 {
+            Finding::unknown(
+                UnknownReason::MissedAim,
+                format!("{}, so there is nothing to check", opportunities.missing),
+            )
+        } else if let Some(first) = self.unfinished.first() {
+            let summary = format!("{} undecided: {}", count(self.unfinished.len(), "key"), first.text[0]);
+            self.unfinished.truncate(ANOMALIES_MAX);
+            Finding { anomalies: self.unfinished, ..Finding::unknown(UnknownReason::Undecided, summary) }
+        } else {
+            Finding::new(opportunities, Vec::new(), valid)
         };
         for (what, number) in self.checked {
             *finding.checked.entry(what.to_owned()).or_default() += number as u64;
         }
-        finding
+        finding.by(checker)
     }
 }

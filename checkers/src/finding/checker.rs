@@ -1,6 +1,6 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
-use super::{Budget, Finding, Verdict};
+use super::{Budget, Finding, UnknownReason, Verdict};
 use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage};
 
 /// A checker for one property of a run.
@@ -114,7 +114,8 @@ impl Checker {
         }
     }
 
-    pub(crate) fn promise(&self) -> &'static str {
+    /// Returns the property in a few words.
+    pub fn promise(&self) -> &'static str {
         self.promise.unwrap_or(self.about)
     }
 
@@ -138,23 +139,19 @@ impl Checker {
                 Finding::skipped("no log patterns show leaders and terms")
             }
             Some(fields) => match judge(evidence, budget) {
-                // The plan of an older run does not announce what its traces contain.
-                found
-                    if needs == TraceCoverage::Nothing
-                        && !found.is_skipped
-                        && found.verdict != Verdict::Unknown =>
-                {
-                    found
-                }
+                // The traces can contain such events although the plan does not announce them.
+                found if needs == TraceCoverage::Nothing && found.verdict() != Verdict::Unknown => found,
                 _ => Finding::skipped(&format!("it needs {fields} in a description")),
             },
             None if needs != TraceCoverage::Nothing && evidence.events().next().is_none() => {
-                Finding::unknown("no node left a trace")
+                Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace")
             }
             None => judge(evidence, budget),
         };
-        if finding.is_skipped {
+        if finding.is_skipped() {
             let missing = finding.summary.clone();
+            // The whole promise includes its parts.
+            finding.not_checked.clear();
             finding = finding.without(self.promise(), &missing);
         }
         finding.not_checked.iter_mut().for_each(|promise| self.name.clone_into(&mut promise.checker));

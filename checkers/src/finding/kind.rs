@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// A kind of anomaly. Its name in files and on the command line is the variant in kebab case: `stale-read`. To reword a
 /// title, change [`AnomalyKind::title`] and keep the name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the name of each variant is its description")]
 pub enum AnomalyKind {
@@ -164,7 +164,7 @@ pub enum AnomalyKind {
     // Liveness.
     NodePanicked,
     NodeCrashed,
-    NodeExitedWithoutACrash,
+
     NodeDidNotRecover,
     NodeDidNotRecoverInTime,
     WritesDidNotRecover,
@@ -175,10 +175,19 @@ pub enum AnomalyKind {
 
     // The details of a verdict that is unknown.
     Undecided,
+    NodeExitedWithoutACrash,
     WhatTheRunExercised,
 }
 
 impl AnomalyKind {
+    /// All kinds.
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
+
+    /// Returns false for the details of an unknown verdict.
+    pub fn is_violation(self) -> bool {
+        !matches!(self, Self::Undecided | Self::NodeExitedWithoutACrash | Self::WhatTheRunExercised)
+    }
+
     /// Returns the kind in a few words.
     pub fn title(self) -> String {
         let name = self.to_string();

@@ -1,5 +1,5 @@
-//! Findings: the reports of the checkers. A finding contains a verdict, a one-line summary, and the events that prove a
-//! violation.
+//! Findings: the reports of the checkers. A finding contains the violations with the events that prove them, the
+//! doubts of the checker, the number of its opportunities, and the exceptions that it made.
 //!
 //! A promise has held, is violated, or was not checked. A checker reports that a promise has held only if the evidence
 //! could have shown a violation. Otherwise, it names the missing evidence ([`NotChecked`]).
@@ -10,12 +10,14 @@
 mod builder;
 mod checker;
 mod kind;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use crate::evidence::Exception;
 use crate::history::{EventRef, Time};
 use crate::text::plain::message;
 
@@ -23,42 +25,32 @@ pub use builder::FindingBuilder;
 pub use checker::{Checker, Suspect, Symptom};
 pub(crate) use checker::{Clusters, Logged};
 pub use kind::AnomalyKind;
-
-/// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
-/// of their verdicts.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display,
-)]
-#[serde(rename_all = "kebab-case")]
-#[strum(serialize_all = "lowercase")]
-pub enum Verdict {
-    /// The property holds for this run.
-    Valid,
-    /// The checker could not decide whether the property holds. The summary gives the reason.
-    Unknown,
-    /// The property is violated. The anomalies describe the violations.
-    Invalid,
-}
+pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
 
 /// The result of one checker.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The name of the checker.
     pub checker: String,
-    /// Whether the property of the checker holds.
-    pub verdict: Verdict,
+    /// The number of occasions on which the checker would have noticed a violation.
+    #[serde(default)]
+    pub opportunities: usize,
+    /// What kept the checker from deciding.
+    #[serde(default)]
+    pub doubts: Vec<Doubt>,
+    /// How often each exception excused something. See [`exceptions`] for those of a whole run.
+    #[serde(default)]
+    pub exceptions: BTreeMap<Exception, usize>,
     /// A one-line result that is understandable on its own.
     pub summary: String,
-    /// The reasons for the verdict, if it is invalid or unknown.
+    /// The violations, or the details of an unknown verdict.
     pub anomalies: Vec<Anomaly>,
     /// The number of checked items by kind: `operations`, `keys`, `leaders`, ….
     pub checked: BTreeMap<String, u64>,
     /// The promises that the verdict does not cover. See [`not_checked`] for those of a whole run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub not_checked: Vec<NotChecked>,
-    /// Whether the checker could not have failed. [`crate::check`] keeps only `not_checked` of such a finding.
-    #[serde(skip)]
-    pub is_skipped: bool,
+
     /// The number of anomalies, including those that are not in the list.
     #[serde(skip)]
     pub total: usize,
@@ -86,6 +78,10 @@ pub struct NotChecked {
 pub struct Anomaly {
     /// The kind of anomaly. Programs compare only kinds, so the texts can be reworded.
     pub kind: AnomalyKind,
+    /// What distinguishes anomalies of one kind that have different causes: the message and place of a crash, or the
+    /// measure of a bound. It contains nothing that differs between runs, and is empty for most kinds.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub identity: String,
     /// The kind in a few words.
     pub title: String,
     /// The explanation, line by line.
@@ -100,7 +96,15 @@ pub struct Anomaly {
 impl Anomaly {
     /// Creates an anomaly with the title of its kind. The first line of `text` must be understandable on its own.
     pub fn new(kind: AnomalyKind, text: Vec<String>, events: Vec<EventRef>) -> Anomaly {
-        Anomaly { kind, title: kind.title(), text, events, at: None }
+        Anomaly { kind, identity: String::new(), title: kind.title(), text, events, at: None }
+    }
+
+    /// Returns the title and the first line of the text.
+    pub fn headline(&self) -> String {
+        match self.text.first() {
+            Some(line) => format!("{}: {line}", self.title),
+            None => self.title.clone(),
+        }
     }
 }
 
@@ -161,51 +165,83 @@ pub fn not_checked(findings: &[Finding]) -> Vec<&NotChecked> {
     findings.iter().flat_map(|finding| &finding.not_checked).collect()
 }
 
-/// Returns the worst verdict of the findings. Returns [`Verdict::Unknown`] if there are no findings.
-pub fn verdict(findings: &[Finding]) -> Verdict {
-    findings.iter().map(|finding| finding.verdict).max().unwrap_or(Verdict::Unknown)
+/// Returns how often these findings made each exception.
+pub fn exceptions(findings: &[Finding]) -> BTreeMap<Exception, usize> {
+    let mut all = BTreeMap::new();
+    for (&exception, times) in findings.iter().flat_map(|finding| &finding.exceptions) {
+        *all.entry(exception).or_default() += times;
+    }
+    all
 }
 
 impl Finding {
-    /// Creates a valid finding. [`Checker::check`] adds the name of the checker, also for the following functions.
-    pub(crate) fn valid(summary: impl Into<String>) -> Finding {
-        Finding::named("", Verdict::Valid, summary)
+    /// Creates the finding of a checker that has judged its evidence. `held` is the summary if it had an opportunity and
+    /// found no violation. [`Checker::check`] adds the name of the checker, also for the following functions.
+    pub fn new(
+        opportunities: Opportunities<'_>,
+        violations: Vec<Anomaly>,
+        held: impl Into<String>,
+    ) -> Finding {
+        let total = violations.len();
+        let finding = Finding {
+            opportunities: opportunities.count,
+            summary: if opportunities.count > 0 { held.into() } else { opportunities.missing.to_owned() },
+            anomalies: listed(violations, |anomaly| (anomaly.kind, anomaly.identity.clone())).collect(),
+            ..Finding::default()
+        };
+        finding.of_total(total)
     }
 
     /// Creates the finding of a checker that could not decide.
-    pub(crate) fn unknown(summary: impl Into<String>) -> Finding {
-        Finding::named("", Verdict::Unknown, summary)
+    pub fn unknown(reason: UnknownReason, text: impl Into<String>) -> Finding {
+        Finding::default().doubting([Doubt::new(reason, text)])
     }
 
-    /// Creates an unknown finding, because a limit from outside ended the check.
-    pub fn limit(summary: impl Into<String>) -> Finding {
-        Finding::named("limit", Verdict::Unknown, summary)
-    }
-
-    /// Creates a finding without anomalies. `checker` is the name of a checker or of a model.
-    pub fn named(checker: &str, verdict: Verdict, summary: impl Into<String>) -> Finding {
-        Finding {
-            checker: checker.to_owned(),
-            verdict,
-            summary: summary.into(),
-            anomalies: Vec::new(),
-            checked: BTreeMap::new(),
-            not_checked: Vec::new(),
-            is_skipped: false,
-            total: 0,
-            symptom: Symptom::default(),
-            suspect: None,
-        }
-    }
-
-    /// Creates the finding of a checker that lacks the evidence to fail.
+    /// Creates the finding of a checker that had no opportunity.
     pub(crate) fn skipped(missing: &str) -> Finding {
-        Finding { is_skipped: true, ..Finding::unknown(missing) }
+        Finding { summary: missing.to_owned(), ..Finding::default() }
     }
 
-    /// Replaces a valid finding by a [skipped](Self::skipped) one if the evidence could not have shown a violation.
+    /// Sets the name of the checker, or of the model.
+    #[must_use]
+    pub fn by(self, checker: &str) -> Finding {
+        Finding { checker: checker.to_owned(), ..self }
+    }
+
+    /// Sets the number of violations, for a checker that describes only the [`listed`] ones.
+    pub(crate) fn of_total(mut self, total: usize) -> Finding {
+        self.total = total;
+        self.summarize();
+        self
+    }
+
+    /// Adds doubts.
+    #[must_use]
+    pub fn doubting(mut self, doubts: impl IntoIterator<Item = Doubt>) -> Finding {
+        self.doubts.extend(doubts);
+        self.summarize();
+        self
+    }
+
+    /// Counts the uses of an exception.
+    pub(crate) fn excusing(mut self, exception: Exception, times: usize) -> Finding {
+        if times > 0 {
+            *self.exceptions.entry(exception).or_default() += times;
+        }
+        self
+    }
+
+    /// Withdraws the opportunities of a valid finding, if a further condition kept them from showing a violation.
     pub(crate) fn skipped_if(self, is_vacuous: bool, missing: &str) -> Finding {
-        if self.verdict == Verdict::Valid && is_vacuous { Finding::skipped(missing) } else { self }
+        if self.verdict() == Verdict::Valid && is_vacuous {
+            return Finding { opportunities: 0, summary: missing.to_owned(), ..self };
+        }
+        self
+    }
+
+    /// Returns the anomalies that violate the property.
+    pub fn violations(&self) -> impl Iterator<Item = &Anomaly> {
+        self.anomalies.iter().filter(|anomaly| anomaly.kind.is_violation())
     }
 
     /// Adds a part of the checker's promise that was not checked.
@@ -219,38 +255,22 @@ impl Finding {
     /// quoted text could otherwise look like another line of the report.
     pub(crate) fn escaped(mut self) -> Finding {
         let texts = self.anomalies.iter_mut().flat_map(|anomaly| &mut anomaly.text);
-        for text in texts.chain([&mut self.summary]) {
+        let doubts = self.doubts.iter_mut().map(|doubt| &mut doubt.text);
+        for text in texts.chain(doubts).chain([&mut self.summary]) {
             *text = message(text);
         }
         self
     }
 
-    /// Creates an invalid finding that has the first anomaly as its summary, or a valid finding if there are no
-    /// anomalies. `found` is the total number of anomalies, including anomalies that are not in the list.
-    pub(crate) fn from_anomalies(
-        mut anomalies: Vec<Anomaly>,
-        found: usize,
-        valid: impl Into<String>,
-    ) -> Finding {
-        let verdict = if anomalies.is_empty() { Verdict::Valid } else { Verdict::Invalid };
-        anomalies.truncate(ANOMALIES_MAX);
-        let mut finding = Finding { anomalies, total: found, ..Finding::named("", verdict, valid) };
-        finding.summarize();
-        finding
-    }
-
-    /// Like [`Finding::from_anomalies`], for a list of all anomalies.
-    pub(crate) fn from_all(anomalies: Vec<Anomaly>, valid: impl Into<String>) -> Finding {
-        let found = anomalies.len();
-        Finding::from_anomalies(anomalies, found, valid)
-    }
-
-    /// Makes the first anomaly the summary, if there is one.
+    /// Makes the first violation the summary, or else the doubts, if there are any.
     pub(crate) fn summarize(&mut self) {
-        let Some(first) = self.anomalies.first() else { return };
-        let line = first.text.first().map(|line| format!(": {line}")).unwrap_or_default();
-        let more = if self.total > 1 { format!(" (and {} more)", self.total - 1) } else { String::new() };
-        self.summary = format!("{}{line}{more}", first.title);
+        let first = self.violations().next().map(Anomaly::headline);
+        if let Some(first) = first {
+            let more = if self.total > 1 { format!(" (and {} more)", self.total - 1) } else { String::new() };
+            self.summary = first + &more;
+        } else if !self.doubts.is_empty() {
+            self.summary = self.doubts.iter().map(|doubt| &*doubt.text).collect::<Vec<_>>().join("; ");
+        }
     }
 
     /// Adds the number of checked items of one kind.
@@ -260,6 +280,23 @@ impl Finding {
     }
 }
 
-/// The maximum number of anomalies that a finding lists. A broken cluster can repeat the same anomaly thousands of
-/// times.
+/// The number of anomalies after which a finding lists only new kinds. A broken cluster can repeat the same anomaly
+/// thousands of times.
 pub(crate) const ANOMALIES_MAX: usize = 10;
+
+/// Selects the violations that a finding lists: the first [`ANOMALIES_MAX`], and the first of every further kind, so that
+/// a frequent violation cannot hide a rare one.
+pub(crate) fn listed<T, K: PartialEq>(
+    all: impl IntoIterator<Item = T>,
+    kind: impl Fn(&T) -> K,
+) -> impl Iterator<Item = T> {
+    let mut kinds = Vec::new();
+    all.into_iter().enumerate().filter_map(move |(nth, item)| {
+        let kind = kind(&item);
+        let is_new = !kinds.contains(&kind);
+        if is_new {
+            kinds.push(kind);
+        }
+        (is_new || nth < ANOMALIES_MAX).then_some(item)
+    })
+}

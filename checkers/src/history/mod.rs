@@ -588,6 +588,10 @@ pub enum Event {
         /// Whether a panic or a crash of the node caused the exit. False if the node exited for another reason, for
         /// example because the disk was full.
         crash: bool,
+        /// The message and the place with which the node ended; empty if its log shows none.
+        cause: String,
+        /// Why the node may have ended on purpose. The checker `crashes` decides whether that excuses the death.
+        intent: Option<ExitIntent>,
         /// The last lines of the node's log output.
         log: Vec<String>,
     },
@@ -599,7 +603,7 @@ pub enum Event {
         node: NodeId,
         /// Whether a thread of the node panicked. The process may still be running.
         panic: bool,
-        /// The line of the log; for a panic, also the next line.
+        /// The line of the log; for a panic, its message and place.
         text: String,
     },
     /// The machine was overloaded: a computation of the harness waited for a processor most of the time.
@@ -618,6 +622,20 @@ pub enum Event {
         /// The phase.
         phase: Phase,
     },
+}
+
+/// What the harness knew about a node that ended by itself, and the rest of the history does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExitIntent {
+    /// The cluster did not serve yet, so the node may have given up waiting for the others.
+    Booting,
+    /// The node had been removed from the cluster.
+    Removed,
+    /// The last line of its log matches `node.retry`.
+    Retry,
+    /// Its log has the message with which, according to its description, it stops when clocks differ.
+    ClockSkew,
 }
 
 /// The phases of a run, in order.

@@ -67,9 +67,13 @@ pub fn write_line(event: &Event) -> String {
                 r#""began":{began},"type":"fault"{injection},"fault":{fault},"phase":{phase},"nodes":{nodes},"effect":{effect},"receipt":{receipt}"#
             )
         }
-        Event::Death { node, status, crash, log, .. } => {
+        Event::Death { node, status, crash, cause, intent, log, .. } => {
+            let cause = to_json(cause);
+            let intent = to_json(intent);
             let (status, log) = (to_json(status), to_json(log));
-            format!(r#""type":"death","node":"{node}","status":{status},"crash":{crash},"log":{log}"#)
+            format!(
+                r#""type":"death","node":"{node}","status":{status},"crash":{crash},"cause":{cause},"intent":{intent},"log":{log}"#
+            )
         }
         Event::NodeError { node, panic, text, .. } => {
             format!(r#""type":"node-error","node":"{node}","panic":{panic},"text":{}"#, to_json(text))
@@ -215,7 +219,7 @@ fn read_event(line: &Line<'_>) -> Result<Event, Malformed> {
             time,
             node: line.field("node")?,
             status: line.field("status")?,
-            crash: line.field("crash")?,
+            crash: line.field("crash")?, cause: line.optional("cause")?.unwrap_or_default(), intent: line.optional("intent")?.flatten(),
             log: line.field("log")?,
         }),
         "node-error" => Ok(Event::NodeError {

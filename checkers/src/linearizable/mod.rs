@@ -42,7 +42,10 @@ pub(crate) use hash::scatter;
 pub use live::LiveCheck;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Suspect};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, Suspect,
+    UnknownReason,
+};
 use crate::history::keys::for_each_key;
 use crate::history::{History, Object, Operation, Reply, by_key};
 use crate::model::{Election, List, Lock, Register};
@@ -70,7 +73,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let history = &evidence.history;
     let object = history.object();
     if let Some(reason) = object.unsupported_reason(history) {
-        return Finding::unknown(reason);
+        return Finding::unknown(UnknownReason::CheckerFailed, reason);
     }
     let keys = by_key(history.operations());
     let mut report = FindingBuilder::new(history);
@@ -95,21 +98,19 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         Object::Queue => by_rules(&mut report, queue::check),
     }
     let checked = history.operations().len();
-    let mut replies = history.operations().iter().filter_map(Operation::reply);
+    let replies = history.operations().iter().filter_map(Operation::reply);
     let shows_state = |reply: &Reply| match reply {
         Reply::ReadList { values } if object == Object::Queue => !values.is_empty(),
         reply => !matches!(reply, Reply::Add | Reply::Enqueue | Reply::Dequeue { value: None }),
     };
-    if checked == 0 {
-        report.undecided("the history has no operations");
+    let missing = if checked == 0 {
+        "the history has no operations".to_owned()
     } else if replies.clone().next().is_none() {
-        report.undecided("no operation succeeded, so there is nothing to check");
-    } else if !replies.any(shows_state) {
-        report.undecided(&format!(
-            "no operation returned the content of a {}, so there is nothing to check",
-            object.name()
-        ));
-    }
+        "no operation succeeded".to_owned()
+    } else {
+        format!("no operation returned the content of a {}", object.name())
+    };
+    let opportunities = Opportunities::new(replies.filter(|reply| shows_state(reply)).count(), &missing);
     report.checked("operations", checked);
     report.checked("keys", keys.len());
     let valid = format!(
@@ -117,7 +118,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         count(checked, "operation"),
         count(keys.len(), "key")
     );
-    report.finish(CHECKER.name, &valid)
+    report.finish(CHECKER.name, opportunities, &valid)
 }
 
 /// The anomaly of a key, which has the kind [`AnomalyKind::Undecided`] if the search used up its budget. `None` if the

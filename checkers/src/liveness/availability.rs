@@ -13,7 +13,7 @@
 //! is connected with every node that could lead.
 
 use crate::evidence::{Evidence, MajorityService};
-use crate::finding::{Budget, Checker, Finding, Suspect, Symptom};
+use crate::finding::{Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason};
 use crate::history::is_update;
 use crate::liveness::exemption::Exemption;
 use crate::liveness::service::Service;
@@ -30,7 +30,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if evidence.history.operations().is_empty() {
-        return Finding::unknown("not checked: there were no requests");
+        return Finding::unknown(UnknownReason::MissedAim, "not checked: there were no requests");
     }
     let expected = &evidence.expectations;
     let limit_ms = match (&expected.majority_service, expected.unavailable_max_ms) {
@@ -46,11 +46,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let Service { anomalies, overloaded, exempted, .. } = service;
     if !anomalies.is_empty() {
-        return Finding::from_all(anomalies, "");
+        return Finding::new(Opportunities::new(periods, "no fault lasted for the limit"), anomalies, "");
     }
     if let Some(outage) = overloaded {
         let summary = format!("{outage}, but the machine was overloaded; replay the run with less load");
-        return Finding::unknown(summary);
+        return Finding::unknown(UnknownReason::Overload, summary);
     }
     let limit = match limit {
         Ok(limit) => seconds(limit),
@@ -70,6 +70,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped(&outages.next().unwrap_or(missing));
     }
     let valid = format!("no outage of {limit} in {} of at least this length", count(periods, "period"));
-    let finding = Finding::valid(valid).with_checked("periods", periods);
+    let finding =
+        Finding::new(Opportunities::new(periods, "no fault lasted for the limit"), Vec::new(), valid)
+            .with_checked("periods", periods);
     outages.fold(finding, |finding, outage| finding.without("service under every fault", &outage))
 }

@@ -3,7 +3,9 @@
 //! the term does not rise in a run without PreVote, the run proves nothing.
 
 use crate::evidence::{Bound, Evidence, overload};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Symptom, UnknownReason,
+};
 use crate::history::{Event, FaultPhase, Outcome, Phase};
 use crate::liveness::measures::measure;
 
@@ -16,9 +18,6 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    if evidence.expectations.bounds.is_empty() {
-        return Finding::unknown("the scenario sets no bounds");
-    }
     let measured = measure(evidence);
     let is_carried_out = is_carried_out(evidence);
     let history = &evidence.history;
@@ -30,12 +29,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let value =
             measured.iter().find(|measured| measured.measure == *name).and_then(|measured| measured.value);
         let Some(value) = value else {
-            missed.push(format!("{name} could not be measured"));
+            missed.push(Doubt::new(UnknownReason::MissingEvidence, format!("{name} could not be measured")));
             continue;
         };
         let mut out_of_bounds = |line| {
             let title = format!("{name} out of bounds");
-            broken.push(Anomaly { title, ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new()) });
+            broken.push(Anomaly {
+                title,
+                identity: name.clone(),
+                ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new())
+            });
         };
         // An overload makes durations longer, and reduces the number of operations. It explains no other event.
         let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {
@@ -45,9 +48,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         };
         match bound {
             _ if is_late && from < until => {
-                missed.push(format!(
+                let text = format!(
                     "{name} was {value}, but the machine was overloaded; replay the run with less load"
-                ));
+                );
+                missed.push(Doubt::new(UnknownReason::Overload, text));
             }
             Bound { at_most: Some(most), because, .. } if value > f64::from(*most) => {
                 out_of_bounds(format!("{name} was {value}, but at most {most} is allowed: {because}"));
@@ -58,16 +62,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 out_of_bounds(format!("{name} was {value}, but at least {least} is required: {because}"));
             }
             Bound { at_least: Some(least), because, .. } if value < f64::from(*least) => {
-                missed.push(format!("{name} was {value}, but at least {least} was expected: {because}"));
+                let text = format!("{name} was {value}, but at least {least} was expected: {because}");
+                missed.push(Doubt::new(UnknownReason::MissedAim, text));
             }
             Bound { .. } => kept.push(format!("{name} {value}")),
         }
     }
     let bounds = evidence.expectations.bounds.len();
-    if broken.is_empty() && !missed.is_empty() {
-        return Finding::unknown(missed.join("; ")).with_checked("bounds", bounds);
-    }
-    Finding::from_all(broken, format!("within bounds: {}", kept.join(", "))).with_checked("bounds", bounds)
+
+    Finding::new(
+        Opportunities::new(bounds, "the scenario sets no bounds"),
+        broken,
+        format!("within bounds: {}", kept.join(", ")),
+    )
+    .doubting(missed)
+    .with_checked("bounds", bounds)
 }
 
 /// Returns whether the scenario took place: every fault was installed, and the run lasted until the last fault was

@@ -4,23 +4,23 @@
 //! has corrupted its state. If a node exits for another reason, for example because the machine has no memory left, the run
 //! proves nothing about the node, and the verdict is unknown.
 //!
-//! A node may shut itself down while a fault makes its disk fail: after a failed sync, the node cannot know what the disk
-//! contains. The history states whether such an end was deliberate or a crash.
+//! The history contains every end of a node, also a deliberate one. Only [`excuse`] decides which of them do not count.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
-use crate::history::{Event, NodeId, Time};
-use crate::text::log_lines::{is_error, printable};
-use crate::text::{count, seconds};
+use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::evidence::{Evidence, Exception};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason,
+};
+use crate::history::{Event, EventIndex, ExitIntent, NodeId, Time};
+use crate::text::{identity, seconds};
 
-/// The time that a node may need to stop after an error of its disk. It may print a backtrace first.
-pub const STOP_AFTER_DISK_ERROR_NS: Time = 5_000_000_000;
-/// The maximum length of a log line in the summary.
-const QUOTE_CHARS: usize = 160;
+/// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
+pub const STOP_LIMIT_NS: Time = 5_000_000_000;
+/// How often a node may fail to join while the nemesis changes nothing. The attempts are half a second apart.
+const RETRIES_MAX: usize = 10;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "crashes",
@@ -32,69 +32,123 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let incidents = evidence.history.incidents();
+    let faults = LazyCell::new(|| disturbances(evidence));
     let mut crashes = Vec::new();
-    let mut others = Vec::new();
-    let mut exited = BTreeSet::new();
-    let mut stopped = 0;
-    let known = LazyCell::new(|| disturbances(evidence));
-    for &(index, ref event) in evidence.history.incidents() {
-        if let Event::NodeError { time, node, panic: true, text } = event
-            && !is_fatal(evidence, *node, *time)
-        {
-            // A panic after a disk error is first recorded as an error, in case the node stops on purpose.
-            let is_same = |event: &Event| matches!(event, Event::NodeError { node: of, text: line, .. } if of == node && line == text);
-            let (index, first) = evidence
-                .history
-                .incidents()
-                .iter()
-                .find(|(_, event)| is_same(event))
-                .map_or((index, event), |(index, event)| (*index, event));
-            let text = vec![format!("{node} panicked at {}: {text}", seconds(first.time()))];
-            let events = vec![evidence.history.locate(index)];
-            crashes.push(Anomaly {
-                at: Some(first.time()),
-                ..Anomaly::new(AnomalyKind::NodePanicked, text, events)
-            });
+    let mut exits = Vec::new();
+    let mut excused = Vec::new();
+    let mut retries = BTreeMap::<NodeId, usize>::new();
+    for &(index, ref event) in incidents {
+        match event {
+            Event::Fault { .. } => retries.clear(),
+            Event::NodeError { time, node, panic: true, text } if !is_fatal(evidence, *node, *time, text) => {
+                crashes.push(survived_panic(evidence, index, *time, *node, text));
+            }
+            Event::Death { time, node, status, crash, cause, intent, log } => {
+                let retries = retries.entry(*node).or_default();
+                *retries += usize::from(*intent == Some(ExitIntent::Retry));
+                // The harness may notice a death only after a fault was healed. So use the time at which the node died.
+                let died =
+                    faults.iter().find(|death| death.event == index).map_or(*time, |death| death.began);
+                let end = NodeExit { node: *node, died, crash: *crash, intent: *intent, retries: *retries };
+                if let Some(exception) = excuse(evidence, &faults, &end) {
+                    excused.push(exception);
+                    continue;
+                }
+                let mut headline = format!("{node} died at {} with {status}", seconds(*time));
+                if *intent == Some(ExitIntent::Retry) {
+                    headline += &format!(", after the limit of {RETRIES_MAX} retries");
+                }
+                if !cause.is_empty() {
+                    headline += &format!(": {cause}");
+                }
+                let text =
+                    [headline].into_iter().chain(log.iter().map(|line| format!("{node}: {line}"))).collect();
+                let kind =
+                    if *crash { AnomalyKind::NodeCrashed } else { AnomalyKind::NodeExitedWithoutACrash };
+                let anomaly = Anomaly {
+                    at: Some(*time),
+                    identity: if cause.is_empty() { status.clone() } else { identity(cause) },
+                    ..Anomaly::new(kind, text, vec![evidence.history.locate(index)])
+                };
+                if *crash { crashes.push(anomaly) } else { exits.push(anomaly) }
+            }
+            _ => {}
         }
-        let Event::Death { time, node, status, crash, log } = event else { continue };
-        // The harness may notice the death of a node only after a disk fault was healed. So use the time at which
-        // the node died.
-        let died = known.iter().find(|death| death.event == index).map_or(*time, |death| death.began);
-        let mut on_its_disk = known
-            .iter()
-            .filter(|fault| fault.effect.faulty_disk.contains(node) && fault.effect.sync_delay_ms.is_none());
-        if !*crash
-            && on_its_disk.any(|fault| fault.touches(died.saturating_sub(STOP_AFTER_DISK_ERROR_NS), died))
-        {
-            stopped += 1;
-            continue;
-        }
-        let mut text = vec![format!("{node} died at {} with {status}", seconds(*time))];
-        text.extend(log.iter().map(|line| format!("{node}: {line}")));
-        let kind = if *crash { AnomalyKind::NodeCrashed } else { AnomalyKind::NodeExitedWithoutACrash };
-        let anomaly =
-            Anomaly { at: Some(*time), ..Anomaly::new(kind, text, vec![evidence.history.locate(index)]) };
-        exited.insert(node);
-        if *crash { crashes.push(anomaly) } else { others.push(anomaly) }
     }
-    let deaths = crashes.len() + others.len();
-    let finding = if crashes.is_empty() && !others.is_empty() {
-        let (death, log) = others[0].text.split_first().expect("the first line describes the death");
-        let reason = log.iter().rfind(|line| is_error(line)).or(log.last());
-        let reason =
-            reason.map(|line| format!("; log of {}", printable(line, QUOTE_CHARS))).unwrap_or_default();
-        let summary = format!("{} exited without a crash: {death}{reason}", count(exited.len(), "node"));
-        others.truncate(ANOMALIES_MAX);
-        Finding { anomalies: others, ..Finding::unknown(summary) }
-    } else {
-        Finding::from_all(crashes, "no node crashed")
-    };
-    finding.with_checked("deaths", deaths).with_checked("nodes stopped by their disks", stopped)
+    let deaths = crashes.len() + exits.len();
+    // The nodes are supervised as long as the history is recorded.
+    let events =
+        Opportunities::new(incidents.len() + evidence.history.operations().len(), "the history is empty");
+    let mut finding = Finding::new(events, crashes, "no node crashed").with_checked("deaths", deaths);
+    for exit in exits {
+        if finding.doubts.iter().all(|doubt| doubt.identity != exit.identity) {
+            finding = finding.doubting([Doubt {
+                reason: UnknownReason::Death,
+                identity: exit.identity.clone(),
+                text: exit.headline(),
+            }]);
+            finding.anomalies.push(exit);
+        }
+    }
+    excused.into_iter().fold(finding, |finding, exception| finding.excusing(exception, 1))
 }
 
-/// Returns whether the node crashed when it logged a panic. The crash is then reported instead of the panic.
-fn is_fatal(evidence: &Evidence, panicked: NodeId, at: Time) -> bool {
-    evidence.history.incidents().iter().any(|(_, event)| {
-        matches!(*event, Event::Death { time, node, crash: true, .. } if node == panicked && time.abs_diff(at) <= STOP_AFTER_DISK_ERROR_NS)
+/// What decides whether a death is excused.
+struct NodeExit {
+    node: NodeId,
+    died: Time,
+    crash: bool,
+    intent: Option<ExitIntent>,
+    /// How often the node has asked for a retry since the last step of the nemesis.
+    retries: usize,
+}
+
+/// Returns the exception that excuses a death, if there is one.
+fn excuse(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> Option<Exception> {
+    let recent =
+        faults.iter().filter(|fault| fault.touches(end.died.saturating_sub(STOP_LIMIT_NS), end.died));
+    let mut effects = recent.map(|fault| &fault.effect);
+    match end.intent {
+        Some(ExitIntent::ClockSkew) => {
+            // A node compares its clock with the others, so it also stops if most of those are wrong.
+            let is_skewed = |node: &&NodeId| effects.clone().any(|effect| effect.skewed.contains(node));
+            let nodes = &evidence.expectations.nodes;
+            let skewed = nodes.iter().filter(is_skewed).count();
+            let differs = is_skewed(&&end.node) || (skewed > 0 && 2 * skewed >= nodes.len());
+            differs.then_some(Exception::StopOnClockSkew)
+        }
+        _ if end.crash => None,
+        Some(ExitIntent::Booting) => Some(Exception::ExitDuringBoot),
+        Some(ExitIntent::Removed) => Some(Exception::ExitAfterRemoval),
+        Some(ExitIntent::Retry) => (end.retries <= RETRIES_MAX).then_some(Exception::JoinRetry),
+        // After a failed sync, a node cannot know what its disk contains.
+        None => effects
+            .any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
+            .then_some(Exception::StopAfterDiskError),
+    }
+}
+
+/// Describes a panic after which the process kept running.
+fn survived_panic(evidence: &Evidence, index: EventIndex, time: Time, node: NodeId, panic: &str) -> Anomaly {
+    // A panic after a disk error is first recorded as an error, in case the node stops on purpose.
+    let is_same = |event: &Event| matches!(event, Event::NodeError { node: of, text, .. } if *of == node && text == panic);
+    let first = evidence.history.incidents().iter().find(|(_, event)| is_same(event));
+    let (index, time) = first.map_or((index, time), |(index, event)| (*index, event.time()));
+    let text = vec![format!("{node} panicked at {}: {panic}", seconds(time))];
+    Anomaly {
+        at: Some(time),
+        identity: identity(panic),
+        ..Anomaly::new(AnomalyKind::NodePanicked, text, vec![evidence.history.locate(index)])
+    }
+}
+
+/// Returns whether the node crashed of this very panic. The crash is then reported instead of the panic.
+fn is_fatal(evidence: &Evidence, panicked: NodeId, at: Time, panic: &str) -> bool {
+    evidence.history.incidents().iter().any(|(_, event)| match event {
+        Event::Death { time, node, crash: true, cause, .. } => {
+            *node == panicked && cause == panic && time.abs_diff(at) <= STOP_LIMIT_NS
+        }
+        _ => false,
     })
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::connectivity::StablePeriod;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
-use crate::evidence::{Evidence, Expectations, KnownLimit, TraceCoverage};
+use crate::evidence::{Evidence, Exception, Expectations, TraceCoverage};
 use crate::history::trace::{PreVoteAnswer, TraceEvent};
 use crate::history::{FaultEffect, NodeId, Time};
 use crate::raft::log_view::LogView;
@@ -30,7 +30,7 @@ pub(crate) enum Exemption {
     /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
     FaultyLeader,
     /// The description of the system declares the outage.
-    Known(KnownLimit),
+    Known(Exception),
 }
 
 impl Exemption {
@@ -42,7 +42,7 @@ impl Exemption {
             }
             Self::NoMajority => "there was no connected majority".to_owned(),
             Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
-            Self::Known(limit) => format!("a known limit of the system: {}", expected.known_limits[&limit]),
+            Self::Known(limit) => format!("a known limit of the system: {}", expected.exceptions[&limit]),
         }
     }
 }
@@ -81,11 +81,12 @@ impl Outage<'_> {
         {
             return Some(Exemption::FaultyLeader);
         }
-        let applies = |limit: &&KnownLimit| match limit {
-            KnownLimit::PartialPartition => period.is_partially_partitioned(),
-            KnownLimit::FaultyDisk => !period.disks.is_empty(),
+        let applies = |limit: &&Exception| match limit {
+            Exception::PartialPartition => period.is_partially_partitioned(),
+            Exception::FaultyDisk => !period.disks.is_empty(),
+            _ => false,
         };
-        self.evidence.expectations.known_limits.keys().find(applies).map(|&limit| Exemption::Known(limit))
+        self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| Exemption::Known(limit))
     }
 
     /// Returns the trace events of all nodes until the end of the outage.

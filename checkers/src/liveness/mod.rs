@@ -10,4 +10,4 @@ mod outage;
 pub(crate) mod recovery;
 mod service;
 
-pub use crashes::STOP_AFTER_DISK_ERROR_NS;
+pub use crashes::STOP_LIMIT_NS;

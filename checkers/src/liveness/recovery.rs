@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::overload::{counted_between, was_overloaded};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason,
+};
 use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
 use crate::text::{count, seconds};
 
@@ -27,10 +29,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let expected = &evidence.expectations;
     let Some(healed_at) = history.phase_start(Phase::Recovery) else {
-        return Finding::unknown("the run ended before its recovery phase");
+        return Finding::unknown(UnknownReason::Incomplete, "the run ended before its recovery phase");
     };
     if expected.nodes.is_empty() {
-        return Finding::unknown("the plan contains no nodes that should recover");
+        return Finding::unknown(
+            UnknownReason::CheckerFailed,
+            "the plan contains no nodes that should recover",
+        );
     }
     let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
     // The final reads begin when the harness has waited for the whole limit.
@@ -102,9 +107,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             seconds(limit),
             seconds(boot)
         );
-        Finding::unknown(summary)
+        Finding::unknown(UnknownReason::Overload, summary)
     } else if !late.is_empty() && is_hurried {
         Finding::unknown(
+            UnknownReason::Overload,
             "the cluster did not recover, but its clocks were fast and the machine overloaded; lower --speed",
         )
     } else if late.is_empty() && !undecided.is_empty() {
@@ -113,7 +119,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             seconds(history.last_time() - healed_at),
             undecided.join(", ")
         );
-        Finding::unknown(summary)
+        Finding::unknown(UnknownReason::Incomplete, summary)
     } else {
         let slowest = served.iter().max_by_key(|(_, at)| **at);
         let valid = slowest.map_or_else(String::new, |(node, &at)| {
@@ -123,7 +129,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 seconds(at - healed_at)
             )
         });
-        Finding::from_all(late, valid)
+        Finding::new(Opportunities::new(expected.nodes.len(), "there are no nodes"), late, valid)
     };
     let finding = match only_writer {
         Some(node) => {

@@ -6,7 +6,7 @@
 
 use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use crate::text::count;
 
@@ -33,8 +33,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, each applied at one index", count(requests, "request"));
-    let finding = anomalies.finding(valid).with_checked("requests", requests);
-    finding.skipped_if(requests == 0, "no applied entry names a request")
+    anomalies
+        .finding(Opportunities::new(requests, "no applied entry names a request"), valid)
+        .with_checked("requests", requests)
 }
 
 /// Returns the earliest event for each pair of a request and an index, in the order of the pairs.

@@ -7,7 +7,7 @@ use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind, Tenure};
 use super::{Anomalies, when, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Time};
 use crate::text::{count, names, seconds};
@@ -44,8 +44,9 @@ pub(super) fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let leaders = run.steps().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader was cut off for {}", seconds(limit(run)));
-    let finding = anomalies.finding(valid).with_checked("leaders", leaders);
-    finding.skipped_if(!run.isolates_leader(limit(run)), &missing)
+    anomalies
+        .finding(Opportunities::new(run.isolates_leader(limit(run)).into(), &missing), valid)
+        .with_checked("leaders", leaders)
 }
 
 /// Returns the time within which a leader without a majority must step down.

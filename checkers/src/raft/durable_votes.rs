@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use super::{Anomalies, is_wiped};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
@@ -33,10 +33,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         restarts += node.boots.saturating_sub(1);
     }
     if votes == 0 && anomalies.found == 0 {
-        return Finding::unknown("not checked: no node voted");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node voted");
     }
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-    let finding = anomalies.finding(valid);
+    let finding = anomalies.finding(Opportunities::new(votes, "no node voted"), valid);
     let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
     if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
 }

@@ -13,7 +13,7 @@ use super::{Anomalies, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{Place, Role, Term, TraceEvent};
 use crate::text::count;
@@ -86,7 +86,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     if leaders.is_empty() {
         // Without this check, a run without leader events in its traces would be valid.
-        return Finding::unknown("not checked: no node became leader");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     let mut anomalies = Anomalies::new(evidence);
     for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
@@ -109,7 +109,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         anomalies.add_text(kind, None, places, text);
     }
     let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-    let mut finding = anomalies.finding(valid).with_checked("terms", leaders.len());
+    let mut finding = anomalies
+        .finding(Opportunities::new(leaders.len(), "no node became leader"), valid)
+        .with_checked("terms", leaders.len());
     if has_resumed && !has_candidates {
         let missing = "a leader kept its term after a restart, and no log shows campaigns";
         finding = finding.without("no node is elected twice in a term", missing);

@@ -6,7 +6,7 @@
 use super::Anomalies;
 use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{Role, Term, TraceEvent};
 use crate::text::{count, names};
@@ -50,7 +50,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let leaders = steps.tenures.len();
     let valid = format!("{} elected by a majority", count(leaders, "leader"));
-    judge.anomalies.finding(valid).with_checked("leaders", leaders)
+    judge
+        .anomalies
+        .finding(Opportunities::new(leaders, "no node became leader"), valid)
+        .with_checked("leaders", leaders)
 }
 
 fn may_campaign(step: &NodeStep<'_>) -> bool {

@@ -9,7 +9,7 @@
 use super::Anomalies;
 use super::log_view::{Attachment, LogView};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::trace::{Role, TraceEvent};
 use crate::text::count;
 
@@ -46,10 +46,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     if intervals == 0 {
-        return Finding::unknown("not checked: no node became leader");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     let (entries, within) = (count(appended, "entry"), count(intervals, "leadership interval"));
-    let finding = anomalies.finding(format!("{entries} appended in {within}, none removed or overwritten"));
+    let finding = anomalies.finding(
+        Opportunities::new(intervals, "no node became leader"),
+        format!("{entries} appended in {within}, none removed or overwritten"),
+    );
     finding.with_checked("leadership intervals", intervals).with_checked("entries", appended)
 }
 

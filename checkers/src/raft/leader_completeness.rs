@@ -4,7 +4,7 @@
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::text::count;
 
@@ -33,17 +33,16 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     if leaders == 0 {
-        return Finding::unknown("not checked: no node became leader");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
     if committed.is_empty() {
-        return Finding::unknown("not checked: no entry was committed");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
     }
     let valid = format!("{}, each with all entries committed before its election", count(leaders, "leader"),);
     anomalies
-        .finding(valid)
+        .finding(Opportunities::new(leaders - 1, "the leader did not change"), valid)
         .with_checked("leaders", leaders)
         .with_checked("committed", committed.len())
-        .skipped_if(leaders == 1, "the leader did not change")
 }
 
 /// An entry that was committed.

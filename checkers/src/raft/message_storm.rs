@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::conditions::{Conditions, SECOND, Window, affects_link};
 use super::{Anomalies, without_settings};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
 use crate::history::trace::{Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
 use crate::text::seconds;
@@ -58,7 +58,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             anomalies.add_text(AnomalyKind::EndlessExchange, None, &[first.place, last.place], text);
         }
     }
-    anomalies.finding("no message storm".to_owned()).with_checked("links", links.len())
+    anomalies
+        .finding(
+            Opportunities::new(links.len(), "no node counted its messages"),
+            "no message storm".to_owned(),
+        )
+        .with_checked("links", links.len())
 }
 
 /// A `messages` event, with the number of messages on its link so far.

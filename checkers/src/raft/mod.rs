@@ -32,7 +32,7 @@ pub(crate) mod state_machine_safety;
 mod steps;
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding};
+use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason, listed};
 use crate::history::trace::Place;
 use crate::history::{Event, NodeId, Outcome, Time};
 use crate::text::joined;
@@ -139,19 +139,21 @@ impl<'a> Anomalies<'a> {
         self.found += 1;
         self.listed
             .insert(position, (at, Anomaly::new(kind, text, places.iter().map(Place::locate).collect())));
-        self.listed.truncate(ANOMALIES_MAX);
-        self.listed.get_mut(position).map(|(_, anomaly)| anomaly)
+        let earlier = &self.listed[..position];
+        let is_listed = position < ANOMALIES_MAX || earlier.iter().all(|(_, anomaly)| anomaly.kind != kind);
+        self.listed = listed(self.listed.drain(..), |(_, anomaly)| anomaly.kind).collect();
+        is_listed.then(|| &mut self.listed[position].1)
     }
 
-    fn finding(self, valid: String) -> Finding {
+    fn finding(self, opportunities: Opportunities<'_>, valid: String) -> Finding {
         let silent = silent_nodes(self.evidence);
         if self.found == 0 && !silent.is_empty() {
-            return Finding::unknown(format!(
-                "{} left no trace; the other nodes: {valid}",
-                joined(&silent, " and ")
-            ));
+            return Finding::unknown(
+                UnknownReason::MissingEvidence,
+                format!("{} left no trace; the other nodes: {valid}", joined(&silent, " and ")),
+            );
         }
         let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
-        Finding::from_anomalies(listed, self.found, valid)
+        Finding::new(opportunities, listed, valid).of_total(self.found)
     }
 }

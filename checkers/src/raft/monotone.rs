@@ -13,7 +13,7 @@ use super::{Anomalies, is_wiped, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect};
 use crate::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
 use crate::history::{Time, is_write};
 use crate::text::count;
@@ -48,7 +48,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let is_logged = !evidence.expectations.trace_coverage.is_everything();
     let what = if is_logged { "terms" } else { "terms and commit indexes" };
     let valid = format!("{what} never decreased, with {}", count(restarts, "restart"));
-    let finding = anomalies.finding(valid);
+    let finding = anomalies.finding(
+        Opportunities::new(steps + restarts + changes + recovered, "no log shows a second term"),
+        valid,
+    );
     let mut finding = finding.with_checked("restarts", restarts).with_checked("steps", steps);
     if !is_logged {
         return finding;

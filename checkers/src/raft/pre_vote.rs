@@ -7,7 +7,7 @@ use super::conditions::{Conditions, MILLISECOND, Window, affects_link};
 use super::steps::{NodeStep, Reason, StepKind};
 use super::{Anomalies, time, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{PreVoteAnswer, Role, Term};
 use crate::text::{count, names, seconds};
@@ -57,7 +57,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(campaigns, "campaign"),
         count(answers, "answer")
     );
-    judge.anomalies.finding(valid).with_checked("campaigns", campaigns).with_checked("answers", answers)
+    judge
+        .anomalies
+        .finding(Opportunities::new(campaigns + answers, "no node sought election"), valid)
+        .with_checked("campaigns", campaigns)
+        .with_checked("answers", answers)
 }
 
 struct PreVoteRules<'r, 'a> {

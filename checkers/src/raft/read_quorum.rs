@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind};
 use super::{Anomalies, without_settings};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::text::{count, names, seconds};
 
@@ -54,11 +54,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
     let valid = format!("{}, none without a quorum", count(reads, "read"));
     anomalies
-        .finding(valid)
+        .finding(Opportunities::new(reads, "no node recorded a read"), valid)
         .with_checked("reads", reads)
-        .skipped_if(reads == 0, "no node recorded a read")
         .skipped_if(
-            reads > 0 && !run.isolates_leader(run.slack),
+            !run.isolates_leader(run.slack),
             &format!("no leader was cut off for {}", seconds(run.slack)),
         )
 }

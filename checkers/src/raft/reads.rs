@@ -9,7 +9,7 @@
 
 use super::Anomalies;
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
 use crate::text::count;
 
@@ -43,7 +43,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, none served too early or under an ended lease", count(reads, "read"));
-    anomalies.finding(valid).with_checked("reads", reads)
+    anomalies
+        .finding(Opportunities::new(reads, "no node recorded a read"), valid)
+        .with_checked("reads", reads)
 }
 
 /// The state of one node.

@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::Evidence;
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::Time;
 use crate::history::trace::{LogIndex, TraceEvent, TraceLine};
 use crate::text::{count, seconds};
@@ -50,7 +50,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, no follower stalled", count(steps.tenures.len(), "leader"));
-    anomalies.finding(valid).with_checked("leaders", steps.tenures.len())
+    anomalies
+        .finding(Opportunities::new(steps.tenures.len(), "no node became leader"), valid)
+        .with_checked("leaders", steps.tenures.len())
 }
 
 /// Returns the first period in which the follower should have made progress, and the leader's commit index before it.

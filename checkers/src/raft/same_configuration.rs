@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::{Evidence, receipts};
 use crate::evidence::{Observable, TraceCoverage};
-use crate::finding::Logged;
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
+use crate::finding::{Logged, Opportunities, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{Members, Place, ReportedSettings, TraceEvent};
 use crate::text::{count, names};
@@ -35,7 +35,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     };
     // If a fault is still in force, a node may be cut off or removed.
     if let Some(doubt) = evidence.history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
-        return Finding::unknown(format!("not checked, because {doubt}"));
+        return Finding::unknown(UnknownReason::UnprovenHeal, format!("not checked, because {doubt}"));
     }
     let expected = Members { voters: evidence.expectations.nodes.clone(), learners: Vec::new() };
     let mut anomalies = Vec::new();
@@ -58,13 +58,18 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     silent.retain(|node| reports.iter().all(|(place, _)| place.node() != *node));
     if anomalies.is_empty() && !silent.is_empty() {
         let summary = format!("not checked: no configuration reported by {}", names(&silent));
-        return Finding::unknown(summary);
+        return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
     let anomalies = anomalies.into_iter().map(|(kind, text)| {
         Anomaly::new(kind, vec![text], reports.iter().map(|(place, _)| place.locate()).collect())
     });
     let valid = format!("all nodes agree on the members and on {}", count(settings.len(), "setting"));
-    Finding::from_all(anomalies.collect(), valid).with_checked("settings", settings.len())
+    Finding::new(
+        Opportunities::new(reports.len(), "no node reported its configuration"),
+        anomalies.collect(),
+        valid,
+    )
+    .with_checked("settings", settings.len())
 }
 
 fn reports(evidence: &Evidence) -> impl Iterator<Item = NodeReport<'_>> {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
 use crate::evidence::{Observable, TraceCoverage};
-use crate::finding::Logged;
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
+use crate::finding::{Logged, Opportunities, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use crate::text::{count, joined, names};
@@ -73,10 +73,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             [] => "not checked: no two nodes reported their state at the same index".to_owned(),
             missing => format!("not checked: no state reported by {}", joined(missing, " and ")),
         };
-        return Finding::unknown(summary);
+        return Finding::unknown(UnknownReason::MissingEvidence, summary);
     }
     let valid = format!("{} compared, all equal", count(compared, "state"));
-    Finding::from_all(anomalies, valid).with_checked("states compared", compared)
+    Finding::new(Opportunities::new(compared, "no states were compared"), anomalies, valid)
+        .with_checked("states compared", compared)
 }
 
 fn reported_states(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, LogIndex, Digest)> {

@@ -11,7 +11,7 @@ use std::cell::OnceCell;
 use super::lineage::{KnownMembers, Lineage};
 use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
@@ -42,15 +42,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let (snapshots, restores) = (check.snapshots, check.restores);
-    if snapshots + restores == 0 {
-        return Finding::skipped("no snapshot was taken");
-    }
+
     let valid = format!(
         "{} and {} match the applied entries",
         count(snapshots, "snapshot"),
         count(restores, "restore")
     );
-    check.anomalies.finding(valid).with_checked("snapshots", snapshots).with_checked("restores", restores)
+    check
+        .anomalies
+        .finding(Opportunities::new(snapshots + restores, "no snapshot was taken"), valid)
+        .with_checked("snapshots", snapshots)
+        .with_checked("restores", restores)
 }
 
 /// The term and the state that were recorded when an entry was first applied at an index.

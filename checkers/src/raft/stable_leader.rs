@@ -8,7 +8,7 @@ use super::conditions::{Conditions, Window};
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Symptom};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
 use crate::history::trace::{Place, PreVoteAnswer, Term};
 use crate::text::count;
 
@@ -51,7 +51,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{}, no leader disturbed without a cause", count(campaigns, "campaign"));
-    anomalies.finding(valid).with_checked("campaigns", campaigns)
+    anomalies
+        .finding(Opportunities::new(campaigns + run.steps().tenures.len(), "no node sought election"), valid)
+        .with_checked("campaigns", campaigns)
 }
 
 /// Judges a leader that gives up its role within its term.

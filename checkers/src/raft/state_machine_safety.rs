@@ -5,7 +5,7 @@
 
 use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
@@ -34,11 +34,14 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let applied = check.entries.len();
     if applied == 0 && check.anomalies.found == 0 {
-        return Finding::unknown("not checked: no node applied an entry");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node applied an entry");
     }
     let nodes = evidence.traces.iter().filter(|trace| !trace.lines().is_empty()).count();
     let valid = format!("{} applied identically on {}", count(applied, "entry"), count(nodes, "node"));
-    check.anomalies.finding(valid).with_checked("applied", applied)
+    check
+        .anomalies
+        .finding(Opportunities::new(applied, "no node applied an entry"), valid)
+        .with_checked("applied", applied)
 }
 
 struct AppliedEntries<'a> {

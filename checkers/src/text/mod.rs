@@ -1,7 +1,10 @@
 //! Formats numbers, times and text from outside for people. No verdict depends on these texts.
 
+mod identity;
 pub mod log_lines;
 pub mod plain;
+
+pub use identity::identity;
 
 /// Formats nanoseconds as seconds.
 pub fn seconds(time: u64) -> String {

@@ -104,7 +104,7 @@ fn nothing_is_valid_for_a_run_without_events() {
     let evidence = Evidence { history, traces: Vec::new(), expectations };
     for checker in CHECKERS.iter().filter(|checker| checker.name != "crashes") {
         let finding = checker.check(&evidence, Budget::default());
-        assert_eq!(finding.verdict, Verdict::Unknown, "{}: {}", checker.name, finding.summary);
+        assert_eq!(finding.verdict(), Verdict::Unknown, "{}: {}", checker.name, finding.summary);
     }
 }
 
@@ -135,7 +135,7 @@ fn a_checker_that_panics_is_unknown_and_the_others_still_report() {
         story.budget,
     );
     assert_eq!(
-        findings.iter().map(|finding| finding.verdict).collect::<Vec<_>>(),
+        findings.iter().map(|finding| finding.verdict()).collect::<Vec<_>>(),
         [Verdict::Unknown, Verdict::Invalid]
     );
     assert!(findings[0].summary.contains("index 7 is out of range"), "{}", findings[0].summary);

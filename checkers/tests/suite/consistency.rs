@@ -218,13 +218,13 @@ fn compare_transactions(final_read: bool, consistency: Consistency) -> (u32, u32
             in_process_order(first, second) && (!realtime || in_real_time(first, second))
         };
         let legal = brute_force(&Lists::new(), &not_failed(&history), &may_come_first, &run_transaction);
-        match finding.verdict {
+        match finding.verdict() {
             Verdict::Invalid => assert!(!legal, "seed {seed}: a false alarm: {finding:#?} {history:#?}"),
             Verdict::Valid => assert!(legal, "seed {seed}: missed: {history:#?}"),
             Verdict::Unknown => assert!(history.operations().iter().all(|op| op.reply().is_none())),
         }
         illegal += u32::from(!legal);
-        found += u32::from(finding.verdict == Verdict::Invalid);
+        found += u32::from(finding.verdict() == Verdict::Invalid);
     }
     (illegal, found)
 }
@@ -291,7 +291,7 @@ fn compare_registers(keys: usize, unique: bool) {
         let history = registers(seed, keys, unique);
         let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
         let legal = brute_force(&BTreeMap::new(), &not_failed(&history), &in_process_order, &step_registers);
-        match finding.verdict {
+        match finding.verdict() {
             Verdict::Invalid => assert!(!legal, "seed {seed}: a false alarm: {finding:#?} {history:#?}"),
             Verdict::Valid => assert!(legal, "seed {seed}: missed: {history:#?}"),
             Verdict::Unknown => assert!(history.operations().iter().all(|op| op.reply().is_none())),
@@ -338,7 +338,7 @@ fn a_run_of_typical_size_is_decided() {
     };
     let mut history = history(drive(&mut dice, 10, 3_000, draw, apply));
     let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
-    assert_eq!(finding.verdict, Verdict::Valid, "{}", finding.summary);
+    assert_eq!(finding.verdict(), Verdict::Valid, "{}", finding.summary);
 
     // Add a violation: a process writes two values to the same key and then reads the first one.
     let process = ProcessId(9_999);
@@ -354,7 +354,7 @@ fn a_run_of_typical_size_is_decided() {
     }
     history = self::history(events);
     let finding = judge(&SEQUENTIAL, &history, Consistency::Sequential);
-    assert_eq!(finding.verdict, Verdict::Invalid, "{}", finding.summary);
+    assert_eq!(finding.verdict(), Verdict::Invalid, "{}", finding.summary);
 }
 
 /// The reported age of a read is a lower bound, so it must never exceed the actual lag of the store. The test also
@@ -402,7 +402,7 @@ fn the_reported_age_of_a_read_never_exceeds_the_lag_of_the_store() {
         let events = drive(&mut dice, 4, 40, draw, apply);
         let history = history(events.into_iter().map(slow).collect());
         let finding = judge(&STALENESS, &history, Consistency::StaleWithinMs(lag));
-        assert_eq!(finding.verdict, Verdict::Valid, "seed {seed}: {finding:#?}");
+        assert_eq!(finding.verdict(), Verdict::Valid, "seed {seed}: {finding:#?}");
         stale += finding.checked["stale reads"];
     }
     assert!(stale > 1_000, "{stale} stale reads are too few for this test");
@@ -427,7 +427,7 @@ fn a_long_history_is_judged_without_recursion() {
         perform(2 * number, vec![read(None), append.clone()], vec![read(Some(before)), append]);
     }
     let valid = judge(&TRANSACTIONS, &history(events.clone()), Consistency::Linearizable);
-    assert_eq!(valid.verdict, Verdict::Valid, "{valid:#?}");
+    assert_eq!(valid.verdict(), Verdict::Valid, "{valid:#?}");
     let read = |values| vec![MicroOp::Read { key: key(0), values }];
     let process = ProcessId(7);
     let time = 2 * length;
@@ -435,6 +435,6 @@ fn a_long_history_is_judged_without_recursion() {
     let completion = Completion::Ok(Reply::Txn { ops: read(Some(Vec::new())) });
     events.push(Event::Complete { time: time + 1, process, completion });
     let invalid = judge(&TRANSACTIONS, &history(events), Consistency::Linearizable);
-    assert_eq!(invalid.verdict, Verdict::Invalid, "{invalid:#?}");
+    assert_eq!(invalid.verdict(), Verdict::Invalid, "{invalid:#?}");
     assert!(invalid.summary.starts_with("G-single-realtime"), "{}", invalid.summary);
 }

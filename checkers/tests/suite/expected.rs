@@ -42,10 +42,13 @@ fn render_observed(observed: &Observed) -> String {
 }
 
 fn render(finding: &Finding) -> String {
-    if finding.is_skipped {
-        return format!("not checked: {}\n", finding.summary);
+    let excused =
+        finding.exceptions.iter().map(|(exception, times)| format!("excused: {exception} {times}\n"));
+    let excused = excused.collect::<String>();
+    if finding.is_skipped() {
+        return format!("not checked: {}\n{excused}", finding.summary);
     }
-    let mut text = format!("{}: {}\n", finding.verdict, finding.summary);
+    let mut text = format!("{}: {}\n{excused}", finding.verdict(), finding.summary);
     for part in &finding.not_checked {
         text.push_str(&format!("not checked: {} ({})\n", part.promise, part.missing));
     }

@@ -77,6 +77,8 @@ fn every_event() -> Vec<Event> {
         }),
     });
     events.push(Event::Death {
+        cause: "no entry at log.rs:7".into(),
+        intent: Some(history_checker::history::ExitIntent::Retry),
         time: 24,
         node: NodeId(4),
         status: "signal 6 (SIGABRT)".into(),

@@ -162,7 +162,7 @@ fn every_counterexample_fits_on_a_page() {
             Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
         let finding = LINEARIZABLE.check(&evidence, Budget::default());
         assert_eq!(finding, LINEARIZABLE.check(&evidence, Budget::default()), "not deterministic");
-        if finding.verdict == Verdict::Invalid {
+        if finding.verdict() == Verdict::Invalid {
             let lines = finding.anomalies[0].text.len();
             assert!((2..=15).contains(&lines), "{lines} lines: {:#?}", finding.anomalies[0]);
         }
@@ -191,7 +191,7 @@ fn a_counterexample_that_stays_large_has_a_short_text() {
     let history = History::new(header, events).expect("well-formed");
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
     let finding = LINEARIZABLE.check(&evidence, Budget::default());
-    assert_eq!(finding.verdict, Verdict::Invalid, "{finding:#?}");
+    assert_eq!(finding.verdict(), Verdict::Invalid, "{finding:#?}");
     let longest = finding.anomalies[0].text.iter().map(String::len).max();
     assert!(longest < Some(500), "{:#?}", finding.anomalies[0].text);
 }

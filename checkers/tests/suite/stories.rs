@@ -91,7 +91,8 @@ stories! {
     crashes: a_slow_disk_is_no_reason_to_stop, a_death_is_judged_by_when_it_happened,
         a_node_may_stop_where_its_disk_refuses, a_node_needs_a_moment_to_stop,
         a_panic_is_a_crash_also_where_the_disk_refuses, disk_full, nobody_died, panic,
-        the_disk_of_another_node_is_no_reason_to_stop, thread_panics, panic_and_crash_are_one;
+        the_disk_of_another_node_is_no_reason_to_stop, thread_panics, panic_and_crash_are_one,
+        a_crash_hides_no_other_end, only_a_skewed_node_may_stop, retries_have_a_limit;
     coverage: invalid_response, aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
         key_never_read,
         no_successor, idle_successor, successor_writes;

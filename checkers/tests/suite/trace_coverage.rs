@@ -133,7 +133,7 @@ fn the_mode_of_a_disk_fault_is_reported_as_the_cause() {
             vec![Event::Fault { time: 2, began: 1, injection, fault, phase, nodes, receipt, effect }];
         evidence.history = History::new(evidence.history.header().clone(), events).expect("well-formed");
         let findings = check(&[&raft::election_safety::CHECKER], &evidence, Budget::default());
-        assert_eq!(findings[0].verdict, Verdict::Invalid);
+        assert_eq!(findings[0].verdict(), Verdict::Invalid);
         findings[0].anomalies[0].text.iter().find(|line| line.contains("cause")).cloned()
     };
     let text = cause(&[NODE]).expect("the fault removed names of files");
@@ -150,7 +150,7 @@ fn roles_and_terms_of_a_log_are_judged() {
         &[&raft::election_safety::CHECKER, &raft::monotone::CHECKER, &raft::log_matching::CHECKER];
     let verdicts = |roles: &[(Role, u64)]| {
         let findings = check(judged, &evidence(TraceCoverage::Leadership, roles), Budget::default());
-        findings.into_iter().map(|finding| (finding.checker, finding.verdict)).collect::<Vec<_>>()
+        findings.into_iter().map(|finding| (finding.checker.clone(), finding.verdict())).collect::<Vec<_>>()
     };
     let of =
         |safety, monotone| vec![("election-safety".to_owned(), safety), ("monotone".to_owned(), monotone)];

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::Phase;
 use checkers::transactions::Level;
-use checkers::{Budget, Finding, History, Verdict, plain};
+use checkers::{Budget, Finding, History, UnknownReason, Verdict, plain};
 use history_import::{InitialValue, ModelName, Question};
 
 use crate::cli::limits::{self, CheckLimits};
@@ -212,8 +212,13 @@ fn show(judged: &Judged, path: &Path, args: &Args) -> Result<()> {
 }
 
 fn judge(path: &Path, args: &Args) -> Result<Judged> {
-    let reached_limit =
-        |limit: &str| Finding::limit(format!("{limit} was reached before the check was complete"));
+    let reached_limit = |limit: &str| {
+        Finding::unknown(
+            UnknownReason::Undecided,
+            format!("{limit} was reached before the check was complete"),
+        )
+        .by("limit")
+    };
     let exit = |limit: &str| {
         let finding = reached_limit(limit);
         let text = if args.json {
@@ -294,7 +299,7 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
                     // The end of a growing history is always missing.
                     let findings =
                         judged.judgement.findings.iter().filter(|finding| finding.checker != "coverage");
-                    let verdict = findings.map(|finding| finding.verdict).max().unwrap_or(Verdict::Valid);
+                    let verdict = findings.map(|finding| finding.verdict()).max().unwrap_or(Verdict::Valid);
                     let operations = judged.judgement.summary.operations;
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::{Expectations, ExpectedFault, KnownLimit, MajorityService, SITUATIONS, ServiceTimes};
+use checkers::{Exception, Expectations, ExpectedFault, MajorityService, SITUATIONS, ServiceTimes};
 use nemesis::draw::{DrawError, ScheduleSpec, draw, impossible};
 use nemesis::faults::Needs;
 use nemesis::schedule::Schedule;
@@ -89,11 +89,11 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let bounds =
         config.scenario.as_ref().map(|scenario| scenario.bounds(&config.settings)).unwrap_or_default();
     let description = config.described.as_ref().map(|file| &file.description);
-    let mut known_limits = description.map(|file| file.known_limits.clone()).unwrap_or_default();
+    let mut exceptions = description.map(|file| file.exceptions.clone()).unwrap_or_default();
     let switches = [config.settings.pre_vote, config.settings.check_quorum];
     if !config.tactics.is_empty() && switches.contains(&Some(false)) {
         let reason = "without PreVote or CheckQuorum, a partial partition may prevent every election";
-        known_limits.entry(KnownLimit::PartialPartition).or_insert(reason.to_owned());
+        exceptions.entry(Exception::PartialPartition).or_insert(reason.to_owned());
     }
     let expectations = Expectations {
         nodes: config.node_ids(),
@@ -119,7 +119,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
             .filter(|_| !is_check_quorum_drawn_off)
             .map(|limit_ms| limit_ms + config.idle_ms.unwrap_or(0)),
         majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
-        known_limits,
+        exceptions,
         bounds,
     };
     let mut plan = Plan {

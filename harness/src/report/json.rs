@@ -21,9 +21,9 @@ pub struct JudgedRun<'a> {
 /// The object that `--json` prints. The fields of the run are null for a history without a run directory.
 pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
     let finding = |finding: &Finding| {
-        let anomaly = finding.anomalies.first().filter(|_| finding.verdict == Verdict::Invalid);
+        let anomaly = finding.anomalies.first().filter(|_| finding.verdict() == Verdict::Invalid);
         let (kind, title) = anomaly.map(|anomaly| (anomaly.kind, &anomaly.title)).unzip();
-        json!({ "checker": finding.checker, "verdict": finding.verdict, "kind": kind, "title": title, "summary": finding.summary })
+        json!({ "checker": finding.checker, "verdict": finding.verdict(), "kind": kind, "title": title, "summary": finding.summary })
     };
     let situation = |situation: &Observed| {
         let first = situation.sightings.first();

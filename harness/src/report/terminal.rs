@@ -85,7 +85,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             }
         }
         (Verdict::Invalid | Verdict::Unknown, _) => {
-            let unknown = judgement.findings.iter().filter(|finding| finding.verdict == Verdict::Unknown);
+            let unknown = judgement.findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
             let reasons = unknown.map(|finding| format!("{}: {}", finding.checker, finding.summary));
             let mut reasons = reasons.take(REASONS_MAX);
             line(
@@ -153,7 +153,7 @@ fn not_checked(findings: &[Finding]) -> Vec<String> {
 
 /// Appends the operations that prove the violation, and the reasons.
 fn proof(text: &mut String, judgement: &Judgement) {
-    let invalid = judgement.findings.iter().find(|finding| finding.verdict == Verdict::Invalid);
+    let invalid = judgement.findings.iter().find(|finding| finding.verdict() == Verdict::Invalid);
     let anomaly = invalid.and_then(|finding| finding.anomalies.first());
     // The cause repeats the first line of the explanation.
     for reason in anomaly.into_iter().flat_map(|anomaly| anomaly.text.iter().skip(1)) {
@@ -176,8 +176,8 @@ fn details(text: &mut String, judgement: &Judgement) {
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
         line(text, "no data", &format!("{checker}: {promise} ({missing})"));
     }
-    for finding in judgement.findings.iter().filter(|finding| finding.verdict != Verdict::Valid) {
-        line(text, &finding.verdict.to_string(), &format!("{}: {}", finding.checker, finding.summary));
+    for finding in judgement.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid) {
+        line(text, &finding.verdict().to_string(), &format!("{}: {}", finding.checker, finding.summary));
     }
 }
 
@@ -225,7 +225,7 @@ fn run_summary(judgement: &Judgement) -> String {
 }
 
 fn mark(finding: &Finding) -> String {
-    let mark = match finding.verdict {
+    let mark = match finding.verdict() {
         Verdict::Valid => '✓',
         Verdict::Unknown => '?',
         Verdict::Invalid => '✗',

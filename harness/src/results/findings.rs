@@ -38,12 +38,14 @@ impl SavedFindings {
 
     /// The first finding that has the verdict of the run. `None` for a valid run.
     pub(crate) fn deciding(&self) -> Option<&Finding> {
-        self.findings.iter().find(|finding| finding.verdict == self.verdict && self.verdict != Verdict::Valid)
+        self.findings
+            .iter()
+            .find(|finding| finding.verdict() == self.verdict && self.verdict != Verdict::Valid)
     }
 
     /// The checkers that found a violation.
     pub fn failed_checkers(&self) -> Vec<String> {
-        let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let invalid = self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         invalid.map(|finding| finding.checker.clone()).collect()
     }
 
@@ -57,7 +59,7 @@ impl SavedFindings {
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the
     /// kinds of their anomalies. The explanations may change, and new checkers may be added.
     pub fn anomalies(&self) -> Vec<(&str, AnomalyKind)> {
-        let invalid = self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let invalid = self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let kinds = invalid.flat_map(|finding| {
             finding.anomalies.iter().map(|anomaly| (finding.checker.as_str(), anomaly.kind))
         });

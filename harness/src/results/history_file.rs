@@ -34,7 +34,7 @@ pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Jud
             let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
             let mut findings = findings(&checkers, &evidence, question.budget);
             // The history of another program need not record crashes.
-            findings.retain(|finding| finding.checker != "crashes" || finding.verdict != Verdict::Valid);
+            findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
             if let Some(last) =
                 findings.last_mut().filter(|_| evidence.history.phase_start(Phase::Drive).is_some())
             {

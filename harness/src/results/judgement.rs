@@ -3,7 +3,9 @@
 use checkers::history::Phase;
 use checkers::situations::Observed;
 use checkers::transactions::{self, Boundary};
-use checkers::{Budget, Checker, Diagnosis, Evidence, Finding, Summary, Verdict, Warning, picture};
+use checkers::{
+    Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
+};
 use nemesis::mutant;
 
 use crate::error::Error;
@@ -49,7 +51,7 @@ pub(crate) fn judge(
 pub(crate) fn findings(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
     let mut findings = checkers::check(checkers, evidence, budget);
     for finding in findings.iter_mut().filter(|finding| mutant::is(&finding.checker)) {
-        finding.verdict = Verdict::Valid;
+        *finding = Finding { opportunities: 1, ..Finding::default() }.by(&finding.checker);
     }
     findings
 }
@@ -88,14 +90,18 @@ fn truncated_history(evidence: &Evidence, findings: &[Finding], warnings: &[Warn
     let has_no_end = is_recorded_run && history.phase_start(Phase::End).is_none();
     // A partly written line at the end of a trace is normal, because nodes are killed.
     let lost = warnings.iter().find(|warning| warning.lacks_end && !warning.file.ends_with("trace.jsonl"));
-    let is_reported =
-        findings.iter().any(|finding| finding.checker == "coverage" && finding.verdict != Verdict::Valid);
+    let is_reported = findings
+        .iter()
+        .flat_map(|finding| &finding.doubts)
+        .any(|doubt| doubt.reason == UnknownReason::Incomplete);
     if is_reported || (lost.is_none() && !has_no_end) {
         return None;
     }
-    Some(Finding::named(
-        "coverage",
-        Verdict::Unknown,
-        "the end of the history is missing, so it was not judged",
-    ))
+    Some(
+        Finding::unknown(
+            UnknownReason::Incomplete,
+            "the end of the history is missing, so it was not judged",
+        )
+        .by("coverage"),
+    )
 }

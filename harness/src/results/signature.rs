@@ -62,7 +62,7 @@ pub(crate) fn is_of_kind(finding: &Finding, kinds: &[String]) -> bool {
         Some((checker, name)) => checker == finding.checker && has_kind(name),
         None => kind == "any" || *kind == finding.checker,
     };
-    finding.verdict == Verdict::Invalid && kinds.iter().any(matches)
+    finding.verdict() == Verdict::Invalid && kinds.iter().any(matches)
 }
 
 fn shape(anomaly: &Anomaly, evidence: &Evidence) -> String {

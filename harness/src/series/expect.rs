@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, Outcome};
-use checkers::{CHECKERS, Evidence, Finding};
+use checkers::{CHECKERS, Evidence, Finding, UnknownReason};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
@@ -90,10 +90,10 @@ impl Expect {
                 Some(value) => format!("{value:.0}"),
                 None => "not measured".to_owned(),
             };
-            Some(Finding {
-                checker: "expect".to_owned(),
-                ..Finding::limit(format!("{name} was {value}, less than {least}"))
-            })
+            Some(
+                Finding::unknown(UnknownReason::MissedAim, format!("{name} was {value}, less than {least}"))
+                    .by("expect"),
+            )
         })
     }
 

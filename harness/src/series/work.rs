@@ -141,7 +141,7 @@ impl SeriesRunner<'_> {
         };
         let mut verdict = checkers::verdict(findings);
         let too_low = expect.too_low(&values).filter(|_| verdict == Verdict::Valid);
-        verdict = too_low.as_ref().map_or(verdict, |finding| finding.verdict);
+        verdict = too_low.as_ref().map_or(verdict, |finding| finding.verdict());
         let hit = findings
             .iter()
             .find(|finding| is_of_kind(finding, &expect.violations))
@@ -188,7 +188,7 @@ impl SeriesRunner<'_> {
         let deciding = findings
             .iter()
             .chain(&too_low)
-            .filter(|finding| finding.verdict == verdict && verdict != Verdict::Valid);
+            .filter(|finding| finding.verdict() == verdict && verdict != Verdict::Valid);
         let (tolerated, failures): (Vec<_>, Vec<_>) = deciding.partition(is_tolerated);
         // The findings are in causal order, so later ones are often consequences of the first. A crash can have its own cause.
         let failures =

@@ -200,8 +200,17 @@ impl SimMachine {
             }
         };
         self.end(None, shared);
+        let cause = log.lines().next().unwrap_or_default().to_owned();
         let (node, log) = (self.devices.tracer.node, log.lines().map(str::to_owned).collect());
-        shared.record(|time| Event::Death { time, node, status: status.to_owned(), crash, log });
+        shared.record(|time| Event::Death {
+            time,
+            node,
+            status: status.to_owned(),
+            crash,
+            cause,
+            intent: None,
+            log,
+        });
     }
 
     /// Adds a message for the next [`run`](Self::run).

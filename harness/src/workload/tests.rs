@@ -301,7 +301,7 @@ fn judge_with_many_timeouts(workload: &Workload, copies: usize) -> Verdict {
     let header = Header { origin_ns: 0, system: "store".into(), workload: workload.name.into(), seed: 1 };
     let history = History::new(header, events).expect("each process has one operation");
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    LINEARIZABLE.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict
+    LINEARIZABLE.check(&evidence, Budget { configurations: 10_000, ..Budget::default() }).verdict()
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn logged(plan: &Plan, trace: &Trace) -> Trace {
 fn held_and_failed(evidence: &Evidence, budget: Budget) -> (BTreeSet<String>, BTreeSet<String>) {
     let findings = checkers::check(CHECKERS, evidence, budget);
     let with = |wanted: &dyn Fn(&str) -> Verdict| {
-        let matching = findings.iter().filter(|finding| finding.verdict == wanted(&finding.checker));
+        let matching = findings.iter().filter(|finding| finding.verdict() == wanted(&finding.checker));
         matching.map(|finding| finding.checker.clone()).collect()
     };
     let failure = |checker: &str| if checker == "coverage" { Verdict::Unknown } else { Verdict::Invalid };

@@ -5,6 +5,7 @@
 //! `cargo test --workspace --test runs -- --ignored`.
 
 mod bully;
+mod cases;
 mod check;
 mod cli;
 mod clock;

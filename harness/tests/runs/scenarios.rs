@@ -74,7 +74,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
         let violated = |run: &RunSpec, seed| {
             let planner = SimPlanner::new(run);
             let findings = planner.and_then(|planner| simulate(&planner.plan(seed)?)).expect(name).judge();
-            let violations = findings.into_iter().filter(|finding| finding.verdict == Verdict::Invalid);
+            let violations = findings.into_iter().filter(|finding| finding.verdict() == Verdict::Invalid);
             violations.map(|finding| finding.checker).collect::<Vec<_>>()
         };
         let Some(seed) = (1..=20).find(|seed| violated(&broken, *seed).contains(&checker)) else {

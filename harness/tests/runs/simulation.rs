@@ -24,7 +24,7 @@ fn plan(options: &str, seed: u64) -> Plan {
 /// Returns the findings that are not valid.
 fn findings(plan: &Plan) -> Vec<Finding> {
     let findings = simulate(plan).expect("the plan is valid").judge();
-    findings.into_iter().filter(|finding| finding.verdict != Verdict::Valid).collect()
+    findings.into_iter().filter(|finding| finding.verdict() != Verdict::Valid).collect()
 }
 
 /// Valid runs are meaningful only if they reach difficult situations. Each situation in this test normally occurs with
@@ -33,7 +33,7 @@ fn findings(plan: &Plan) -> Vec<Finding> {
 fn correct_raft_is_valid_and_reaches_the_usual_situations() {
     let reached = sweep(0..500, |seed| {
         let recording = simulate(&plan("", seed)).expect("the plan is valid");
-        let finding = recording.judge().into_iter().find(|finding| finding.verdict != Verdict::Valid);
+        let finding = recording.judge().into_iter().find(|finding| finding.verdict() != Verdict::Valid);
         assert_eq!(finding, None, "seed {seed}");
         situations::observe(&recording.evidence)
     });

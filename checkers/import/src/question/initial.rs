@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use checkers::finding::UnknownReason;
 use checkers::history::{Edn, EventIndex, MicroOp, Op, Operation, Reply, Value};
 use checkers::{Finding, History, Verdict};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -47,7 +48,7 @@ pub(super) fn reconsidered(
         Edn::Integer(number) => number.to_string(),
         other => format!("'{}'", other.to_string().replace('\'', r"'\''")),
     };
-    let result = match with_other.verdict {
+    let result = match with_other.verdict() {
         Verdict::Valid => "valid".to_owned(),
         Verdict::Unknown => format!("undecided ({})", with_other.summary),
         Verdict::Invalid => {
@@ -64,7 +65,7 @@ pub(super) fn reconsidered(
         "the history is invalid if objects start empty (--initial {empty}), but {result} with --initial {other}; use the option \
          that describes the test"
     );
-    let mut finding = Finding::named(&violation.checker, Verdict::Unknown, summary);
+    let mut finding = Finding::unknown(UnknownReason::Undecided, summary).by(&violation.checker);
     finding.checked = violation.checked;
     finding
 }

@@ -5,6 +5,7 @@ mod reported;
 mod unchecked;
 
 use checkers::client::{DELIVERY, eventual_counter, eventual_set, unordered_queue};
+use checkers::finding::UnknownReason;
 use checkers::history::Edn;
 use checkers::transactions::Level;
 use checkers::{Budget, Evidence, Finding, LINEARIZABLE, TRANSACTIONS, Verdict, Warning};
@@ -126,10 +127,10 @@ pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment
     let misfit = misfit.map(|(line, reason)| format!("line {line}: {reason}"));
     let mut finding =
         match misfit.or_else(|| has_level.then(|| initial::lacks_written_values(&evidence.history))?) {
-            Some(reason) => Finding::named(model.name(), Verdict::Unknown, reason),
+            Some(reason) => Finding::unknown(UnknownReason::CheckerFailed, reason).by(model.name()),
             None => unchecked::qualified(model, &evidence.history, &unchecked, check(&evidence)),
         };
-    if finding.verdict == Verdict::Invalid
+    if finding.verdict() == Verdict::Invalid
         && can_guess
         && let Some(other) = initial::candidate(model, &evidence.history, is_strict)
     {

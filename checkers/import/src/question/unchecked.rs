@@ -1,5 +1,6 @@
 //! Names the parts of a valid recording that its model does not judge.
 
+use checkers::finding::UnknownReason;
 use checkers::history::{MicroOp, Op, Operation, by_key};
 use checkers::text::count;
 use checkers::{Finding, History, Verdict};
@@ -15,7 +16,7 @@ pub(super) fn qualified(
     lacking: &[&str],
     mut finding: Finding,
 ) -> Finding {
-    if finding.verdict != Verdict::Valid {
+    if finding.verdict() != Verdict::Valid {
         return finding;
     }
     let operations = history.operations();
@@ -28,7 +29,7 @@ pub(super) fn qualified(
                 Some(line) => {
                     let reason =
                         format!("line {line}: neither this read nor another one returned, so there is nothing to check");
-                    return Finding::named(&finding.checker, Verdict::Unknown, reason);
+                    return Finding::unknown(UnknownReason::MissedAim, reason).by(&finding.checker);
                 }
             }
         }

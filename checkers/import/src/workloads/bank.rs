@@ -9,7 +9,7 @@
 //! other, unless the question allows negative balances.
 
 use crate::workloads::RecordedValues;
-use checkers::finding::{AnomalyKind, Finding, FindingBuilder};
+use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::{Edn, History, Operation, by_key};
 use checkers::text::count;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,13 @@ pub(crate) fn check(history: &History, total: Option<i128>, allows_negative: boo
     for operations in by_key(history.operations()).into_values() {
         reads += check_bank(&operations, total, allows_negative, &mut report);
     }
-    if reads == 0 {
-        report.undecided("no read returned balances, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(reads, "no read returned balances");
     report.checked("reads", reads);
-    report.finish("bank", &format!("all reads returned the same total ({})", count(reads, "read")))
+    report.finish(
+        "bank",
+        opportunities,
+        &format!("all reads returned the same total ({})", count(reads, "read")),
+    )
 }
 
 /// A read of all accounts.

@@ -13,7 +13,7 @@
 
 use super::progress::{KeyReads, Precedence};
 use crate::workloads::RecordedValues;
-use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Verdict};
+use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities, UnknownReason};
 use checkers::history::{Edn, History, Operation};
 use checkers::text::count;
 use std::collections::HashMap;
@@ -36,7 +36,7 @@ pub(crate) fn check(history: &History) -> Finding {
                 let summary = format!(
                     "line {line}: key {key} is written more than once, which this model does not support"
                 );
-                return Finding::named("long-fork", Verdict::Unknown, summary);
+                return Finding::unknown(UnknownReason::CheckerFailed, summary).by("long-fork");
             }
         }
         if operation.result().is_some() && steps.iter().any(|(function, ..)| !is_write(function)) {
@@ -58,14 +58,13 @@ pub(crate) fn check(history: &History) -> Finding {
             }
         }
     }
-    if reads.is_empty() {
-        report.undecided("no transaction read several keys, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(reads.len(), "no transaction read several keys");
     check_order(&reads, &mut report);
     report.checked("reads", reads.len());
     report.checked("writes", writes.len());
     report.finish(
         "long-fork",
+        opportunities,
         &format!("all reads agree about the order of the writes ({})", count(reads.len(), "read")),
     )
 }

@@ -1,7 +1,7 @@
 //! Judges generated identifiers: no two operations may return the same one.
 
 use crate::workloads::RecordedValues;
-use checkers::finding::{AnomalyKind, Finding, FindingBuilder};
+use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::{Edn, History, Operation, by_key};
 use checkers::text::count;
 use std::collections::BTreeMap;
@@ -26,12 +26,11 @@ pub(crate) fn check(history: &History) -> Finding {
             });
         }
     }
-    if generated == 0 {
-        report.undecided("no identifier was generated, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(generated, "no identifier was generated");
     report.checked("identifiers", generated);
     report.finish(
         "unique-ids",
+        opportunities,
         &format!("all generated identifiers are different ({})", count(generated, "identifier")),
     )
 }

@@ -40,7 +40,7 @@ fn operations(history: &History) -> Vec<String> {
 fn verdict(history: &History) -> Verdict {
     let evidence =
         Evidence { history: history.clone(), traces: Vec::new(), expectations: Expectations::default() };
-    LINEARIZABLE.check(&evidence, Budget::default()).verdict
+    LINEARIZABLE.check(&evidence, Budget::default()).verdict()
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn judge(events: &str) -> (String, Vec<usize>) {
     let finding = check(&text);
     let lines =
         finding.anomalies.first().map(|anomaly| anomaly.events.iter().map(|event| event.line).collect());
-    (format!("{}: {}", finding.verdict, finding.summary), lines.unwrap_or_default())
+    (format!("{}: {}", finding.verdict(), finding.summary), lines.unwrap_or_default())
 }
 
 fn check_valid(events: &str) {

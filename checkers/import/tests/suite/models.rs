@@ -28,13 +28,13 @@ fn judged_with(model: ModelName, text: &str, question: &Question) -> Finding {
 #[track_caller]
 fn violates(model: ModelName, text: &str, summary: &str) {
     let finding = judged(model, text);
-    assert!(finding.verdict == Verdict::Invalid && finding.summary.contains(summary), "{finding:#?}");
+    assert!(finding.verdict() == Verdict::Invalid && finding.summary.contains(summary), "{finding:#?}");
 }
 
 #[track_caller]
 fn has_verdict(model: ModelName, text: &str, verdict: Verdict) {
     let finding = judged(model, text);
-    assert_eq!(finding.verdict, verdict, "{finding:#?}");
+    assert_eq!(finding.verdict(), verdict, "{finding:#?}");
 }
 
 fn check(recording: Recording, model: ModelName, question: &Question) -> Finding {
@@ -105,7 +105,7 @@ mod set {
                 initial: initial.map(|text| text.parse().expect("a value")),
                 ..Question::default()
             };
-            judged_with(ModelName::Set, text, &question).verdict
+            judged_with(ModelName::Set, text, &question).verdict()
         };
         assert_eq!(verdict(None), Verdict::Unknown);
         assert_eq!(verdict(Some("[7]")), Verdict::Valid);
@@ -155,7 +155,7 @@ mod set_full {
         let judged = |reads: &[String]| {
             let add = "{:process 0, :type :invoke, :f :add, :value 0}\n{:process 0, :type :ok, :f :add, :value 0}\n";
             let recording = Recording::parse(&format!("{add}{}", reads.concat()), "h").expect("a history");
-            check(recording, MODEL, &Question::default()).verdict
+            check(recording, MODEL, &Question::default()).verdict()
         };
         let mark = ", :final? true";
         assert_eq!(judged(&[read(1, mark, "[]"), read(2, mark, "[0]")]), Verdict::Invalid);
@@ -230,7 +230,7 @@ mod total_queue {
     fn elements_may_come_out_twice_or_stay_after_the_last_drain() {
         let text = "1 invoke drain | 0 invoke enqueue 3 | 0 ok enqueue 3 | 1 ok drain [1 2 2]";
         let finding = judged(MODEL, &format!("{ENQUEUE}{text}"));
-        assert_eq!((finding.verdict, finding.checked["duplicates"]), (Verdict::Valid, 1));
+        assert_eq!((finding.verdict(), finding.checked["duplicates"]), (Verdict::Valid, 1));
     }
 }
 
@@ -282,7 +282,7 @@ mod bank {
         let question = Question { initial: "10".parse().ok(), ..Question::default() };
         for balances in ["{0 3, 1 7}", "{0 10}", "[4 6]"] {
             let text = format!("{READ}0 invoke read | 0 ok read {balances}");
-            assert_eq!(judged_with(MODEL, &text, &question).verdict, Verdict::Valid);
+            assert_eq!(judged_with(MODEL, &text, &question).verdict(), Verdict::Valid);
             assert!(judged(MODEL, &text).summary.ends_with("use --initial 10"));
         }
         has_verdict(MODEL, "0 invoke transfer {:from 0, :to 1, :amount 3}", Verdict::Unknown);
@@ -313,7 +313,7 @@ mod bank {
                 allows_negative_balances: true,
                 ..Question::default()
             };
-            judged_with(MODEL, negative, &question).verdict
+            judged_with(MODEL, negative, &question).verdict()
         };
         assert_eq!((verdict("10"), verdict("11")), (Verdict::Valid, Verdict::Invalid));
     }

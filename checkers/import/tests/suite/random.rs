@@ -224,7 +224,7 @@ fn compare(
                 }
             }
             let run = History::new(history.header().clone(), events).expect("the history is well-formed");
-            agrees(LINEARIZABLE.check(&run.into(), Budget::default()).verdict, 4);
+            agrees(LINEARIZABLE.check(&run.into(), Budget::default()).verdict(), 4);
         }
     }
     assert!(valid.min(invalid) > cases() / 20, "{valid} valid and {invalid} invalid histories");

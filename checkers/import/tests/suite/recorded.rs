@@ -26,7 +26,7 @@ fn folder(name: &str) -> Option<PathBuf> {
 
 fn verdict(history: History) -> Verdict {
     let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
-    LINEARIZABLE.check(&evidence, Budget::default()).verdict
+    LINEARIZABLE.check(&evidence, Budget::default()).verdict()
 }
 
 /// Judges each history of a folder, and also the export of each history. A history and its export must both have the

@@ -177,7 +177,7 @@ fn says(model: ModelName, text: &str, verdict: Verdict, summary: &str) {
     let initial = "10".parse().ok().filter(|_| model == ModelName::Bank);
     let judged = judged(text, &Question { model: Some(model), initial, ..Question::default() });
     let finding = &judged.findings[0];
-    assert!(finding.verdict == verdict && finding.summary.contains(summary), "{text}{finding:#?}");
+    assert!(finding.verdict() == verdict && finding.summary.contains(summary), "{text}{finding:#?}");
 }
 
 #[test]

@@ -41,9 +41,9 @@ fn levels(text: &str) -> Option<String> {
 fn is_between(lines: &[&[(u32, &str)]], refuted: &str, satisfied: &str) {
     let recording = recording(lines);
     let finding = judge(&recording, refuted);
-    assert_eq!(finding.verdict, Verdict::Invalid, "{refuted}: {finding:#?}");
+    assert_eq!(finding.verdict(), Verdict::Invalid, "{refuted}: {finding:#?}");
     let finding = judge(&recording, satisfied);
-    assert_eq!(finding.verdict, Verdict::Valid, "{satisfied}: {finding:#?}");
+    assert_eq!(finding.verdict(), Verdict::Valid, "{satisfied}: {finding:#?}");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn each_anomaly_refutes_its_level() {
 fn a_transaction_never_reads_its_own_later_write() {
     for steps in ["[:r a [7]] [:append a 7]", "[:r a 7] [:w a 7]"] {
         let finding = judge(&recording(&[&[(0, steps)]]), "read-committed");
-        assert_eq!(finding.verdict, Verdict::Invalid);
+        assert_eq!(finding.verdict(), Verdict::Invalid);
         assert!(finding.summary.starts_with("future read"), "{}", finding.summary);
     }
 }
@@ -98,16 +98,16 @@ fn single_operations_are_transactions_with_one_step() {
     let text = r#"[{"process":0,"type":"invoke","f":"write","value":1},{"process":0,"type":"ok","f":"write","value":1},
         {"process":1,"type":"invoke","f":"read","value":null},{"process":1,"type":"ok","f":"read","value":null}]"#;
     let recording = text.to_owned();
-    assert_eq!(judge(&recording, "serializable").verdict, Verdict::Valid);
-    assert_eq!(judge(&recording, "strict-serializable").verdict, Verdict::Invalid);
+    assert_eq!(judge(&recording, "serializable").verdict(), Verdict::Valid);
+    assert_eq!(judge(&recording, "strict-serializable").verdict(), Verdict::Invalid);
 }
 
 #[test]
 fn registers_begin_with_nil_or_the_given_value() {
     let zero = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 1]")], &[(0, "[:r a 1]")]]);
-    assert_eq!(judge(&zero, "strict-serializable").verdict, Verdict::Invalid);
+    assert_eq!(judge(&zero, "strict-serializable").verdict(), Verdict::Invalid);
     let written_later = recording(&[&[(0, "[:r a 0]")], &[(0, "[:w a 0]")]]);
-    assert_eq!(judge(&written_later, "strict-serializable").verdict, Verdict::Invalid);
+    assert_eq!(judge(&written_later, "strict-serializable").verdict(), Verdict::Invalid);
     assert_eq!(assess(&written_later, Level::STRICT_SERIALIZABLE, "0").verdict(), Verdict::Valid);
     let two = recording(&[&[(0, "[:r a 5]")], &[(0, "[:r a 6]")]]);
     assert!(judge(&two, "read-committed").summary.starts_with("value from nowhere"));
@@ -122,7 +122,7 @@ fn a_contradiction_in_every_order_of_the_writes_is_explained() {
         &[(2, "[:r a 1]")],
     ]);
     let finding = judge(&recording, "strict-serializable");
-    assert_eq!(finding.verdict, Verdict::Invalid);
+    assert_eq!(finding.verdict(), Verdict::Invalid);
     let text = finding.anomalies[0].text.join("\n");
     assert!(text.contains("contradiction 2: if 2 was written to a after 1: "), "{text}");
 }
@@ -189,9 +189,9 @@ fn a_stale_read_in_a_long_history_of_registers_is_found() {
         let first = recording(&[&[(0, "[:w 0 33] [:w 1 34] [:w 2 35]")]]);
         first + &(33..6_000).map(|at| recording(&[&[(0, &step(at))]])).collect::<String>()
     };
-    assert_eq!(judge(&history(0), "strict-serializable").verdict, Verdict::Valid);
+    assert_eq!(judge(&history(0), "strict-serializable").verdict(), Verdict::Valid);
     let finding = judge(&history(5_000), "strict-serializable");
-    assert_eq!(finding.verdict, Verdict::Invalid);
+    assert_eq!(finding.verdict(), Verdict::Invalid);
     assert!(
         finding.anomalies[0].events.iter().all(|event| (9_800..10_000).contains(&event.line)),
         "{finding:#?}"

@@ -10,7 +10,7 @@ mod blocks;
 mod search;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::keys::for_each_key;
 use crate::history::{History, Object, Operation, by_key};
 use crate::linearizable::{self, Call};
@@ -37,7 +37,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let history = &evidence.history;
     let object = history.object();
     if let Some(reason) = object.unsupported_reason(history) {
-        return Finding::unknown(reason);
+        return Finding::unknown(UnknownReason::CheckerFailed, reason);
     }
     let judge = match object {
         Object::Register => judge_registers,
@@ -56,15 +56,25 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         .filter(|operation| operation.op.key().is_some() && !operation.failed())
         .collect();
     if operations.iter().all(|operation| operation.reply().is_none()) {
-        return Finding::unknown("no operation succeeded, so there is nothing to check");
+        return Finding::unknown(
+            UnknownReason::MissedAim,
+            "no operation succeeded, so there is nothing to check",
+        );
     }
     let all = count(operations.len(), "operation");
     let finding = match judge(history, &operations, budget) {
-        Ok(anomalies) => Finding::from_all(anomalies, format!("found a valid order for all {all}")),
-        Err(configurations) => Finding::unknown(format!(
-            "no verdict for {all} after {configurations} configurations; a larger budget, fewer processes \
+        Ok(anomalies) => Finding::new(
+            Opportunities::new(operations.len(), "no operation succeeded"),
+            anomalies,
+            format!("found a valid order for all {all}"),
+        ),
+        Err(configurations) => Finding::unknown(
+            UnknownReason::Undecided,
+            format!(
+                "no verdict for {all} after {configurations} configurations; a larger budget, fewer processes \
              or shorter histories make them decidable"
-        )),
+            ),
+        ),
     };
     finding.with_checked("operations", operations.len())
 }

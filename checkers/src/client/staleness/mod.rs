@@ -20,7 +20,7 @@ mod by_node;
 use std::collections::BTreeMap;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::{History, Object, Operation, Time, by_key};
 use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
@@ -52,7 +52,7 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let unsupported = Object::Register.first_unsupported(history);
     if history.object() != Object::Register || unsupported.is_some() {
         let summary = "the age of a read is only known for registers";
-        return Finding::unknown(summary);
+        return Finding::unknown(UnknownReason::CheckerFailed, summary);
     }
     let keys = by_key(history.operations().iter().filter(|operation| !operation.failed()));
 
@@ -90,12 +90,13 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
     ages.sort_unstable();
     let stale = ages.iter().filter(|&&age| age > 0).count();
     let oldest = ages.last().copied().unwrap_or(0);
+    let reads = Opportunities::new(ages.len(), "no read succeeded");
     let finding = if !anomalies.is_empty() {
-        Finding::from_all(anomalies, "")
+        Finding::new(reads, anomalies, "")
     } else if let Some(why) = undecided.first() {
-        Finding::unknown(why.clone())
+        Finding::unknown(UnknownReason::Undecided, why.clone())
     } else if ages.is_empty() {
-        Finding::unknown("no read succeeded, so there is nothing to check")
+        Finding::unknown(UnknownReason::MissedAim, "no read succeeded, so there is nothing to check")
     } else {
         let limit = bound.map_or_else(String::new, |bound| format!(", the limit is {}", seconds(bound)));
         let summary = format!(
@@ -108,7 +109,8 @@ fn check(evidence: &Evidence, budget: Budget) -> Finding {
         );
         let is_too_short =
             bound.is_some_and(|bound| history.last_time() <= bound) && evidence.expectations.complete;
-        Finding::valid(summary).skipped_if(is_too_short, "the run was shorter than the bound")
+        Finding::new(reads, Vec::new(), summary)
+            .skipped_if(is_too_short, "the run was shorter than the bound")
     };
     let finding = finding
         .with_checked("reads", ages.len())

@@ -34,7 +34,7 @@ mod transaction;
 use rustc_hash::FxHashSet;
 
 use crate::evidence::{Consistency, Evidence};
-use crate::finding::{Budget, Checker, Clusters, Finding, Suspect, Verdict};
+use crate::finding::{Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason, Verdict};
 use crate::history::{History, Object, Op};
 use crate::text::count;
 
@@ -58,22 +58,25 @@ pub const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, budget: Budget) -> Finding {
-    let unknown = |reason: &str| Finding::unknown(reason);
     let transactions = match Transactions::of(&evidence.history) {
         Ok(transactions) => transactions,
-        Err(problem) => return unknown(&problem),
+        Err(problem) => return Finding::unknown(UnknownReason::CheckerFailed, problem),
     };
     let committed = transactions.list.iter().filter(|transaction| transaction.has_committed()).count();
     if committed == 0 {
-        return unknown("no transaction succeeded, so there is nothing to check");
+        return Finding::unknown(
+            UnknownReason::MissedAim,
+            "no transaction succeeded, so there is nothing to check",
+        );
     }
     let level = level(evidence);
     let finding = match report::violations(&evidence.history, &transactions, level, budget) {
         Ok((anomalies, total)) => {
             let valid = format!("{} satisfy {level}", count(committed, "transaction"));
-            Finding::from_anomalies(anomalies, total, valid)
+            Finding::new(Opportunities::new(committed, "no transaction succeeded"), anomalies, valid)
+                .of_total(total)
         }
-        Err(reason) => unknown(&reason),
+        Err(reason) => Finding::unknown(UnknownReason::Undecided, reason),
     };
     finding.with_checked("transactions", committed).with_checked("keys", transactions.keys.len())
 }
@@ -105,7 +108,9 @@ fn has_unique_appends(history: &History) -> bool {
 
 /// Determines which levels the transactions satisfy, if the findings show that they violate their own level.
 pub fn boundary(evidence: &Evidence, findings: &[Finding], budget: Budget) -> Option<Boundary> {
-    findings.iter().find(|finding| finding.checker == CHECKER.name && finding.verdict == Verdict::Invalid)?;
+    findings
+        .iter()
+        .find(|finding| finding.checker == CHECKER.name && finding.verdict() == Verdict::Invalid)?;
     Some(Boundary::of(&Transactions::of(&evidence.history).ok()?, level(evidence), budget))
 }
 

@@ -10,7 +10,7 @@ use super::serial::{self, Serial};
 use super::transaction::Transactions;
 use super::work;
 use crate::evidence::level::{Isolation, Level, Order};
-use crate::finding::{ANOMALIES_MAX, Anomaly, Budget};
+use crate::finding::{Anomaly, Budget, listed};
 use crate::history::History;
 
 /// The isolation levels whose cycles have different names, from the most severe cycles to the mildest.
@@ -74,9 +74,10 @@ pub(super) fn violations(
     };
     let is_cheap = observed.anomalies.is_empty() || transactions.list.len() <= WHOLE_MAX.1;
     let cycles = if is_cheap { certain_cycles(transactions, &observed, level, budget) } else { Vec::new() };
-    let direct = observed.anomalies.iter().map(|anomaly| explainer.anomaly(anomaly));
+    let direct =
+        listed(&observed.anomalies, |anomaly| anomaly.kind).map(|anomaly| explainer.anomaly(anomaly));
     let all = direct.chain(cycles.iter().map(|cycle| explainer.cycle(&cycle.steps)));
-    let anomalies: Vec<Anomaly> = all.take(ANOMALIES_MAX).collect();
+    let anomalies: Vec<Anomaly> = listed(all, |anomaly| anomaly.kind).collect();
     Ok(match cases.as_slice() {
         _ if !anomalies.is_empty() => (anomalies, observed.anomalies.len() + cycles.len()),
         [only] => (vec![explainer.cycle(&only.cycle.steps)], 1),

@@ -16,7 +16,9 @@
 use std::collections::BTreeMap;
 
 use crate::evidence::Evidence;
-use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Symptom};
+use crate::finding::{
+    Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, Symptom, UnknownReason, listed,
+};
 use crate::history::{History, Op, OpKind, Operation, Reply, Revision, Time, WatchEvent};
 use crate::text::{count, seconds};
 
@@ -42,7 +44,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let history = &evidence.history;
     let watched = Watched::of(history);
     if watched.batches.is_empty() {
-        return Finding::unknown("not checked: no watch delivered an event");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no watch delivered an event");
     }
     let of_batch = |batch: &Batch<'_>| watched.disorder(batch).or_else(|| watched.difference(batch));
     let mut violations = watched.batches.iter().filter_map(of_batch).collect::<Vec<_>>();
@@ -59,8 +61,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if unchecked > 0 {
         valid += &format!("; no watch covered {}", count(unchecked, "acknowledged write"));
     }
-    let anomalies = violations.iter().take(ANOMALIES_MAX).map(|violation| violation.anomaly(history));
-    Finding::from_anomalies(anomalies.collect(), violations.len(), valid)
+    let anomalies =
+        listed(&violations, |violation| violation.kind).map(|violation| violation.anomaly(history));
+    Finding::new(Opportunities::new(events, "no watch delivered an event"), anomalies.collect(), valid)
+        .of_total(violations.len())
         .with_checked("events", events)
         .with_checked("updates", watched.log.len())
         .with_checked("compactions", watched.compactions.len())

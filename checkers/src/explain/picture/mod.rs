@@ -59,7 +59,7 @@ const LINES_MAX: usize = 15;
 
 /// Draws the first violation that refers to operations or trace events.
 pub fn draw_first(evidence: &Evidence, findings: &[Finding]) -> Option<String> {
-    let mut invalid = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+    let mut invalid = findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
     invalid.find_map(|finding| draw(evidence, finding))
 }
 

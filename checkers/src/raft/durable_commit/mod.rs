@@ -26,7 +26,7 @@ use self::commits::{Commit, Commits};
 use super::log_view::LogView;
 use super::{Anomalies, entry_map, label, silent_nodes, when};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding, Suspect};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
@@ -44,12 +44,15 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let disks: Vec<StoredEntries<'_>> = evidence.traces.iter().map(StoredEntries::of).collect();
     if disks.iter().all(|disk| disk.durable_events == 0) {
-        return Finding::unknown("not checked: no node recorded what it has on disk");
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            "not checked: no node recorded what it has on disk",
+        );
     }
     let all_commits = Commits::of(evidence);
     let commits = all_commits.earliest();
     if commits.is_empty() {
-        return Finding::unknown("not checked: no entry was committed");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no entry was committed");
     }
     let all_nodes = all_nodes(evidence);
     let all_silent = silent_nodes(evidence);
@@ -79,7 +82,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let valid =
         format!("{}, each reported durable by a majority before the commit", count(commits.len(), "commit"));
-    anomalies.finding(valid).with_checked("commits", commits.len())
+    anomalies
+        .finding(Opportunities::new(commits.len(), "no entry was committed"), valid)
+        .with_checked("commits", commits.len())
 }
 
 /// Returns all nodes of the run, for traces that do not contain the voters.

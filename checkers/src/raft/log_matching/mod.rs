@@ -16,7 +16,7 @@ use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, entry_map};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use crate::text::count;
 use rustc_hash::FxHashMap;
@@ -55,10 +55,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     let entries = check.entries.len();
     if entries == 0 && check.anomalies.found == 0 {
-        return Finding::unknown("not checked: no node recorded an entry");
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node recorded an entry");
     }
     let valid = format!("{}, each identified by its index and term", count(entries, "entry"));
-    check.anomalies.finding(valid).with_checked("entries", entries)
+    check
+        .anomalies
+        .finding(Opportunities::new(entries, "no node recorded an entry"), valid)
+        .with_checked("entries", entries)
 }
 
 struct KnownEntries<'a> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{NO_ENTRIES, clusters};
 use crate::evidence::overload::counted_between;
 use crate::evidence::{Evidence, Observable, TraceCoverage, receipts};
-use crate::finding::{AnomalyKind, Budget, Finding, Logged};
+use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities, UnknownReason};
 use crate::history::trace::{Place, Progress, Role, TraceEvent};
 use crate::history::{Phase, Time};
 use crate::raft::Anomalies;
@@ -55,8 +55,10 @@ fn append_only(evidence: &Evidence, _budget: Budget) -> Finding {
             _ => {}
         }
     }
-    let finding =
-        anomalies.finding(format!("{}, none with a truncation", count(intervals, "leadership interval")));
+    let finding = anomalies.finding(
+        Opportunities::new(intervals, "no node became leader"),
+        format!("{}, none with a truncation", count(intervals, "leadership interval")),
+    );
     // At a low log level, a library may not show any truncation.
     let shows_truncations = evidence.events().any(|(_, event)| matches!(event, TraceEvent::Truncate { .. }));
     finding.with_checked("leadership intervals", intervals).skipped_if(!shows_truncations, NO_TRUNCATION)
@@ -85,12 +87,11 @@ fn commits_stay(evidence: &Evidence, _budget: Budget) -> Finding {
             _ => {}
         }
     }
-    let finding =
-        anomalies.finding(format!("{}, none of a committed entry", count(truncations, "truncation")));
-    let finding = finding
-        .with_checked("truncations", truncations)
-        .without("equal terms mean equal entries", NO_ENTRIES);
-    finding.skipped_if(truncations == 0, NO_TRUNCATION)
+    let finding = anomalies.finding(
+        Opportunities::new(truncations, NO_TRUNCATION),
+        format!("{}, none of a committed entry", count(truncations, "truncation")),
+    );
+    finding.with_checked("truncations", truncations).without("equal terms mean equal entries", NO_ENTRIES)
 }
 
 /// An entry that was committed before a campaign began is in the log of its winner. The harness reads all logs before it
@@ -127,12 +128,13 @@ fn completeness(evidence: &Evidence, _budget: Budget) -> Finding {
             anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, shown, &what, &proof);
         }
     }
-    let finding = anomalies
-        .finding(format!("{}, each with a log that reaches the last commit", count(leaders, "leader")));
-    let finding = finding
+    let finding = anomalies.finding(
+        Opportunities::new(leaders, "no leader was elected after a status request"),
+        format!("{}, each with a log that reaches the last commit", count(leaders, "leader")),
+    );
+    finding
         .with_checked("leaders", leaders)
-        .without("the entries of new leaders are the committed ones", NO_ENTRIES);
-    finding.skipped_if(leaders == 0, "no leader was elected after a status request")
+        .without("the entries of new leaders are the committed ones", NO_ENTRIES)
 }
 
 fn progress(evidence: &Evidence) -> impl Iterator<Item = (Place<'_>, Progress)> {
@@ -160,6 +162,7 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
     let before = reports().filter(|(_, (_, place))| evidence.time(*place) < from).collect::<BTreeMap<_, _>>();
     let Some(&(target, ahead)) = before.values().max_by_key(|(index, _)| *index) else {
         return Finding::unknown(
+            UnknownReason::MissingEvidence,
             "not checked: no node answered `actions.status`; see steps.log of the nodes",
         );
     };
@@ -194,18 +197,19 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
     }
     if anomalies.found == 0 && !undecided.is_empty() {
         let nodes = names(&undecided);
-        return Finding::unknown(format!(
-            "no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"
-        ));
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            format!("no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"),
+        );
     }
     if anomalies.found == 0 && reports().all(|(_, (index, _))| index == target) {
-        return Finding::unknown(format!(
-            "not checked: `actions.status` always reported index {target}; check its patterns"
-        ));
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            format!("not checked: `actions.status` always reported index {target}; check its patterns"),
+        );
     }
     let valid = format!("{} reached index {target}", count(expected.nodes.len(), "node"));
     anomalies
-        .finding(valid)
+        .finding(Opportunities::new(expected.nodes.len().saturating_sub(1), "there is only one node"), valid)
         .with_checked("nodes", expected.nodes.len())
-        .skipped_if(expected.nodes.len() < 2, "there is only one node")
 }

@@ -66,7 +66,7 @@ fn while_fixed(evidence: &Evidence, finding: Finding, promise: &str) -> Finding 
     match fixed_voters(evidence).1 {
         Time::MAX => finding,
         0 => finding.skipped_if(true, NOT_FIXED),
-        _ if finding.is_skipped => finding,
+        _ if finding.is_skipped() => finding,
         _ => finding.without(&format!("{promise} after a change of members"), NOT_FIXED),
     }
 }

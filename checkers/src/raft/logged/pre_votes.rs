@@ -6,7 +6,7 @@ use super::timers::{Repeated, Unrequested};
 use super::while_fixed;
 use crate::evidence::disturbance::Disturbance;
 use crate::evidence::{Evidence, Observable, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Finding, Logged};
+use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::history::Time;
 use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::raft::check_quorum::lacking_voters;
@@ -57,15 +57,22 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         count(rounds, "round"),
         count(campaigns, "campaign")
     );
-    let mut finding = anomalies.finding(valid).with_checked("campaigns", campaigns);
+    let mut finding = anomalies
+        .finding(
+            Opportunities::new(
+                campaigns + rounds,
+                "no node sought election after the boot, except for transfers",
+            ),
+            valid,
+        )
+        .with_checked("campaigns", campaigns);
     if !shows_answers {
         finding = finding.without(
             "nodes answer PreVotes correctly",
             "it needs `leader.pre_vote_granted` in a description",
         );
     }
-    let finding = finding
-        .skipped_if(campaigns + rounds == 0, "no node sought election after the boot, except for transfers");
+
     while_fixed(evidence, finding, "campaigns")
 }
 

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use super::{booted_at, while_fixed};
 use crate::evidence::{Evidence, Observable, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Finding, Logged};
+use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::history::trace::{Place, Term, TraceEvent};
 use crate::history::{Event, FaultPhase, Outcome, Time};
 use crate::raft::check_quorum;
@@ -149,8 +149,12 @@ fn stable_leader(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
     let can_fail = challenges >= REPETITIONS.max(2 * deposed.right + 1);
     deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, &mut anomalies);
-    let finding = anomalies.finding(format!("working leaders withstood {}", count(challenges, "challenge")));
-    finding
-        .with_checked("challenges", challenges)
-        .skipped_if(!can_fail, "too few nodes sought election against a working leader")
+    let finding = anomalies.finding(
+        Opportunities::new(
+            if can_fail { challenges } else { 0 },
+            "too few nodes sought election against a working leader",
+        ),
+        format!("working leaders withstood {}", count(challenges, "challenge")),
+    );
+    finding.with_checked("challenges", challenges)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters, while_fixed};
 use crate::evidence::{Evidence, Observable, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Finding, Logged};
+use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{Place, Role, Term, TraceEvent};
 use crate::raft::Anomalies;
@@ -66,7 +66,10 @@ fn one_vote(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let restarts = kept_votes(evidence, &mut anomalies);
-    let finding = anomalies.finding(format!("{}, at most one per node and term", count(first.len(), "vote")));
+    let finding = anomalies.finding(
+        Opportunities::new(first.len(), NO_VOTES),
+        format!("{}, at most one per node and term", count(first.len(), "vote")),
+    );
     let finding = finding.with_checked("votes", first.len());
     let missing = "no log shows the vote of a restarted node";
     let finding = if restarts == 0 { finding.without("votes survive restarts", missing) } else { finding };
@@ -202,10 +205,11 @@ fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
         count(leaders, "leader"),
         count(compared, "vote")
     );
-    let finding = anomalies.finding(valid).with_checked("leaders", leaders);
+    let finding = anomalies
+        .finding(Opportunities::new(leaders + compared, missing), valid)
+        .with_checked("leaders", leaders);
     let finding = if leaders > 0 { while_fixed(evidence, finding, "majorities of votes") } else { finding };
     match (leaders, compared) {
-        (0, 0) => finding.skipped_if(true, missing),
         (0, _) => finding.without("leaders have a majority of votes", missing),
         (_, 0) => finding.without("votes go to up-to-date candidates", NO_ENTRIES),
         _ => finding,

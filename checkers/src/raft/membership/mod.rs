@@ -15,7 +15,7 @@ mod latest;
 use super::Anomalies;
 use super::lineage::{KnownMembers, Lineage};
 use crate::evidence::{Evidence, TraceCoverage};
-use crate::finding::{AnomalyKind, Budget, Checker, Finding};
+use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
 use crate::text::{count, names};
@@ -41,8 +41,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
     }
     let valid = format!("{} of the membership, one voter at a time", count(changes, "change"));
-    let finding = anomalies.finding(valid).with_checked("changes", changes);
-    finding.skipped_if(changes == 0, "the membership did not change")
+    anomalies
+        .finding(Opportunities::new(changes, "the membership did not change"), valid)
+        .with_checked("changes", changes)
 }
 
 /// The membership state of one node.

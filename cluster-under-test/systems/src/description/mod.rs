@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checkers::KnownLimit;
+use checkers::Exception;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -121,7 +121,7 @@ pub struct Description {
     pub excluded_faults: BTreeMap<String, String>,
     /// The conditions under which the system is known not to serve clients, each with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub known_limits: BTreeMap<KnownLimit, String>,
+    pub exceptions: BTreeMap<Exception, String>,
     /// How clients send operations to a node.
     pub client: Protocol,
 }

@@ -235,12 +235,8 @@ impl Description {
                 .map(drop)
                 .or_else(|error| require(false, "defaults.tolerates", error))?;
         }
-        let has_reasons = self.known_limits.values().all(|reason| !reason.trim().is_empty());
-        require(
-            has_reasons,
-            "known_limits",
-            "a reason is empty; write why the system does not serve clients",
-        )?;
+        let has_reasons = self.exceptions.values().all(|reason| !reason.trim().is_empty());
+        require(has_reasons, "exceptions", "a reason is empty; write why the system does not serve clients")?;
         self.check_commands()?;
         self.check_placeholders()?;
         self.all_steps().try_for_each(|(field, action, step)| self.check_step(&field, action, step))?;

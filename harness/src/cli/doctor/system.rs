@@ -117,7 +117,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
             .map(|scenario| (scenario.name.clone(), lacks_scenario(&scenario, &plan, system, &lacks_fault))),
     )?;
 
-    let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict != Verdict::Valid);
+    let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid);
     problems.try_for_each(|finding| line("problem", &format!("{}: {}", finding.checker, finding.summary)))?;
     line("run", &short_path(ran.run.path()))?;
     crate::cli::conclude(ran.found.verdict, Ok(()))

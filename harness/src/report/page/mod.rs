@@ -94,7 +94,7 @@ impl RunPage<'_> {
         if let Some(diagnosis) = self.diagnosis {
             return diagnosis.title.clone();
         }
-        match self.findings.iter().find(|finding| finding.verdict == Verdict::Unknown) {
+        match self.findings.iter().find(|finding| finding.verdict() == Verdict::Unknown) {
             Some(finding) => format!("{}: {}", finding.checker, finding.summary),
             None => format!("{} operations without a violation", self.evidence.history.operations().len()),
         }

@@ -20,7 +20,7 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn first(evidence: &Evidence, found: &SavedFindings) -> Option<Self> {
-        let invalid = found.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+        let invalid = found.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
         let times = invalid.flat_map(|finding| &finding.anomalies).filter_map(|anomaly| {
             let core = Counterexample::of(evidence, anomaly);
             let traced = core.trace.iter().map(|event| event.time_ns);

@@ -18,7 +18,7 @@ pub fn shrink(plan: &Plan, checker: &str, deadline: Instant) -> Plan {
         let findings = simulate(plan).map(|recording| recording.judge()).unwrap_or_default();
         findings
             .iter()
-            .find(|finding| finding.verdict == Verdict::Invalid)
+            .find(|finding| finding.verdict() == Verdict::Invalid)
             .is_some_and(|first| first.checker == checker)
     };
     let failing = |plan: Plan| {

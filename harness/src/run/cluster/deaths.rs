@@ -151,7 +151,15 @@ impl RunningCluster {
                 earlier.into_iter().chain(cluster.deaths())
             {
                 tracing::warn!(%node, status, "node died by itself");
-                recorder.record(|time| Event::Death { time, node, status, crash, log });
+                recorder.record(|time| Event::Death {
+                    time,
+                    node,
+                    status,
+                    crash,
+                    cause: String::new(),
+                    intent: None,
+                    log,
+                });
                 stopped.extend(after_disk_error.then_some(node));
             }
             // The heal of a disk fault starts only the nodes that have stopped by then.

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use checkers::STOP_AFTER_DISK_ERROR_NS;
+use checkers::STOP_LIMIT_NS;
 use checkers::log_lines::{is_error, printable};
 use regex::Regex;
 use systems::{Facts, NodeSpec};
@@ -16,7 +16,7 @@ use crate::run::observer::Tail;
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// The maximum number of panics that are reported for a node.
 const PANICS_MAX: usize = 10;
-const STOP_LIMIT: Duration = Duration::from_nanos(STOP_AFTER_DISK_ERROR_NS);
+const STOP_LIMIT: Duration = Duration::from_nanos(STOP_LIMIT_NS);
 const LINE_CHARS: usize = 400;
 
 /// A line of a log, and whether it reports a panic.

@@ -28,12 +28,13 @@ fn test(checker: &Checker) -> std::result::Result<(), String> {
             continue;
         }
         let findings = judgement::findings(&[checker], &story.evidence, story.budget);
-        let verdict =
-            findings.first().map_or_else(|| "not checked".to_owned(), |finding| finding.verdict.to_string());
+        let verdict = findings
+            .first()
+            .map_or_else(|| "not checked".to_owned(), |finding| finding.verdict().to_string());
         if verdict != expected {
             return Err(format!("judges its built-in example {name} as {verdict}, but it is {expected}"));
         }
-        has_rejected |= findings.iter().any(|finding| finding.verdict != Verdict::Valid);
+        has_rejected |= findings.iter().any(|finding| finding.verdict() != Verdict::Valid);
     }
     if has_rejected { Ok(()) } else { Err("rejects none of its built-in examples".to_owned()) }
 }

@@ -17,7 +17,7 @@ mod messages;
 mod order;
 
 use crate::workloads::RecordedValues;
-use checkers::finding::{AnomalyKind, Finding, FindingBuilder};
+use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::History;
 use checkers::text::count;
 use std::collections::HashSet;
@@ -47,9 +47,13 @@ pub(crate) fn check(history: &History) -> Finding {
     logs.all.iter().for_each(|log| duplicates(&logs, log, &mut report));
     order::check(&logs, &mut report);
 
-    if !logs.all.iter().any(|log| log.values.values().any(|places| places.polled_by.is_some())) {
-        report.undecided("no poll returned a message, so there is nothing to check");
-    }
+    let polled = logs
+        .all
+        .iter()
+        .flat_map(|log| log.values.values())
+        .filter(|places| places.polled_by.is_some())
+        .count();
+    let opportunities = Opportunities::new(polled, "no poll returned a message");
     let messages = logs.all.iter().map(|log| log.values.len()).sum();
     let mut valid = format!(
         "the polls of {} in {} agree with the sends",
@@ -62,7 +66,7 @@ pub(crate) fn check(history: &History) -> Finding {
     report.checked("logs", logs.all.len());
     report.checked("messages", messages);
     report.checked("unpolled messages", unpolled);
-    report.finish("log", &valid)
+    report.finish("log", opportunities, &valid)
 }
 
 /// Finds offsets at which operations saw several messages.

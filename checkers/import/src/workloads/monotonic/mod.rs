@@ -16,7 +16,7 @@ mod keys;
 mod rows;
 
 use crate::workloads::RecordedValues;
-use checkers::finding::{AnomalyKind, Finding, FindingBuilder};
+use checkers::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
 use checkers::history::{Edn, History, Operation, by_key};
 use checkers::text::count;
 use std::collections::HashMap;
@@ -53,11 +53,13 @@ pub(crate) fn check(history: &History) -> Finding {
         rows::check_stamped(&stamped, &mut report);
         rows::check_rows(&operations, &mut report);
     }
-    if values == 0 {
-        report.undecided("no operation returned a value that can increase, so there is nothing to check");
-    }
+    let opportunities = Opportunities::new(values, "no operation returned a value that can increase");
     report.checked("values", values);
-    report.finish("monotonic", &format!("the values never decrease ({})", count(values, "operation")))
+    report.finish(
+        "monotonic",
+        opportunities,
+        &format!("the values never decrease ({})", count(values, "operation")),
+    )
 }
 
 /// Returns whether a reply has one of the shapes that the model judges.

@@ -1,0 +1,81 @@
+//! Exceptions: the conditions under which something that looks like a violation is excused.
+//!
+//! Every exception could hide a real bug. So each is limited to the node, the time and the system that need it, and a
+//! finding counts each use. The table in `docs/exceptions.md` is generated from this file.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A condition that excuses something. Its name in files and reports is the variant in kebab case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::VariantArray)]
+#[serde(rename_all = "kebab-case")]
+#[expect(missing_docs, reason = "`about` describes each variant")]
+pub enum Exception {
+    // Nodes that end by themselves.
+    StopAfterDiskError,
+    StopOnClockSkew,
+    ExitDuringBoot,
+    ExitAfterRemoval,
+    JoinRetry,
+
+    // Steps of the schedule.
+    SkippedStep,
+    ExpiredWait,
+
+    // Outages.
+    PartialPartition,
+    FaultyDisk,
+
+    // Elections and leases.
+    LeaseUnderSkewedClock,
+}
+
+impl Exception {
+    /// All exceptions.
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
+
+    /// Describes what is excused, and within which limits.
+    pub fn about(self) -> &'static str {
+        match self {
+            Self::StopAfterDiskError => "a node stops within 5 s after its own disk has returned an error",
+            Self::StopOnClockSkew => {
+                "a node stops with the declared message, while its own clock or those of half of the nodes are skewed, or within 5 s afterwards"
+            }
+            Self::ExitDuringBoot => {
+                "a node with `node.restart` exits without a crash before the cluster serves; its tenth exit ends the boot"
+            }
+            Self::ExitAfterRemoval => {
+                "a node that can return only with an empty disk exits without a panic or signal, between its removal and its next start"
+            }
+            Self::JoinRetry => {
+                "a node exits with the last line `node.retry`, at most 10 times between two steps of the nemesis"
+            }
+
+            Self::SkippedStep => {
+                "an injection was skipped or has no proof; at least half of all injections must be installed, and in a scenario every unconditional kill, pause and partition"
+            }
+            Self::ExpiredWait => "a tactic continued although the event for which it waited did not occur",
+
+            Self::PartialPartition => {
+                "an outage while two nodes are cut off from each other, and a third is connected with both"
+            }
+            Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
+
+            Self::LeaseUnderSkewedClock => {
+                "a lease ends early, and a clock was skewed since its last renewal"
+            }
+        }
+    }
+
+    /// Returns whether the exception holds only for systems whose description lists it in `[exceptions]`.
+    pub fn must_be_declared(self) -> bool {
+        matches!(self, Self::StopOnClockSkew | Self::PartialPartition | Self::FaultyDisk)
+    }
+}
+
+impl fmt::Display for Exception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}

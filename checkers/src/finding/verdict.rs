@@ -1,0 +1,123 @@
+//! How a finding gets its verdict.
+//!
+//! No checker states a verdict. It reports its violations, its doubts, and the number of its opportunities to find a
+//! violation, and [`Finding::verdict`] derives the verdict from them. So a checker that saw nothing is never valid.
+
+use serde::{Deserialize, Serialize};
+
+use super::Finding;
+
+/// The result of a check. The verdicts are ordered from best to worst, so the verdict of several checks is the maximum
+/// of their verdicts.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum::Display,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
+pub enum Verdict {
+    /// The property holds for this run, and the evidence could have shown a violation.
+    Valid,
+    /// The checker could not decide whether the property holds. Its doubts give the reasons.
+    Unknown,
+    /// The property is violated. The anomalies describe the violations.
+    Invalid,
+}
+
+/// The occasions on which a checker would have noticed a violation: terms with a leader, reads, long faults, ….
+#[derive(Clone, Copy, Debug)]
+pub struct Opportunities<'a> {
+    pub(super) count: usize,
+    pub(super) missing: &'a str,
+}
+
+impl<'a> Opportunities<'a> {
+    /// `missing` names the evidence that the run lacks if `count` is 0, as a clause: `no node restarted`.
+    pub fn new(count: usize, missing: &'a str) -> Self {
+        Self { count, missing }
+    }
+}
+
+/// Why a verdict is unknown.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::VariantArray,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum UnknownReason {
+    /// A node ended by itself, and nothing shows a crash.
+    Death,
+    /// A client could not read a response, which may contain corrupt data.
+    UnreadableResponse,
+    /// A checker panicked, or cannot judge operations of this kind.
+    CheckerFailed,
+    /// A search used up its budget, or the history allows both verdicts.
+    Undecided,
+    /// A fault may have stayed in force after its heal.
+    UnprovenHeal,
+    /// A time limit was missed on a machine that was too slow to blame the system.
+    Overload,
+    /// A log, a trace or a response that the system should have given is missing.
+    MissingEvidence,
+    /// The run or its record ended early.
+    Incomplete,
+    /// Nothing speaks against the system, but the run did not exercise what it was meant to. This is the only reason
+    /// that a series may tolerate.
+    MissedAim,
+}
+
+impl UnknownReason {
+    /// All reasons.
+    pub const ALL: &[Self] = <Self as strum::VariantArray>::VARIANTS;
+}
+
+/// Something that keeps a checker from reporting that its property holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Doubt {
+    /// The kind of doubt. Programs compare only this and `identity`.
+    pub reason: UnknownReason,
+    /// What distinguishes this doubt from others with the same reason, like [`super::Anomaly::identity`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub identity: String,
+    /// One line that is understandable on its own.
+    pub text: String,
+}
+
+impl Doubt {
+    /// Creates a doubt without an identity.
+    pub fn new(reason: UnknownReason, text: impl Into<String>) -> Self {
+        Self { reason, identity: String::new(), text: text.into() }
+    }
+}
+
+impl Finding {
+    /// Returns whether the property of the checker holds.
+    pub fn verdict(&self) -> Verdict {
+        if self.violations().next().is_some() {
+            Verdict::Invalid
+        } else if self.doubts.is_empty() && self.opportunities > 0 {
+            Verdict::Valid
+        } else {
+            Verdict::Unknown
+        }
+    }
+
+    /// Returns whether the checker could not have failed. A run lists such a promise as not checked.
+    pub fn is_skipped(&self) -> bool {
+        self.verdict() == Verdict::Unknown && self.doubts.is_empty()
+    }
+}
+
+/// Returns the worst verdict of the findings. Returns [`Verdict::Unknown`] if there are no findings.
+pub fn verdict(findings: &[Finding]) -> Verdict {
+    findings.iter().map(Finding::verdict).max().unwrap_or(Verdict::Unknown)
+}

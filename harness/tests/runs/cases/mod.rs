@@ -1,0 +1,69 @@
+//! Inputs that once got a wrong verdict, run as a user would. The files are in `tests/cases/`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use serde_json::Value as Json;
+
+use crate::common::{Scratch, shown};
+
+mod crashes;
+
+/// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.
+struct Checkout(Scratch);
+
+impl Checkout {
+    fn new(name: &str) -> Self {
+        let scratch = Scratch::new(&format!("case-{name}"));
+        for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases")).expect("the cases") {
+            let file = file.expect("an entry");
+            fs::copy(file.path(), scratch.path().join(file.file_name())).expect("a temporary file");
+        }
+        Self(scratch)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).expect("a temporary file");
+    }
+
+    /// Returns `harness` with these arguments, which spaces separate.
+    fn command(&self, arguments: &str) -> Command {
+        let program = Path::new(env!("CARGO_BIN_EXE_harness"));
+        let directory = program.parent().expect("a directory").display();
+        let mut command = Command::new(program);
+        command.args(arguments.split_whitespace()).current_dir(self.0.path());
+        command.env("PATH", format!("{directory}:{}", std::env::var("PATH").unwrap_or_default()));
+        command
+    }
+
+    /// Runs `harness`, requires this exit status, and returns the standard output followed by the standard error.
+    #[track_caller]
+    fn run(&self, status: i32, arguments: &str) -> String {
+        let output: Output = self.command(arguments).output().expect("the harness starts");
+        assert_eq!(output.status.code(), Some(status), "harness {arguments}: {}", shown(&output));
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    /// Returns the events of one type in the history of the latest run.
+    fn events(&self, kind: &str) -> Vec<Json> {
+        let history = self.read("results/latest/history.jsonl");
+        let events = history.lines().map(|line| serde_json::from_str::<Json>(line).expect("JSON"));
+        events.filter(|event| event["type"] == kind).collect()
+    }
+
+    /// Returns the finding of a checker in the latest run; null if the checker had no opportunity.
+    fn finding(&self, checker: &str) -> Json {
+        let file: Json = serde_json::from_str(&self.read("results/latest/findings.json")).expect("JSON");
+        let mut findings = file["findings"].as_array().expect("a list").iter();
+        findings.find(|finding| finding["checker"] == checker).cloned().unwrap_or_default()
+    }
+}
