@@ -59,10 +59,11 @@ impl DescriptionFile {
     ///
     /// Fails if the program does not exist.
     pub fn program_path(&self) -> Result<PathBuf> {
-        match &self.description.program {
-            Some(name) => self.find("program", &[CommandArgument::One(name.clone())], None),
-            None => self.find("node.command", &self.description.node.command, None),
-        }
+        let path = match &self.description.program {
+            Some(name) => self.find("program", &[CommandArgument::One(name.clone())], None)?,
+            None => self.find("node.command", &self.description.node.command, None)?,
+        };
+        std::path::absolute(&path).map_err(|error| Error::io("find", &path, &error))
     }
 
     /// Returns the first version number that `version_command` prints; `None` if there is no such command.
