@@ -11,6 +11,8 @@ pub enum ErrorOrigin {
     Usage,
     /// A failure of the machine, or of a program other than the system under test.
     Machine,
+    /// The cluster did not serve within its limit, although no node ended or panicked.
+    SlowBoot,
 }
 
 /// An error with advice for the user.

@@ -84,8 +84,7 @@ pub struct Facts {
     pub restarts: bool,
     /// The exit status of the node's program after a panic, for example 101 for Rust programs.
     pub panic_status: i32,
-    /// A pattern for the line that a node logs when one of its threads panics.
-    pub panic_pattern: &'static str,
+
     /// Whether a node may stop on purpose by a panic or an abort, after its disk has returned an error.
     pub aborts_on_disk_error: bool,
     /// The time limit for the boot: the boot fails if a node does not serve clients within this time.
@@ -141,8 +140,6 @@ impl Default for Facts {
             starts_in_order: false,
             restarts: false,
             panic_status: 101,
-            // Rust, Go, and Java or Python.
-            panic_pattern: r"thread '.*' (\(\d+\) )?panicked at |The application panicked|^(panic|fatal error): |http: panic serving |^Exception in thread ",
             aborts_on_disk_error: true,
             boot_limit: Duration::from_secs(30),
             elects_within: None,

@@ -7,7 +7,7 @@ use checkers::Consistency;
 use checkers::text::count;
 use systems::{Reads, Settings};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
@@ -190,6 +190,9 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let options = RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
+    if series.json && judgement.as_ref().is_err_and(|error| error.origin == ErrorOrigin::SlowBoot) {
+        super::print(run::child::SLOW_BOOT)?;
+    }
     args.conclude(&judgement?, &directory, &plan)
 }
 

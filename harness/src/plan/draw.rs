@@ -6,13 +6,13 @@
 //! Each purpose (operations, faults, targets, packets, nodes) has its own stream of random numbers, so that adding a
 //! fault does not change the operations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use checkers::{Exception, Expectations, ExpectedFault, MajorityService, SITUATIONS, ServiceTimes};
 use nemesis::draw::{DrawError, ScheduleSpec, draw, impossible};
 use nemesis::faults::Needs;
-use nemesis::schedule::Schedule;
+use nemesis::schedule::{BASIC_FAULTS, Schedule, Step};
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::{System, names};
@@ -63,8 +63,8 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let is_leader_visible = system.facts().shows_leader;
     let mut of_tactics = LeftOut::default();
     let schedule = match (schedule, &config.scenario) {
-        _ if !config.tactics.is_empty() => config.draw_tactics(streams.faults, system, &mut of_tactics)?,
         (Some(schedule), _) => schedule.clone(),
+        _ if !config.tactics.is_empty() => config.draw_tactics(streams.faults, system, &mut of_tactics)?,
         (None, Some(scenario)) => {
             scenario.schedule(config.nodes, Duration::from_millis(config.time_limit_ms))?
         }
@@ -89,7 +89,9 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let bounds =
         config.scenario.as_ref().map(|scenario| scenario.bounds(&config.settings)).unwrap_or_default();
     let description = config.described.as_ref().map(|file| &file.description);
-    let mut exceptions = description.map(|file| file.exceptions.clone()).unwrap_or_default();
+    let declared = description.iter().flat_map(|file| &file.exceptions);
+    let mut exceptions =
+        BTreeMap::from_iter(declared.map(|(exception, why)| (*exception, why.reason().to_owned())));
     let switches = [config.settings.pre_vote, config.settings.check_quorum];
     if !config.tactics.is_empty() && switches.contains(&Some(false)) {
         let reason = "without PreVote or CheckQuorum, a partial partition may prevent every election";
@@ -245,12 +247,16 @@ fn majority_service(
 }
 
 /// Returns the faults that the run must inject: each kind of fault in the schedule, at least once. A scenario must
-/// make all its changes of version, because each one depends on the earlier ones.
+/// make all its changes of version, because each one depends on the earlier ones, and every kill, pause and partition that
+/// waits for no condition.
 fn expected_faults(schedule: &Schedule, is_scenario: bool) -> Vec<ExpectedFault> {
     let names = schedule.steps.iter().map(|step| step.fault.clone()).collect::<BTreeSet<_>>();
-    let changes =
-        || schedule.steps.iter().filter(|step| is_scenario && maintenance::needs(step, Needs::Versions));
-    let times = |name: &str| changes().filter(|step| step.fault == name).count().max(1) as u64;
+    let is_required = |step: &&Step| {
+        maintenance::needs(step, Needs::Versions)
+            || (BASIC_FAULTS.contains(&&*step.fault) && step.trigger.is_none())
+    };
+    let required = || schedule.steps.iter().filter(|step| is_scenario && is_required(step));
+    let times = |name: &str| required().filter(|step| step.fault == name).count().max(1) as u64;
     names.into_iter().map(|name| ExpectedFault { times: times(&name), name }).collect()
 }
 

@@ -1,6 +1,6 @@
 //! Draws the schedule of a run from tactics.
 
-use nemesis::faults::{Fault, Needs, Params};
+use nemesis::faults::{FAULTS, Fault, Needs, Params};
 use nemesis::schedule::Schedule;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -17,6 +17,45 @@ pub(super) fn expected_ms(schedule: &Schedule, election_ms: u64) -> u64 {
 }
 
 impl RunConfig {
+    /// Returns whether a correct system with these settings must tolerate the fault in a tactic.
+    fn allows(&self, system: &dyn System, fault: &Fault, params: &Params) -> bool {
+        let settings = &self.settings;
+        let usual = system.settings();
+        // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
+        // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).
+        let breaks_lease = fault.needs == Needs::Clocks
+            && !params.has_word("clock", "realtime")
+            && settings.reads == Reads::Lease;
+        let disturbs = fault.name == "remove-member"
+            && (settings.pre_vote, settings.check_quorum) != (usual.pre_vote, usual.check_quorum);
+        self.faults.iter().any(|choice| choice.fault == fault.name) && !breaks_lease && !disturbs
+    }
+
+    /// Returns the first configuration, with only the faults and tactics that all of them allow. Returns `None` if no
+    /// schedule can suit all of them.
+    pub(crate) fn common(all: &[Self]) -> Result<Option<Self>> {
+        let Some(mut common) = all.first().cloned() else { return Ok(None) };
+        for config in all {
+            if config.nodes != common.nodes || config.tactics.is_empty() != all[0].tactics.is_empty() {
+                return Ok(None);
+            }
+            let system = systems::of(&config.system, config.described.as_ref())?;
+            common.time_limit_ms = common.time_limit_ms.min(config.time_limit_ms);
+            common.faults.retain(|choice| config.faults.contains(choice));
+            if !config.tactics.is_empty() {
+                common.faults.retain(|choice| {
+                    FAULTS.iter().any(|fault| {
+                        fault.name == choice.fault && config.allows(system, fault, &Params::default())
+                    })
+                });
+                common.tactics.retain(|tactic| {
+                    config.draw_tactic(tactic, system, &mut Pcg64Mcg::seed_from_u64(0)).is_ok()
+                });
+            }
+        }
+        Ok((common.tactics.is_empty() == all[0].tactics.is_empty()).then_some(common))
+    }
+
     /// Draws one instance of a tactic, or returns why it is not possible.
     pub(crate) fn draw_tactic(
         &self,
@@ -24,17 +63,8 @@ impl RunConfig {
         system: &dyn System,
         rng: &mut Pcg64Mcg,
     ) -> Result<Schedule, String> {
-        let (settings, usual) = (&self.settings, system.settings());
-        let allows = |fault: &Fault, params: &Params| {
-            // A lease relies on the rates of clocks. A removed node can depose every leader that would add it again, unless
-            // PreVote and CheckQuorum prevent that (Raft thesis, §4.2.3).
-            let breaks_lease = fault.needs == Needs::Clocks
-                && !params.has_word("clock", "realtime")
-                && settings.reads == Reads::Lease;
-            let disturbs = fault.name == "remove-member"
-                && (settings.pre_vote, settings.check_quorum) != (usual.pre_vote, usual.check_quorum);
-            self.faults.iter().any(|choice| choice.fault == fault.name) && !breaks_lease && !disturbs
-        };
+        let settings = &self.settings;
+        let allows = |fault: &Fault, params: &Params| self.allows(system, fault, params);
         let stage = Stage {
             nodes: self.nodes,
             election_ms: settings.election_ms,

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::plan::Plan;
 use crate::results::judgement::Judgement;
+use crate::results::signature::problems;
 
 /// The version of the format of the JSON object.
 const FORMAT: u32 = 1;
@@ -60,6 +61,8 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
         "left_out": run.map(|run| &run.plan.left_out),
         "situations": judgement.situations.iter().map(situation).collect::<Vec<_>>(),
         "not_checked": checkers::finding::not_checked(&judgement.findings),
+        "exceptions": checkers::finding::exceptions(&judgement.findings),
+        "problems": problems(&judgement.findings).into_iter().map(|(problem, _)| problem).collect::<Vec<_>>(),
         "findings": judgement.findings.iter().map(finding).collect::<Vec<_>>(),
     })
 }

@@ -7,14 +7,13 @@ use checkers::text::count;
 use checkers::{Finding, NotChecked, Verdict};
 
 use crate::results::judgement::Judgement;
+use crate::results::signature::problems;
 use crate::spec::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
 /// Maximum length of a line that lists checkers or situations, in columns.
 const LINE_COLUMNS_MAX: usize = 100;
-/// Maximum number of reasons that are shown for an unknown verdict.
-const REASONS_MAX: usize = 3;
 
 /// The data for the commands and files that the outcome suggests to the user after the verdict.
 #[derive(Debug, Default)]
@@ -54,6 +53,9 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
         line(&mut text, "covered", &aims.join(" · "));
     }
     text.push_str(&next.left_out.to_text());
+    if let Some(excused) = excused(&judgement.findings) {
+        line(&mut text, "excused", &excused);
+    }
     // A valid run can have lost updates, which the user must see.
     let is_restoration =
         |finding: &&Finding| finding.checker == "restoration" && judgement.verdict == Verdict::Valid;
@@ -83,11 +85,14 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             if run.is_none() {
                 proof(text, judgement);
             }
+            for (problem, first) in problems(&judgement.findings).iter().skip(1) {
+                line(text, "also", &format!("{first} ({})", problem.checker));
+            }
         }
         (Verdict::Invalid | Verdict::Unknown, _) => {
             let unknown = judgement.findings.iter().filter(|finding| finding.verdict() == Verdict::Unknown);
-            let reasons = unknown.map(|finding| format!("{}: {}", finding.checker, finding.summary));
-            let mut reasons = reasons.take(REASONS_MAX);
+            let mut reasons = unknown.map(|finding| format!("{}: {}", finding.checker, finding.summary));
+
             line(
                 text,
                 "UNKNOWN",
@@ -137,6 +142,14 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             line(text, command, &format!("{} {command} {run}", next.program));
         }
     }
+}
+
+/// Counts the exceptions that the checkers made, if they made any.
+pub(super) fn excused(findings: &[Finding]) -> Option<String> {
+    let counts = checkers::finding::exceptions(findings)
+        .into_iter()
+        .map(|(exception, times)| format!("{exception} {times}"));
+    counts.reduce(|all, next| format!("{all} · {next}"))
 }
 
 /// Returns the promises that were not checked, grouped by the missing evidence: `logs match, … (the system writes no trace)`.

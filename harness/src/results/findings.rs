@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use checkers::finding::AnomalyKind;
-use checkers::{Finding, Verdict};
+use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 use systems::file;
 
-use super::signature::is_of_kind;
+use super::signature::problems;
 use crate::error::{Error, Result};
 
 /// The findings that were saved with a failure.
@@ -17,6 +17,9 @@ pub struct SavedFindings {
     pub verdict: Verdict,
     /// One finding per checker.
     pub findings: Vec<Finding>,
+    /// The promises that the verdict does not cover.
+    #[serde(default)]
+    pub not_checked: Vec<NotChecked>,
 }
 
 /// Reads the saved findings of a failure.
@@ -30,10 +33,17 @@ pub fn read_findings(place: &Path) -> Result<SavedFindings> {
         .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
 }
 
+impl From<Vec<Finding>> for SavedFindings {
+    fn from(findings: Vec<Finding>) -> Self {
+        let not_checked = checkers::finding::not_checked(&findings).into_iter().cloned().collect();
+        Self { verdict: checkers::verdict(&findings), findings, not_checked }
+    }
+}
+
 impl SavedFindings {
-    /// Whether the run has a violation of one of these kinds; see [`is_of_kind`].
+    /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
-        self.findings.iter().any(|finding| is_of_kind(finding, kinds))
+        problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))
     }
 
     /// The first finding that has the verdict of the run. `None` for a valid run.
@@ -49,11 +59,9 @@ impl SavedFindings {
         invalid.map(|finding| finding.checker.clone()).collect()
     }
 
-    /// Each kind of anomaly once, as `CHECKER: TITLE`, which is how [`shows`](Self::shows) takes them.
+    /// Each kind of violation once, as [`shows`](Self::shows) takes them.
     pub(crate) fn kinds(&self) -> Vec<String> {
-        let mut kinds = self.anomalies();
-        kinds.dedup();
-        kinds.iter().map(|(checker, kind)| format!("{checker}: {kind}")).collect()
+        problems(&self.findings).iter().filter_map(|(problem, _)| problem.to_kind()).collect()
     }
 
     /// The part of the findings that must not change between builds: the checkers that found a violation, and the

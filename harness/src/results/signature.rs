@@ -1,116 +1,148 @@
 //! What failures of the same bug have in common. Series, `replay` and `shrink` compare failures only by this module.
+//!
+//! A run has one [`Problem`] for each kind of violation, each different crash, and each reason for an unknown verdict.
+//! All of them count, because a frequent failure would otherwise hide a rare one.
 
 use std::fmt;
 
-use checkers::finding::{Anomaly, AnomalyKind};
-use checkers::history::{Event, OpKind};
-use checkers::{Counterexample, Evidence, Finding, Verdict};
+use checkers::finding::AnomalyKind;
+use checkers::{Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of operations in a signature.
-const OPERATIONS_MAX: usize = 6;
-/// Maximum length of the first line of a panic in a signature, in characters.
-const PANIC_MAX: usize = 100;
+/// A kind of violation, or a reason for an unknown verdict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum ProblemKind {
+    Unknown(UnknownReason),
+    Violation(AnomalyKind),
+}
 
-/// The signature of a finding. Seeds, times, nodes, keys and values are not part of it.
+/// Something that keeps a run from being valid. Seeds, times, nodes, keys and values are not part of it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Problem {
+    pub checker: String,
+    pub kind: ProblemKind,
+    /// The message and place of a crash or death, or the measure of a bound. Empty for other kinds.
+    pub identity: String,
+}
+
+/// Returns the problems of a run, each with a line about its first occurrence. Violations come first, in causal order.
+pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
+    let mut all = Vec::<(Problem, String)>::new();
+    let mut add = |finding: &Finding, kind, identity: &str, text| {
+        let problem = Problem { checker: finding.checker.clone(), kind, identity: identity.to_owned() };
+        if all.iter().all(|(known, _)| *known != problem) {
+            all.push((problem, text));
+        }
+    };
+    for finding in findings {
+        for anomaly in finding.violations() {
+            add(finding, ProblemKind::Violation(anomaly.kind), &anomaly.identity, anomaly.headline());
+        }
+    }
+    for finding in findings {
+        for doubt in &finding.doubts {
+            add(finding, ProblemKind::Unknown(doubt.reason), &doubt.identity, doubt.text.clone());
+        }
+    }
+    if all.iter().any(|(problem, _)| problem.is_of_system()) {
+        all.retain(|(problem, _)| !problem.follows_from_failures());
+    }
+    all
+}
+
+impl Problem {
+    pub(crate) fn verdict(&self) -> Verdict {
+        match self.kind {
+            ProblemKind::Unknown(_) => Verdict::Unknown,
+            ProblemKind::Violation(_) => Verdict::Invalid,
+        }
+    }
+
+    pub(crate) fn is_missed_aim(&self) -> bool {
+        self.kind == ProblemKind::Unknown(UnknownReason::MissedAim)
+    }
+
+    /// Whether it is a violation or a death, as opposed to something that kept the run from being judged.
+    pub(crate) fn is_of_system(&self) -> bool {
+        matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::Death))
+    }
+
+    /// Whether it is to be expected beside a violation or a death. A broken cluster leaves requests unanswered, and the
+    /// search for an order of a wrong history is long.
+    fn follows_from_failures(&self) -> bool {
+        let ProblemKind::Unknown(reason) = self.kind else { return false };
+        match reason {
+            UnknownReason::Death | UnknownReason::UnreadableResponse | UnknownReason::CheckerFailed => false,
+            UnknownReason::Undecided
+            | UnknownReason::UnprovenHeal
+            | UnknownReason::Overload
+            | UnknownReason::MissingEvidence
+            | UnknownReason::Incomplete
+            | UnknownReason::MissedAim => true,
+        }
+    }
+
+    /// Whether it is a violation of one of these kinds: `any`, `CHECKER`, `CHECKER: KIND`, or `CHECKER: KIND: TEXT` for an
+    /// identity that contains the text.
+    pub(crate) fn is_of_kind(&self, kinds: &[String]) -> bool {
+        let ProblemKind::Violation(own) = self.kind else { return false };
+        kinds.iter().any(|kind| {
+            let mut parts = kind.splitn(3, ": ");
+            kind == "any"
+                || parts.next() == Some(&self.checker)
+                    && parts.next().is_none_or(|name| name.parse() == Ok(own))
+                    && parts.next().is_none_or(|text| self.identity.contains(text))
+        })
+    }
+
+    /// Returns the narrowest kind for [`is_of_kind`](Self::is_of_kind); `None` if it is no violation.
+    pub(crate) fn to_kind(&self) -> Option<String> {
+        let ProblemKind::Violation(kind) = self.kind else { return None };
+        let separator = if self.identity.is_empty() { "" } else { ": " };
+        Some(format!("{}: {kind}{separator}{}", self.checker, self.identity))
+    }
+
+    fn title(&self) -> String {
+        match self.kind {
+            ProblemKind::Unknown(reason) => reason.to_string().replace('-', " "),
+            ProblemKind::Violation(kind) => kind.title(),
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} · {}", self.checker, self.title())?;
+        if self.identity.is_empty() { Ok(()) } else { write!(f, " ({})", self.identity) }
+    }
+}
+
+/// A problem of one system. A night knows a failure if an earlier night had its signature.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Signature {
     /// The system without its version, and its planted bug.
     pub system: String,
-    pub checker: String,
-    /// The kind of the first anomaly, if there is one.
-    pub kind: Option<AnomalyKind>,
-    /// The operations that prove it, in order, or the first line of the panic of a node.
-    pub shape: String,
+    #[serde(flatten)]
+    pub problem: Problem,
+    /// The known find whose symptoms the run has. It must not hide another failure of the same kind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub like: Option<String>,
 }
 
 impl Signature {
-    pub(crate) fn of(system: &str, finding: &Finding, evidence: &Evidence) -> Self {
-        let anomaly = finding.anomalies.first();
-        Self {
-            system: system.to_owned(),
-            checker: finding.checker.clone(),
-            kind: anomaly.map(|anomaly| anomaly.kind),
-            shape: anomaly.map(|anomaly| shape(anomaly, evidence)).unwrap_or_default(),
-        }
-    }
-
     /// A name for the directory of an example.
     pub(crate) fn directory_name(&self) -> String {
-        let kind = self.kind.map(|kind| format!("-{kind}")).unwrap_or_default();
-        let digest = systems::program::sha256_of(
-            format!("{} {}{kind} {}", self.system, self.checker, self.shape).as_bytes(),
-        );
+        let digest = systems::program::sha256_of(self.to_string().as_bytes());
         let plain = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
-        let name = format!("{}{kind}", self.checker).chars().map(plain).take(60).collect::<String>();
-        format!("{name}-{}", &digest[..6])
+        let name = format!("{}-{}", self.problem.checker, self.problem.title());
+        format!("{}-{}", name.chars().map(plain).take(60).collect::<String>(), &digest[..6])
     }
 }
 
 impl fmt::Display for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} · {}", self.system, self.checker)?;
-        self.kind.map_or(Ok(()), |kind| write!(f, " · {}", kind.title()))?;
-        if self.shape.is_empty() { Ok(()) } else { write!(f, " ({})", self.shape) }
-    }
-}
-
-/// Whether a finding is a violation of one of these kinds. A kind is `any`, `CHECKER`, or `CHECKER: KIND OF ANOMALY`.
-pub(crate) fn is_of_kind(finding: &Finding, kinds: &[String]) -> bool {
-    let has_kind = |name: &str| finding.anomalies.iter().any(|anomaly| name.parse() == Ok(anomaly.kind));
-    let matches = |kind: &String| match kind.split_once(": ") {
-        Some((checker, name)) => checker == finding.checker && has_kind(name),
-        None => kind == "any" || *kind == finding.checker,
-    };
-    finding.verdict() == Verdict::Invalid && kinds.iter().any(matches)
-}
-
-fn shape(anomaly: &Anomaly, evidence: &Evidence) -> String {
-    let history = &evidence.history;
-    let named =
-        history.incidents().iter().filter(|(index, _)| anomaly.events.contains(&history.locate(*index)));
-    let mut logged = named.flat_map(|(_, event)| match event {
-        Event::NodeError { text, panic: true, .. } => std::slice::from_ref(text),
-        Event::Death { log, .. } => log,
-        _ => &[],
-    });
-    let is_panic = anomaly.kind == AnomalyKind::NodePanicked;
-    let panic = logged
-        .find_map(|line| line.split_once("panicked at ").map(|parts| parts.1).or(is_panic.then_some(line)));
-    if let Some(panic) = panic {
-        return without_numbers(panic).chars().take(PANIC_MAX).collect();
-    }
-    let operations = Counterexample::of(evidence, anomaly).operations.into_iter();
-    let kinds = operations.map(|operation| match operation.op.kind() {
-        // The same bug shows with a write or with a compare-and-set.
-        OpKind::Write | OpKind::Cas => "update",
-        other => other.name(),
-    });
-    let mut kinds = kinds.collect::<Vec<_>>();
-    kinds.dedup();
-    kinds.truncate(OPERATIONS_MAX);
-    kinds.join(" → ")
-}
-
-/// Replaces numbers, which differ between runs.
-fn without_numbers(text: &str) -> String {
-    let mut result = String::new();
-    for character in text.chars() {
-        match character {
-            '0'..='9' if result.ends_with('N') => (),
-            '0'..='9' => result.push('N'),
-            _ => result.push(character),
-        }
-    }
-    result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_not_part_of_a_signature() {
-        assert_eq!(without_numbers("src/log.rs:123:4: index 17"), "src/log.rs:N:N: index N");
+        write!(f, "{} · {}", self.system, self.problem)?;
+        self.like.as_ref().map_or(Ok(()), |find| write!(f, " (like {find})"))
     }
 }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checkers::history::{Completion, NodeId};
+use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_error, printable};
 use nemesis::net::Network;
 use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::logs;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
@@ -109,9 +109,10 @@ async fn wait_until_serving(
             .map(|(node, _)| *node)
             .collect::<Vec<_>>();
         let is_loop = looping.contains(&node) || 2 * looping.len() >= plan.nodes.into();
-        if let Some(death) =
-            last_death.as_ref().filter(|death| !facts.restarts || is_loop && looping.contains(&death.node))
-        {
+        if let Some(death) = last_death.as_ref().filter(|death| {
+            !facts.restarts && death.intent != Some(ExitIntent::Retry)
+                || is_loop && looping.contains(&death.node)
+        }) {
             let times =
                 if facts.restarts { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
@@ -125,7 +126,9 @@ async fn wait_until_serving(
             let message = format!("{node} did not serve within {} s; {obstacle}", facts.boot_limit.as_secs());
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
-            return Err(Error::harness(message).help(
+            let origin =
+                if cluster.has_failed_while_booting() { ErrorOrigin::Machine } else { ErrorOrigin::SlowBoot };
+            return Err(Error { origin, ..Error::harness(message) }.help(
                 cluster.unsupported().to_text()
                     + &ended.unwrap_or_default()
                     + &log_excerpts(cluster.specs(), node),

@@ -21,13 +21,16 @@ use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorOrigin, Result};
 use crate::os::pool;
 use crate::os::stop::StopRequest;
 use crate::plan::Plan;
 use crate::plan::consent::Admitted;
 use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
+
+/// What `harness test --json` prints for an error of the origin [`ErrorOrigin::SlowBoot`].
+pub(crate) const SLOW_BOOT: &str = "{\"error\":\"slow-boot\"}\n";
 
 /// The runs that this process has in progress.
 static ALL: ChildProcesses = ChildProcesses::new();
@@ -143,7 +146,12 @@ impl Runner {
                 .collect::<Vec<_>>()
                 .join("\n");
             let message = format!("the run of seed {} ended without a verdict: {}", plan.seed, output.status);
-            return Err(Error::harness(message).help(last));
+            let origin = if output.stdout == SLOW_BOOT.as_bytes() {
+                ErrorOrigin::SlowBoot
+            } else {
+                ErrorOrigin::Machine
+            };
+            return Err(Error { origin, message, help: Some(last) });
         }
         let printed: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|error| {
             Error::harness(format!("the run of seed {} printed no verdict: {error}", plan.seed))

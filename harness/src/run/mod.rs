@@ -87,7 +87,7 @@ pub async fn run(
         stop: stop.clone(),
     };
     let driven = Arc::new(driver).drive(progress).await;
-    drop(supervisor);
+
     for (endpoint, packets) in cluster.network().interface_drops() {
         tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
     }
@@ -102,6 +102,8 @@ pub async fn run(
             cluster.record_configurations()?;
         }
     }
+    // A node can also crash while it answers the requests above.
+    drop(supervisor);
     cluster.stop_all();
     let mut completed = Plan::clone(planned);
     completed.left_out.set_features(&cluster.unsupported());

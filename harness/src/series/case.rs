@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use nemesis::schedule::Schedule;
 use systems::program::sha256;
 
 use super::suite::{SuiteCase, SuiteEntry, cases};
@@ -12,6 +13,7 @@ use crate::error::{self, Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RunConfig, plan, plan_with};
 use crate::simulation;
+use crate::spec::RunSpec;
 use crate::spec::left_out::Omitted;
 
 pub(super) struct Prepared {
@@ -91,7 +93,7 @@ impl Prepared {
         }
     }
 
-    /// A digest of the programs, the description and the scenario. It contains no paths, so that it is the same for shards
+    /// A digest of the programs, the description, the scenario and the tactics. It contains no paths, so that it is the same for shards
     /// on different machines. `None` if the case cannot run.
     pub(super) fn digest(&self) -> Option<String> {
         let scenario =
@@ -99,7 +101,15 @@ impl Prepared {
         let description =
             self.config().and_then(|config| config.described.as_ref()).map(|file| &file.description);
         let files = self.files.iter().map(|(_, sha256, _)| sha256).collect::<Vec<_>>();
-        self.planner.is_ok().then(|| digest(&(scenario.map(|known| known.to_toml()), description, files)))
+        let tactics = self
+            .case
+            .spec
+            .tactics
+            .as_deref()
+            .map(|list| format!("{:?}", crate::spec::tactics::select(list).ok()));
+        self.planner
+            .is_ok()
+            .then(|| digest(&(scenario.map(|known| known.to_toml()), description, files, tactics)))
     }
 
     /// Whether a program under test has changed since the case was prepared.
@@ -107,21 +117,21 @@ impl Prepared {
         self.files.iter().any(|(path, known, time)| changed_at(path) != *time && sha256(path).ok() != *known)
     }
 
-    /// Draws the plan of a seed. `first` is the first case of the entry.
+    /// Draws the plan of a seed. `all` are the cases of the entry.
     pub(super) fn plan(
         &self,
         entry: &SuiteEntry,
-        first: &Self,
+        all: &[Self],
         seed: u64,
         covered: &Covered,
     ) -> Result<Plan> {
         let mut plan = match self.planner.as_ref().map_err(|error| Error::harness(&error.message))? {
             CasePlanner::Guided(planner) => planner.plan(seed, covered)?,
-            CasePlanner::Simulated(planner) => planner.plan(seed)?,
+            CasePlanner::Simulated(planner) => {
+                planner.plan_with(seed, self.shared_schedule(entry, all, seed)?.as_ref())?
+            }
             CasePlanner::Random(config) => {
-                let shared = first.config().filter(|first| shares_schedule(first, config));
-                let schedule = shared.map(|first| plan(first, seed)).transpose()?.map(|plan| plan.schedule);
-                plan_with(config, seed, schedule.as_ref())?
+                plan_with(config, seed, self.shared_schedule(entry, all, seed)?.as_ref())?
             }
         };
         if entry.faults_only {
@@ -137,6 +147,33 @@ impl Prepared {
         }
         Ok(plan)
     }
+
+    /// Draws one schedule for all cases of an entry, from the faults that each of them allows. So a difference between
+    /// the cases comes from their settings, and not from what the settings made of the faults. Returns `None` if the
+    /// options of the cases ask for different faults.
+    fn shared_schedule(&self, entry: &SuiteEntry, all: &[Self], seed: u64) -> Result<Option<Schedule>> {
+        // Different systems get all their faults unless they are compared.
+        let is_peer = |other: &&Self| {
+            shares_schedule(&self.case.spec, &other.case.spec)
+                && (!entry.compare.is_empty()
+                    || self.case.spec.cluster.system == other.case.spec.cluster.system)
+        };
+        let peers = Vec::from_iter(all.iter().filter(is_peer).flat_map(|peer| &peer.planner));
+        if peers.len() < 2 {
+            return Ok(None);
+        }
+        let configs = Vec::from_iter(peers.iter().filter_map(|planner| match planner {
+            CasePlanner::Random(config) => Some(RunConfig::clone(config)),
+            CasePlanner::Simulated(planner) => Some(planner.config(seed)),
+            CasePlanner::Guided(_) => None,
+        }));
+        let Some(common) = RunConfig::common(&configs)? else { return Ok(None) };
+        let drawn = match peers[0] {
+            CasePlanner::Simulated(planner) if common.tactics.is_empty() => planner.plan(seed)?,
+            _ => plan(&common, seed)?,
+        };
+        Ok(Some(drawn.schedule))
+    }
 }
 
 fn files(config: &RunConfig) -> Vec<ProgramFile> {
@@ -151,13 +188,12 @@ fn changed_at(path: &std::path::Path) -> ChangedAt {
     path.metadata().ok().map(|file| (file.ctime(), file.ctime_nsec()))
 }
 
-/// The duration of random faults depends on the election timeout. If nothing else makes the schedules of two cases differ,
-/// they get the same one, so that a difference comes from the timeout itself.
-fn shares_schedule(one: &RunConfig, other: &RunConfig) -> bool {
-    let inputs = |config: &RunConfig| {
+/// Whether the options of two cases ask for the same random faults. A scenario needs no draw.
+fn shares_schedule(one: &RunSpec, other: &RunSpec) -> bool {
+    let inputs = |spec: &RunSpec| {
         let limits =
-            (config.nodes, config.time_limit_ms, config.max_concurrent_faults, config.allow_quorum_loss);
-        (config.faults.clone(), config.variety, limits, config.system.clone(), config.recovery_limit_ms)
+            (spec.cluster.nodes, spec.time_limit, spec.max_concurrent_faults, spec.allow_quorum_loss);
+        (spec.faults.clone(), spec.tactics.clone(), spec.swarm, spec.simulated, spec.skewed_clocks, limits)
     };
     one.scenario.is_none() && other.scenario.is_none() && inputs(one) == inputs(other)
 }
@@ -165,11 +201,10 @@ fn shares_schedule(one: &RunConfig, other: &RunConfig) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::RunSpec;
 
     #[test]
     fn only_cases_with_the_same_faults_share_a_schedule() {
-        let config = |text| Admitted::spec(RunSpec::from_settings(text)?, false)?.resolve(None);
+        let config = RunSpec::from_settings;
         let shares = |a, b| shares_schedule(&config(a).expect(a), &config(b).expect(b));
         assert!(shares("faults=packets", "faults=packets,election-timeout=500ms"));
         for (a, b) in [

@@ -3,6 +3,7 @@
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
 //! is sequential, so an entry can end as soon as it shows a difference.
 
+use checkers::Verdict;
 use checkers::text::count;
 use serde::Serialize;
 
@@ -34,13 +35,57 @@ pub(super) struct MeasureRow {
     pub differs: Option<bool>,
 }
 
-/// The values of the pairs with a seed below `end`, in the order of their seeds.
-fn pairs(tallies: &[Tally], measure: &str, end: u64) -> Vec<(f64, f64)> {
+/// A comparison may replace this many pairs more than it uses. Beyond that, the used ones are not typical.
+const SPARE_PAIRS: u64 = 2;
+
+/// The numbers of pairs of a comparison.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(super) struct PairCounts {
+    /// Both runs are valid or invalid.
+    pub used: u64,
+    /// A run is unknown, so the pair is not part of the statistics.
+    pub replaced: u64,
+    /// The runs had different faults, because the options of the sides allow no common schedule.
+    pub unequal: u64,
+}
+
+impl PairCounts {
+    pub(super) fn of(tallies: &[Tally]) -> Self {
+        let mut counts = Self::default();
+        for pair @ (a, b) in samples(tallies, u64::MAX) {
+            *if is_judged(&pair) { &mut counts.used } else { &mut counts.replaced } += 1;
+            counts.unequal += u64::from(a.schedule != b.schedule);
+        }
+        counts
+    }
+
+    pub(super) fn are_enough(self) -> bool {
+        self.used > 0 && self.replaced <= self.used + SPARE_PAIRS
+    }
+}
+
+/// Returns the number of pairs that an entry gets in addition to its `runs`.
+pub(super) fn replacements(entry: &SuiteEntry, tallies: &[Tally]) -> u64 {
+    if !entry.replaces_pairs() {
+        return 0;
+    }
+    PairCounts::of(tallies).replaced.min(entry.runs.unwrap_or(0) + SPARE_PAIRS)
+}
+
+/// The complete pairs with a seed below `end`, in the order of their seeds.
+fn samples(tallies: &[Tally], end: u64) -> Vec<(&Sample, &Sample)> {
     let [a, b] = tallies else { return Vec::new() };
-    let pair = |(seed, a): (&u64, &Sample)| {
-        Some((*a.values.get(measure)?, *b.samples.get(seed)?.values.get(measure)?))
-    };
-    a.samples.range(..end).filter_map(pair).collect()
+    a.samples.range(..end).filter_map(|(seed, a)| Some((a, b.samples.get(seed)?))).collect()
+}
+
+fn is_judged((a, b): &(&Sample, &Sample)) -> bool {
+    a.verdict != Verdict::Unknown && b.verdict != Verdict::Unknown
+}
+
+/// The values of the pairs with a seed below `end` whose runs are both valid or invalid.
+fn pairs(tallies: &[Tally], measure: &str, end: u64) -> Vec<(f64, f64)> {
+    let judged = samples(tallies, end).into_iter().filter(is_judged);
+    judged.filter_map(|(a, b)| Some((*a.values.get(measure)?, *b.values.get(measure)?))).collect()
 }
 
 fn differences(pairs: &[(f64, f64)]) -> Vec<f64> {
@@ -133,6 +178,7 @@ mod tests {
             let sample = |value| Sample {
                 verdict: checkers::Verdict::Valid,
                 run: None,
+                schedule: String::new(),
                 values: [("leader_changes".to_owned(), value)].into(),
             };
             let tallies = values.map(|value| Tally {

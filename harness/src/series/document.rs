@@ -1,9 +1,9 @@
 //! A report as a list of blocks, and its three forms: for the terminal, in Markdown, and as a web page.
 
-use checkers::Verdict;
 use checkers::plain::one_line;
 use maud::html;
 
+use super::summary::SeriesVerdict;
 use crate::report::page::frame::{self, table_head};
 
 const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
@@ -11,11 +11,11 @@ const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-s
 
 pub(super) enum ReportBlock {
     /// The verdict, with the result in one sentence.
-    Title(Verdict, String),
+    Title(SeriesVerdict, String),
     Heading(String),
     Text(String),
     /// The first row is the head. A row with a verdict shows it in its second cell.
-    Table(Vec<(Option<Verdict>, Vec<String>)>),
+    Table(Vec<(Option<SeriesVerdict>, Vec<String>)>),
     /// A name with lines about it, and the directory of its example, relative to the report.
     Item(String, Vec<String>, Option<String>),
     /// A file beside the report.
@@ -24,7 +24,7 @@ pub(super) enum ReportBlock {
 
 impl ReportBlock {
     /// A table with these column headings.
-    pub(super) fn table(head: &[&str], mut rows: Vec<(Option<Verdict>, Vec<String>)>) -> Self {
+    pub(super) fn table(head: &[&str], mut rows: Vec<(Option<SeriesVerdict>, Vec<String>)>) -> Self {
         rows.insert(0, (None, head.iter().map(ToString::to_string).collect()));
         Self::Table(rows)
     }

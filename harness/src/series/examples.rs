@@ -81,10 +81,19 @@ pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Resul
         let mut known = earlier.iter().flat_map(|night| &night.failures);
         group.is_violation() && known.all(|known| known.signature != group.signature)
     };
-    // Each signature is investigated in the first case that has it.
+    // Each signature is investigated in the first case that has it. Signatures that first occurred in the same run
+    // have the same example, so the first one in causal order stands for them.
     let mut new = BTreeMap::new();
     for (case, tally) in tallies.iter().enumerate().rev() {
-        new.extend(tally.failures.iter().filter(is_new).map(|group| (&group.signature, case)));
+        let mut groups = Vec::from_iter(tally.failures.iter().filter(is_new));
+        groups.sort_by_key(|group| {
+            (
+                group.seeds.first(),
+                CHECKERS.iter().position(|checker| checker.name == group.signature.problem.checker),
+            )
+        });
+        groups.dedup_by_key(|group| group.seeds.first());
+        new.extend(groups.into_iter().map(|group| (&group.signature, case)));
     }
     let end_s = budget_s.min(runner.elapsed_s() + budget_s * SHARE);
     let results = runner.journal.directory.join("repetitions");
@@ -116,7 +125,7 @@ fn repeat(
         plan.write(&failed.path().join(SMALLEST)).map(|()| format!("{SMALLEST}: {}", plan.summary()))
     };
     if plan.simulation.is_some() {
-        return Ok(vec![keep(&simulated::shrink(&plan, &signature.checker, deadline))?]);
+        return Ok(vec![keep(&simulated::shrink(&plan, &signature.problem.checker, deadline))?]);
     }
     let runner = child::Runner::new(results.to_owned(), &series.options.tun, series.options.jobs);
     let (jobs, run_time) = (runner.jobs, plan.duration() + Duration::from_secs(5));
@@ -151,7 +160,7 @@ pub(super) fn check_saved(directory: &Path) -> Result<Vec<String>> {
     for place in places {
         let findings =
             checkers::check(CHECKERS, &read_evidence(&RunDir::open(&place)?)?.0, Budget::default());
-        let current = SavedFindings { verdict: checkers::verdict(&findings), findings };
+        let current = SavedFindings::from(findings);
         let [then, now] = [read_findings(&place)?, current].map(|found| found.failed_checkers().join(", "));
         if then != now {
             changed.push(format!("{}: found by {then} when it was saved, now by {now}", place.display()));

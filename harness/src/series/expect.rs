@@ -14,14 +14,14 @@ use systems::names;
 use super::suite::{Suite, SuiteEntry};
 use crate::error::{Error, Result};
 use crate::plan::Plan;
-use crate::results::{run_dir::RunDir, signature::is_of_kind};
+use crate::results::{run_dir::RunDir, signature::Problem};
 use crate::spec::refuse_unused;
 
 /// The entries of the suite `finds`.
 pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
     LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
 
-/// What the runs of a case must show. By default, all must be valid. [`is_of_kind`] describes the kinds of violations.
+/// What the runs of a case must show. By default, all must be valid. [`Problem::is_of_kind`] describes the kinds of violations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     default,
@@ -58,9 +58,9 @@ impl Expect {
     pub(super) fn check(&self) -> Result<()> {
         let kinds = self.violations.iter().chain(&self.allowed).filter(|kind| *kind != "any");
         for kind in kinds {
-            let (name, anomaly) =
-                kind.split_once(": ").map_or((&**kind, None), |(name, anomaly)| (name, Some(anomaly)));
-            anomaly.map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
+            let mut parts = kind.split(": ");
+            let name = parts.next().unwrap_or_default();
+            parts.next().map(str::parse::<AnomalyKind>).transpose().map_err(Error::usage)?;
             names::find("checker", name, CHECKERS.iter().copied(), |checker| checker.name)?;
         }
         let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();
@@ -78,8 +78,13 @@ impl Expect {
         !self.violations.is_empty() || self.higher
     }
 
-    pub(super) fn allows(&self, finding: &Finding) -> bool {
-        is_of_kind(finding, &self.violations) || is_of_kind(finding, &self.allowed)
+    pub(super) fn allows(&self, problem: &Problem) -> bool {
+        problem.is_of_kind(&self.violations) || problem.is_of_kind(&self.allowed)
+    }
+
+    /// Whether no violation is a failure, so that a run need not continue after its first one.
+    pub(super) fn allows_all(&self) -> bool {
+        self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
 
     /// An unknown finding for the first of these measures that is below its minimum.
@@ -136,10 +141,10 @@ impl fmt::Display for Expect {
     }
 }
 
-/// The first find whose symptoms a finding has, unless the plan has a fixed version or lacks the parameters of the find.
+/// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
 pub(super) fn known_find(
     plan: &Plan,
-    finding: &Finding,
+    problem: &Problem,
     evidence: &Evidence,
     run: &RunDir,
 ) -> Option<&'static str> {
@@ -152,7 +157,7 @@ pub(super) fn known_find(
         |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
     let explains = |expect: &Expect| {
         let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
-        is_of_kind(finding, &related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
+        problem.is_of_kind(&related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
     };
     let mut possible = FINDS.iter().filter(is_possible);
     possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
@@ -172,7 +177,9 @@ mod tests {
             let mut plan = run.read_plan().expect(name);
             edit(&mut plan);
             let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
-            findings.iter().find_map(|finding| known_find(&plan, finding, &evidence, &run))
+            crate::results::signature::problems(&findings)
+                .iter()
+                .find_map(|(problem, _)| known_find(&plan, problem, &evidence, &run))
         };
         let find = |name| find_in(name, &|_| ());
         for (parameters, expected) in [("unseal=repeat", Some("vault-stays-active")), ("unseal=once", None)] {

@@ -16,7 +16,7 @@ use crate::results::signature::Signature;
 pub(super) struct Night {
     /// The date, for example `2026-12-22`.
     pub night: String,
-    /// The number of runs of each case.
+    /// The number of runs of each case, without those that show nothing about the system.
     pub runs: BTreeMap<String, u64>,
     pub failures: Vec<FailureGroup>,
 }
@@ -122,7 +122,10 @@ pub(super) fn rows(nights: &[Night]) -> Vec<TrackedFailure> {
             let had = |case| {
                 earlier().any(|known| known.signature == group.signature && known.cases.contains_key(case))
             };
-            let is_known = row.state != Recurrence::Gone && group.cases.keys().all(had);
+            // If runs could not be judged, that says nothing about the system, however often it has happened.
+            let problem = &group.signature.problem;
+            let can_be_known = problem.is_of_system() || problem.is_missed_aim();
+            let is_known = can_be_known && row.state != Recurrence::Gone && group.cases.keys().all(had);
             row.state = if is_known { Recurrence::Known } else { Recurrence::New };
             row.failures += failures;
             row.runs += row.clean + runs_of(night, group);
@@ -146,8 +149,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use checkers::Verdict;
+    use checkers::finding::AnomalyKind;
 
     use super::*;
+    use crate::results::signature::{Problem, ProblemKind};
 
     /// A night with 20 runs of one entry, of which some failed with the same signature.
     fn night(day: u32, failures: u64) -> Night {
@@ -158,9 +163,12 @@ mod tests {
         };
         let signature = Signature {
             system: "mykv".to_owned(),
-            checker: "linearizable".to_owned(),
-            kind: "stale-read".parse().ok(),
-            shape: "write → read".to_owned(),
+            problem: Problem {
+                checker: "linearizable".to_owned(),
+                kind: ProblemKind::Violation(AnomalyKind::StaleRead),
+                identity: String::new(),
+            },
+            like: None,
         };
         if failures > 0 {
             night.failures.push(FailureGroup {

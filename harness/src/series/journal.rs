@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use systems::names::is_plain_name;
 
 use super::suite::{SuiteEntry, cases};
-use super::tally::Tally;
+use super::tally::{FailureGroup, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::report::print_progress;
 use crate::results::run_dir::fresh_directory;
@@ -31,6 +31,8 @@ pub(crate) struct Shard {
 pub(super) enum JournalLine {
     Header(SeriesHeader),
     Work(Box<Record>),
+    /// A failure that no unit of this journal has, and that no report has named: see [`SeriesJournal::take_over`].
+    Carried(Box<FailureGroup>),
     /// What the repetitions of an example have shown.
     Example(Signature, String),
     End(SeriesEnd),
@@ -106,9 +108,11 @@ impl SeriesJournal {
         }
         let journal = Self { directory: directory.to_owned(), header, file };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
-            return journal
-                .append(&JournalLine::Header(journal.header.clone()))
-                .map(|()| (journal, Vec::new()));
+            journal.append(&JournalLine::Header(journal.header.clone()))?;
+            for killed in journal.killed_nights() {
+                journal.take_over(&move_away(&killed)?)?;
+            }
+            return Ok((journal, Vec::new()));
         }
         let has_more = |ended_by: Duration| budget.is_none_or(|budget| budget > ended_by);
         let reason = match read(directory) {
@@ -132,14 +136,70 @@ impl SeriesJournal {
                 return Ok((journal, done));
             }
         };
-        let name = directory.file_name().unwrap_or_default().to_string_lossy();
-        let place = fresh_directory(&directory.with_file_name("replaced"), &name)?;
-        fs::rename(directory, &place).map_err(|error| Error::io("move", directory, &error))?;
+        let place = move_away(directory)?;
         print_progress(&format!(
             "{reason}, so the series starts anew; its earlier results are in {}",
             place.display()
         ));
-        Self::open(directory, journal.header, budget)
+        let (journal, done) = Self::open(directory, journal.header.clone(), budget)?;
+        journal.take_over(&place)?;
+        Ok((journal, done))
+    }
+
+    /// Returns the directories of earlier nights of this shard that neither have a report nor are still running.
+    fn killed_nights(&self) -> Vec<PathBuf> {
+        let Some(tonight) = self.header.night() else { return Vec::new() };
+        let suffix = format!("-{}", self.header.shard);
+        let mut killed = Vec::new();
+        for entry in fs::read_dir(self.directory.with_file_name("")).into_iter().flatten().flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_earlier =
+                name.strip_suffix(&suffix).is_some_and(|night| first_seed(night).is_ok() && night < tonight);
+            let is_idle = |file: File| !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+            if is_earlier
+                && !is_reported(&entry.path())
+                && File::open(entry.path().join(FILE)).is_ok_and(is_idle)
+            {
+                killed.push(entry.path());
+            }
+        }
+        killed
+    }
+
+    /// Copies the violations and deaths of a replaced journal with their examples, unless they have been reported. A rare
+    /// bug may not strike again, and another build does not make it less real. A night counts as reported only when it
+    /// has ended, and a shard only by the merge.
+    fn take_over(&self, replaced: &Path) -> Result<()> {
+        // The journal may be damaged, or come from another build.
+        let bytes = fs::read(replaced.join(FILE)).unwrap_or_default();
+        let lines = Vec::from_iter(
+            bytes.split(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<JournalLine>),
+        );
+        let is_night = self.header.night().is_some();
+        let has_ended = matches!(lines.last(), Some(JournalLine::End(end)) if !end.is_interrupted);
+        let was_shown = is_reported(replaced) && (has_ended || !is_night);
+        let awaits_merge = is_night && self.header.shard != Shard::WHOLE;
+        let mut groups = Vec::new();
+        for line in lines {
+            match line {
+                JournalLine::Work(record) if !was_shown || awaits_merge => {
+                    record.tally.failures.into_iter().for_each(|group| add_group(&mut groups, group))
+                }
+                JournalLine::Carried(group) if !was_shown => add_group(&mut groups, *group),
+                _ => {}
+            }
+        }
+        for group in groups.into_iter().filter(|group| group.signature.problem.is_of_system()) {
+            let signature = group.signature.clone();
+            self.append(&JournalLine::Carried(group.into()))?;
+            let mut remark =
+                format!("found by an earlier attempt, whose results are in {}", replaced.display());
+            if let Err(error) = super::examples::gather(&[replaced.to_owned()], &signature, &self.directory) {
+                remark += &format!("; no example: {}", error.message);
+            }
+            self.append(&JournalLine::Example(signature, remark))?;
+        }
+        Ok(())
     }
 
     pub(super) fn append(&self, line: &JournalLine) -> Result<()> {
@@ -148,6 +208,25 @@ impl SeriesJournal {
             .and_then(|()| self.file.sync_data());
         written.map_err(|error| Error::io("write", &self.directory.join(FILE), &error))
     }
+}
+
+impl Drop for SeriesJournal {
+    /// A child process that another thread is just starting would keep the lock after the file is closed.
+    fn drop(&mut self) {
+        let _ = self.file.unlock();
+    }
+}
+
+fn is_reported(directory: &Path) -> bool {
+    super::report::FILES.iter().all(|name| directory.join(name).exists())
+}
+
+/// Moves the directory of a series into `replaced`, and returns its new place.
+fn move_away(directory: &Path) -> Result<PathBuf> {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let place = fresh_directory(&directory.with_file_name("replaced"), &name)?;
+    fs::rename(directory, &place).map_err(|error| Error::io("move", directory, &error))?;
+    Ok(place)
 }
 
 /// Reads a journal that may come from anyone. Returns its header, its other complete lines, and their end in bytes.
@@ -172,7 +251,7 @@ pub(super) fn read(directory: &Path) -> Result<(SeriesHeader, Vec<JournalLine>, 
                 || !record.tally.samples.values().flat_map(|sample| &sample.run).all(is_inside)
         }
         JournalLine::Header(_) => true,
-        JournalLine::Example(..) | JournalLine::End(_) => false,
+        JournalLine::Carried(_) | JournalLine::Example(..) | JournalLine::End(_) => false,
     };
     let is_digest = header.label.len() == 8 && header.label.bytes().all(|digit| digit.is_ascii_hexdigit());
     // The names become names of files.
@@ -199,7 +278,7 @@ impl SeriesHeader {
             () if self.suite != other.suite || self.entries != other.entries => "the entries",
             () if self.shard.of != other.shard.of => "the number of shards",
             () if self.harness != other.harness => "the build of the harness",
-            () => "a program, description or scenario",
+            () => "a program, description, scenario or tactic",
         }
     }
 }

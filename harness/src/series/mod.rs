@@ -21,6 +21,8 @@ mod runner;
 pub(crate) mod suite;
 mod summary;
 mod tally;
+#[cfg(test)]
+mod tests;
 mod work;
 
 use std::path::{Path, PathBuf};

@@ -5,7 +5,6 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use checkers::Verdict;
 use checkers::picture::{self, Panel, Strip};
 use checkers::plain::one_line;
 use checkers::text::count;
@@ -15,7 +14,7 @@ use super::compare::{self, answer, number};
 use super::document::{self, ReportBlock};
 use super::history::{Recurrence, TrackedFailure};
 use super::journal::Shard;
-use super::summary::{CaseOutcome, CaseResult, Judging, SeriesSummary};
+use super::summary::{CaseOutcome, CaseResult, Judging, SeriesSummary, SeriesVerdict};
 use super::tally::{Dimension, FailureGroup, Sample, Tally};
 use super::{examples, work};
 use crate::error::{Error, Result};
@@ -74,14 +73,14 @@ pub(crate) fn write(
         if header.shard == Shard::WHOLE { String::new() } else { format!(", shard {}", header.shard) };
     let page = document::page(&format!("{} {}{shard}", header.suite, header.label), &blocks);
     let texts = [document::markdown(&blocks), junit(&summary), page, super::json(&summary) + "\n"];
-    for (name, text) in FILES.into_iter().zip(&texts).chain(drawn.iter().map(|svg| (PICTURE, svg))) {
-        crate::os::write(&directory.join(name), text)?;
-    }
     // The failures of a single shard would hide those of the others.
     if let Some(night) =
         summary.nights.last().filter(|_| header.night().is_some() && header.shard == Shard::WHOLE)
     {
         night.write(&judging.history(results, &header.suite))?;
+    }
+    for (name, text) in FILES.into_iter().zip(&texts).chain(drawn.iter().map(|svg| (PICTURE, svg))) {
+        crate::os::write(&directory.join(name), text)?;
     }
     let [markdown, _, _, json] = texts;
     if let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY").map(PathBuf::from) {
@@ -101,7 +100,15 @@ impl SeriesSummary {
     /// The answer of an entry that is a comparison.
     fn answer(&self, entry: usize) -> Option<String> {
         let rows = self.comparisons.get(&self.header.entries[entry].name)?;
-        Some(answer(self.labels(entry), rows))
+        let mut text = answer(self.labels(entry), rows);
+        let pairs = self.cases_of(entry)[0].pairs.unwrap_or_default();
+        if pairs.replaced > 0 {
+            text += &format!("; {} with an unknown run replaced", count(pairs.replaced as usize, "pair"));
+        }
+        if pairs.unequal > 0 {
+            text += &format!("; the sides had different faults in {}", count(pairs.unequal as usize, "pair"));
+        }
+        Some(text)
     }
 
     /// The names of the two cases of a comparison.
@@ -118,6 +125,18 @@ impl SeriesSummary {
             with(CaseOutcome::AsExpected).filter(|result| result.case.expect.is_flaw()).count() as u64;
         let missed = with(CaseOutcome::Missed).count() as u64;
         let untested = self.cases.iter().filter(|case| case.is_incomplete).count() as u64 - missed;
+        let allowed = self
+            .cases
+            .iter()
+            .flat_map(|case| &case.tally.tolerated)
+            .filter(|group| group.is_violation())
+            .count();
+        let unjudged = self
+            .cases
+            .iter()
+            .filter(|case| case.pairs.is_none())
+            .map(|case| case.tally.unjudged)
+            .sum::<u64>();
         let parts = [
             (!self.problems.is_empty()).then(|| "INCOMPLETE".to_owned()),
             self.answer(0).filter(|_| self.header.entries.len() == 1),
@@ -134,6 +153,8 @@ impl SeriesSummary {
                     self.cases.iter().filter(|case| case.tally.client_hits > Some(0)).count()
                 )
             }),
+            (found == 0 && allowed > 0).then(|| format!("{} of violation allowed", count(allowed, "kind"))),
+            (unjudged > 0).then(|| format!("{} without a result", count(unjudged as usize, "run"))),
             (untested > 0).then(|| format!("{} not tested enough", count(untested as usize, "case"))),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -145,21 +166,21 @@ impl CaseResult {
         if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
     }
 
-    fn result(&self) -> (Option<Verdict>, String) {
+    fn result(&self) -> String {
         let Tally { hits, runs, .. } = self.tally;
-        match self.outcome {
-            CaseOutcome::AsExpected if hits > 0 => {
-                (Some(Verdict::Valid), format!("found in {hits} of {runs}"))
-            }
-            CaseOutcome::AsExpected => (Some(Verdict::Valid), "as expected".to_owned()),
-            CaseOutcome::Violated => (Some(Verdict::Invalid), "INVALID".to_owned()),
-            CaseOutcome::Unknown => (Some(Verdict::Unknown), "UNKNOWN".to_owned()),
-            CaseOutcome::Missed => (Some(Verdict::Unknown), "MISSED".to_owned()),
-            CaseOutcome::Untested => {
-                (Some(Verdict::Unknown), if runs == 0 { "NOT RUN" } else { "TOO FEW RESULTS" }.to_owned())
-            }
-            CaseOutcome::Open => (None, if runs == 0 { "in other shards" } else { "not found" }.to_owned()),
-        }
+        let words = match self.outcome {
+            CaseOutcome::AsExpected if hits > 0 => return format!("found in {hits} of {runs}"),
+            CaseOutcome::AsExpected => "as expected",
+            CaseOutcome::Known => "known failures",
+            CaseOutcome::Violated => "INVALID",
+            CaseOutcome::Unknown => "UNKNOWN",
+            CaseOutcome::Missed => "MISSED",
+            CaseOutcome::Untested if runs == 0 => "NOT RUN",
+            CaseOutcome::Untested => "TOO FEW RESULTS",
+            CaseOutcome::Open if runs == 0 => "in other shards",
+            CaseOutcome::Open => "not found",
+        };
+        words.to_owned()
     }
 
     fn expectation(&self, summary: &SeriesSummary) -> Vec<String> {
@@ -177,7 +198,12 @@ fn interval(Estimate { value, low, high }: Estimate) -> String {
 
 fn blocks(summary: &SeriesSummary, directory: &Path) -> Vec<ReportBlock> {
     let mut blocks = vec![ReportBlock::Title(summary.verdict, summary.headline())];
-    blocks.extend(summary.problems.iter().map(|problem| ReportBlock::Text(format!("error: {problem}"))));
+    for line in summary.problems.iter().flat_map(|problem| problem.lines().enumerate()) {
+        blocks.push(ReportBlock::Text(match line {
+            (0, first) => format!("error: {first}"),
+            (_, further) => further.to_owned(),
+        }));
+    }
     let mut section = |title: &str, items: Vec<ReportBlock>| {
         blocks.extend((!items.is_empty()).then(|| ReportBlock::Heading(title.to_owned())));
         blocks.extend(items);
@@ -266,8 +292,8 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
     let is_black_box = summary.cases.iter().any(|case| case.tally.client_hits.is_some());
     let row = |case: &CaseResult| {
         let Tally { runs, invalid, unknown, samples, failures, tolerated, .. } = &case.tally;
-        let (verdict, result) = case.result();
-        let mut cells = vec![case.name.clone(), result];
+        let verdict = (case.outcome != CaseOutcome::Open).then(|| case.outcome.verdict());
+        let mut cells = vec![case.name.clone(), case.result()];
         cells.extend([runs, &runs.saturating_sub(invalid + unknown), invalid, unknown].map(u64::to_string));
         for &measure in &measures {
             let values = samples.values().filter_map(|sample| sample.values.get(measure).copied());
@@ -282,7 +308,8 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
             ]);
         }
         let violations = failures.iter().chain(tolerated).filter(|group| group.is_violation());
-        let mut checkers = violations.map(|group| &*group.signature.checker).collect::<Vec<_>>();
+        let mut checkers = violations.map(|group| &*group.signature.problem.checker).collect::<Vec<_>>();
+        checkers.sort_unstable();
         checkers.dedup();
         cells.push(checkers.join(", "));
         (verdict, cells)
@@ -296,8 +323,7 @@ fn case_table(summary: &SeriesSummary) -> ReportBlock {
 
 /// What each case has tested and what not, or the sum of all cases.
 fn tested(summary: &SeriesSummary, is_brief: bool) -> Vec<ReportBlock> {
-    let cases =
-        summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.first_errors.is_empty());
+    let cases = summary.cases.iter().filter(|case| case.tally.runs > 0 || !case.tally.slow_boots.is_empty());
     let mut blocks = vec![ReportBlock::Heading("What was tested".to_owned())];
     if is_brief {
         let (mut sum, mut left_out) = (Tally::default(), LeftOut::default());
@@ -340,9 +366,19 @@ fn details(tally: &Tally, is_simulated: bool) -> Vec<String> {
     let sample = (is_simulated && tally.runs > work::OBSERVED_RUNS)
         .then(|| format!(" (simulated: of the first {})", work::OBSERVED_RUNS));
     add(&format!("Runs by situation{}", sample.unwrap_or_default()), &counts(Dimension::Situations));
-    add("Runs that have not checked", &counts(Dimension::NotChecked));
+    let judged = tally
+        .checkers
+        .iter()
+        .filter(|(_, checker)| checker.runs > 0)
+        .map(|(name, checker)| format!("{name} {}", checker.runs));
+    add("Runs by checker", &Vec::from_iter(judged).join(", "));
+    add("Not checked in any run", &tally.not_checked().join("; "));
+    add("Excused", &counts(Dimension::Exceptions));
     tally.left_out.iter().flat_map(LeftOut::lines).for_each(|line| add("Left out", &line));
-    tally.first_errors.iter().for_each(|error| add("Attempted twice", error));
+    tally.slow_boots.iter().for_each(|error| add("Attempted twice", error));
+    if !tally.errors.is_empty() {
+        add("Runs without a verdict", &tally.errors.len().to_string());
+    }
     lines
 }
 
@@ -361,21 +397,23 @@ fn trend(SeriesSummary { nights, .. }: &SeriesSummary) -> Vec<ReportBlock> {
 }
 
 /// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
+/// It has a failure or an error exactly if the exit status is not 0. A case with only known failures is skipped.
 fn junit(summary: &SeriesSummary) -> String {
     let suite = &summary.header.suite;
     let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
-    let with = |verdict| cases.iter().filter(|case| case.result().0 == Some(verdict)).count();
+    let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
     let (tests, errors) =
-        (cases.len() + summary.problems.len(), with(Verdict::Unknown) + summary.problems.len());
+        (cases.len() + summary.problems.len(), with(SeriesVerdict::Unknown) + summary.problems.len());
     // XML does not allow control characters.
     let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
-    let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(Verdict::Invalid)) errors=(errors) {
+    let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
         @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
             @let failures = case.tally.failures.iter().map(|group| format!("{}: {}", group.signature, group.summary)).collect::<Vec<_>>();
-            @match case.result() {
-                (Some(Verdict::Invalid), _) => failure message=(text(&failures[..1])) { (text(&failures)) },
-                (Some(Verdict::Unknown), result) => error message=(result) { (text(&[failures, case.expectation(summary)].concat())) },
-                (Some(Verdict::Valid) | None, _) => {},
+            @match case.outcome.verdict() {
+                SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
+                SeriesVerdict::Unknown => error message=(case.result()) { (text(&[failures, case.expectation(summary)].concat())) },
+                SeriesVerdict::Known => skipped message={ "known: " (text(&failures[..1])) } { (text(&failures)) },
+                SeriesVerdict::Valid => {},
             }
             system-out { (text(&details(&case.tally, case.case.spec.simulated))) }
         } }
@@ -392,7 +430,8 @@ fn draw(summary: &SeriesSummary) -> Option<String> {
     const MEASURE: &str = "leaderless_ms";
     let value = |sample: &Sample, measure: &str| sample.values.get(measure).copied();
     let typical = |case: &CaseResult| {
-        let samples = case.tally.samples.iter();
+        let samples =
+            case.tally.samples.iter().filter(|(_, sample)| sample.verdict != checkers::Verdict::Unknown);
         let seeds = samples
             .filter_map(|(seed, sample)| Some((value(sample, MEASURE)? as u64, *seed)))
             .collect::<BTreeSet<_>>();

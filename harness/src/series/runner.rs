@@ -172,6 +172,13 @@ impl<'a> SeriesRunner<'a> {
             let mut state = self.state();
             state.has_changed |= has_changed;
             if is_interrupted() || has_changed {
+                // The unit will be repeated, but a violation on real processes may not recur.
+                let is_real = !self.cases[unit.case].case.spec.simulated;
+                for group in record.tally.failures.into_iter().filter(|group| is_real && group.is_violation())
+                {
+                    state.error =
+                        state.error.take().or(self.journal.append(&JournalLine::Carried(group.into())).err());
+                }
                 return;
             }
             let (name, now_s) = (&self.cases[unit.case].case.name, record.ended_s);
@@ -218,10 +225,15 @@ impl<'a> SeriesRunner<'a> {
                 return None;
             }
             if !is_paced || state.running.is_empty() || self.elapsed_s() >= state.next_start_s {
-                let unit = self.select(&mut state)?;
-                state.next_start_s = self.elapsed_s() + unit.cpu_s / (CPU_SHARE * cores() as f64);
-                state.running.push(unit.clone());
-                return Some(unit);
+                if let Some(unit) = self.select(&mut state) {
+                    state.next_start_s = self.elapsed_s() + unit.cpu_s / (CPU_SHARE * cores() as f64);
+                    state.running.push(unit.clone());
+                    return Some(unit);
+                }
+                // A pair that is still running may have to be replaced.
+                if state.running.iter().all(|unit| !self.entry(unit.case).replaces_pairs()) {
+                    return None;
+                }
             }
             drop(state);
             std::thread::sleep(Duration::from_millis(20));
@@ -272,8 +284,12 @@ impl<'a> SeriesRunner<'a> {
     /// The seeds of the next unit of a case, if it needs one.
     fn open_seeds(&self, state: &RunnerState, case: usize) -> Option<Range<u64>> {
         let (entry, known, progress) = (self.entry(case), &self.cases[case].case, &state.cases[case]);
-        let runs = runs_of(progress.next, known.spec.simulated);
-        let (first, end) = (entry.seed?, runs.end.min(entry.runs.unwrap_or(u64::MAX)));
+        // A comparison has no batches, because its number of runs can still grow.
+        let runs = runs_of(progress.next, known.spec.simulated && !entry.replaces_pairs());
+        let first = entry.seed?;
+        let replacements = compare::replacements(entry, &state.tallies[self.cases_of(known.entry)]);
+        let end =
+            runs.end.min(entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.options.shard.of));
         // The last round is completed, so that each run has its control.
         let is_in_round = || {
             self.cases_of(known.entry).any(|other| state.cases[other].started.last() >= Some(&progress.next))
@@ -344,13 +360,14 @@ impl<'a> SeriesRunner<'a> {
 }
 
 fn result(tally: &Tally) -> String {
-    let failure = tally.failures.first().map(|group| (group, ""));
-    let tolerated = tally.tolerated.first().map(|group| (group, ", tolerated"));
-    match (tally.errors.first(), failure.or(tolerated)) {
-        (Some(error), _) => error.lines().next().unwrap_or_default().to_owned(),
-        (None, Some((group, remark))) => format!("{}{remark}: {}", group.verdict, group.signature),
-        (None, None) => "valid".to_owned(),
+    if let Some(error) = tally.errors.first() {
+        return error.lines().next().unwrap_or_default().to_owned();
     }
+    let (groups, remark) =
+        if tally.failures.is_empty() { (&tally.tolerated, ", tolerated") } else { (&tally.failures, "") };
+    let Some(worst) = groups.iter().max_by_key(|group| group.verdict) else { return "valid".to_owned() };
+    let more = if groups.len() > 1 { format!(", and {} more", groups.len() - 1) } else { String::new() };
+    format!("{}{remark}: {}{more}", worst.verdict, worst.signature)
 }
 
 #[cfg(test)]

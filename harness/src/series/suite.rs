@@ -89,6 +89,8 @@ pub(crate) struct SuiteCase {
     pub spec: RunSpec,
     pub expect: Expect,
     pub is_guided: bool,
+    /// Whether it is normal that some runs miss their aim: in a search, in a comparison, and beside a planted bug.
+    pub may_miss_aim: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -281,6 +283,10 @@ impl SuiteEntry {
             self.compare.is_empty() || variations.clone().count() == 2,
             "compare needs exactly two cases",
         )?;
+        require(
+            self.compare.is_empty() || self.search != Some(SearchKind::Guided),
+            "the cases of a guided search get different faults, so they cannot be compared",
+        )?;
         let has_control = !self.compare.is_empty() && self.controls.len() == 1;
         require(has_control || !is_higher, "expect.higher needs compare and one control")?;
         let last_seed = self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40));
@@ -309,9 +315,28 @@ impl SuiteEntry {
                 self.expect.clone().or(bug.map(Expect::of_bug)).filter(|_| !is_control).unwrap_or_default();
             let name =
                 if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-            Ok(SuiteCase { entry: position, name, variation: variation.clone(), spec, expect, is_guided })
+            let may_miss_aim = expect.at_least.is_empty()
+                && (is_guided
+                    || expect.is_flaw()
+                    || !self.compare.is_empty()
+                    || self.run.cluster.bug.is_some());
+            Ok(SuiteCase {
+                entry: position,
+                may_miss_aim,
+                name,
+                variation: variation.clone(),
+                spec,
+                expect,
+                is_guided,
+            })
         };
         variations.map(case).collect()
+    }
+
+    /// Whether the entry is a comparison that gets another pair for each one with an unknown run. The search for a flaw
+    /// has a fixed number of attempts instead.
+    pub(super) fn replaces_pairs(&self) -> bool {
+        !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_flaw())
     }
 
     /// Whether the measures of the runs are recorded. All runs then last until their time limit.

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checkers::Verdict;
 use serde::Serialize;
 
-use super::compare;
+use super::compare::{self, PairCounts};
 use super::history::{self, Night, Recurrence, TrackedFailure};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
 use super::suite::{SuiteCase, cases};
@@ -52,11 +51,25 @@ impl Judging {
     }
 }
 
+/// The result of a series. It determines the exit status, which is 0 for the first two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "lowercase")]
+pub(super) enum SeriesVerdict {
+    Valid,
+    /// There are failures, but earlier nights had all of them.
+    Known,
+    Unknown,
+    Invalid,
+}
+
 /// What the runs of a case say about its expectation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum CaseOutcome {
     AsExpected,
+    /// The case has only failures that earlier nights had.
+    Known,
     /// A run has a violation that the case does not allow.
     Violated,
     /// A run is unknown.
@@ -67,6 +80,17 @@ pub(super) enum CaseOutcome {
     Untested,
     /// The flaw was not shown, but it is optional, or other shards decide.
     Open,
+}
+
+impl CaseOutcome {
+    pub(super) fn verdict(self) -> SeriesVerdict {
+        match self {
+            Self::AsExpected | Self::Open => SeriesVerdict::Valid,
+            Self::Known => SeriesVerdict::Known,
+            Self::Unknown | Self::Missed | Self::Untested => SeriesVerdict::Unknown,
+            Self::Violated => SeriesVerdict::Invalid,
+        }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -80,6 +104,10 @@ pub(super) struct CaseResult {
     pub is_incomplete: bool,
     /// Why the case has not got all its runs.
     pub unfinished: Option<String>,
+    /// The promises that none of its runs has checked.
+    pub not_checked: Vec<String>,
+    /// The pairs of its entry, if that is a comparison.
+    pub pairs: Option<PairCounts>,
     #[serde(flatten)]
     pub tally: Tally,
 }
@@ -87,9 +115,9 @@ pub(super) struct CaseResult {
 #[derive(Debug, Serialize)]
 pub(super) struct SeriesSummary {
     pub format: u32,
-    /// The worst result, also of known failures.
-    pub verdict: Verdict,
-    /// 1 after a violation, otherwise 255 after an error of the harness, otherwise 2 if something is unknown. Known failures may not count.
+    /// The worst outcome of a case; at least unknown if there are `problems`.
+    pub verdict: SeriesVerdict,
+    /// 1 after a violation, otherwise 255 after an error of the harness, otherwise 2 if something is unknown.
     pub status: u8,
     #[serde(flatten)]
     pub header: SeriesHeader,
@@ -116,6 +144,7 @@ impl SeriesSummary {
     ) -> Result<Self> {
         let (mut problems, mut remarks, mut unfinished) = (Vec::new(), Vec::new(), BTreeMap::new());
         let (mut headers, mut tallies) = (Vec::<SeriesHeader>::new(), BTreeMap::<usize, Tally>::new());
+        let mut carried = Vec::new();
         for directory in directories {
             if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
                 problems.push(format!("{} contains no journal", directory.display()));
@@ -143,6 +172,7 @@ impl SeriesSummary {
                         runs.for_each(|run| *run = directory.join(&run));
                         tallies.entry(record.case).or_default().add(record.tally);
                     }
+                    JournalLine::Carried(group) => carried.push(*group),
                     JournalLine::Example(signature, remark) => remarks.push((signature, remark)),
                     JournalLine::Header(_) | JournalLine::End(_) => (),
                 }
@@ -160,58 +190,84 @@ impl SeriesSummary {
             header.shard = Shard::WHOLE;
         }
         let cases = cases(&header.entries)?;
+        for group in carried {
+            // The case may have been renamed since.
+            let case = cases.iter().position(|case| group.cases.contains_key(&case.name)).unwrap_or(0);
+            add_group(&mut tallies.entry(case).or_default().failures, group);
+        }
         let tallies =
             (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect::<Vec<_>>();
         let mut night = Night { night: header.label.clone(), ..Night::default() };
         let (mut comparisons, mut all) = (BTreeMap::new(), Vec::new());
+        let mut pairs = BTreeMap::new();
         for (position, (case, tally)) in cases.into_iter().zip(tallies.iter().cloned()).enumerate() {
             let entry = &header.entries[case.entry];
             if !entry.compare.is_empty() && !comparisons.contains_key(&entry.name) {
                 comparisons
                     .insert(entry.name.clone(), compare::rows(entry, &tallies[position..position + 2]));
+                pairs.insert(case.entry, PairCounts::of(&tallies[position..position + 2]));
             }
             let is_higher =
                 comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
+            let pairs = pairs.get(&case.entry).copied().filter(|_| entry.replaces_pairs());
             let outcome =
-                outcome(&case, &tally, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
+                outcome(&case, &tally, pairs, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
             let is_incomplete = matches!(outcome, CaseOutcome::Missed | CaseOutcome::Untested);
-            let outcome = if tally.failures.iter().any(FailureGroup::is_violation) {
-                CaseOutcome::Violated
-            } else {
-                outcome
-            };
+
             // With some planted bugs, a cluster does not even boot.
-            if case.spec.cluster.bug.is_none() || tally.runs == 0 {
+            if case.spec.cluster.bug.is_none() || !case.expect.is_flaw() || tally.runs == 0 {
                 problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
-            night.runs.insert(case.name.clone(), tally.runs);
+            night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
             tally.failures.iter().for_each(|group| add_group(&mut night.failures, group.clone()));
             let (name, options) = (case.name.clone(), case.spec.to_options());
-            all.push(CaseResult { name, options, case, outcome, is_incomplete, unfinished, tally });
+            all.push(CaseResult {
+                name,
+                options,
+                case,
+                outcome,
+                is_incomplete,
+                unfinished,
+                not_checked: tally.not_checked(),
+                pairs,
+                tally,
+            });
         }
         judging.check("for a series that is no night", header.night().is_some())?;
         let mut nights = judging.earlier(results, &header.suite, header.night())?;
         nights.push(night);
         let failures = history::rows(&nights);
-        let is_unclear = !problems.is_empty() || all.iter().any(|case| case.is_incomplete);
-        let worst = |counts: &dyn Fn(&TrackedFailure) -> bool| {
-            let seen = failures
-                .iter()
-                .filter(|row| row.last == header.label && counts(row))
-                .map(|row| row.group.verdict);
-            seen.fold(if is_unclear { Verdict::Unknown } else { Verdict::Valid }, Verdict::max)
+        let is_known = |group: &FailureGroup| {
+            let has_it = |row: &TrackedFailure| {
+                row.state == Recurrence::Known && row.group.signature == group.signature
+            };
+            judging.fail_on != Some(FailOn::Any) && failures.iter().any(has_it)
         };
-        let status = match worst(&|row| judging.fail_on == Some(FailOn::Any) || row.state == Recurrence::New)
-        {
-            Verdict::Invalid => 1,
-            _ if !problems.is_empty() => 255,
-            Verdict::Unknown => 2,
-            Verdict::Valid => 0,
+        let mut verdict = if problems.is_empty() { SeriesVerdict::Valid } else { SeriesVerdict::Unknown };
+        for case in &mut all {
+            // The failure that decides comes first in all reports.
+            case.tally.failures.sort_by_key(|group| (is_known(group), !group.is_violation()));
+            let of_failures = match case.tally.failures.first() {
+                None => case.outcome,
+                Some(group) if is_known(group) => CaseOutcome::Known,
+                Some(group) if group.is_violation() => CaseOutcome::Violated,
+                Some(_) => CaseOutcome::Unknown,
+            };
+            if of_failures.verdict() > case.outcome.verdict() {
+                case.outcome = of_failures;
+            }
+            verdict = verdict.max(case.outcome.verdict());
+        }
+        let status = match verdict {
+            SeriesVerdict::Invalid => 1,
+            SeriesVerdict::Unknown if !problems.is_empty() => 255,
+            SeriesVerdict::Unknown => 2,
+            SeriesVerdict::Valid | SeriesVerdict::Known => 0,
         };
         Ok(Self {
             format: 1,
-            verdict: worst(&|_| true),
+            verdict,
             status,
             header,
             problems,
@@ -243,26 +299,30 @@ fn check_same_series(directory: &Path, header: &SeriesHeader, other: &SeriesHead
     Err(Error::usage(format!("{}: {reason}", directory.display())).help("name each shard of one series once"))
 }
 
-/// The outcome, apart from unexpected violations.
+/// The outcome, apart from failures.
 fn outcome(
     case: &SuiteCase,
     tally: &Tally,
+    pairs: Option<PairCounts>,
     is_higher: bool,
     is_unfinished: bool,
     is_whole: bool,
 ) -> CaseOutcome {
-    let (worst, expect) = (tally.failures.iter().map(|group| group.verdict).max(), &case.expect);
-    // Some runs of a guided search always miss their aim.
-    let unknown_max = if case.is_guided { tally.runs.div_ceil(2) } else { tally.runs };
-    match worst {
+    let expect = &case.expect;
+    // The control of a planted bug has as few runs as the bug needs to show, so one with a result must do.
+    let is_enough = match pairs {
+        Some(pairs) => pairs.are_enough(),
+        None if case.may_miss_aim && !case.is_guided => tally.unjudged < tally.runs,
+        None => 2 * tally.unjudged < tally.runs,
+    };
+    match () {
         _ if tally.hits > 0 || expect.higher && is_higher => CaseOutcome::AsExpected,
         _ if !is_whole && !is_unfinished && (expect.is_flaw() || tally.runs == 0) => CaseOutcome::Open,
         _ if tally.runs == 0 => CaseOutcome::Untested,
         _ if expect.optional && !is_unfinished => CaseOutcome::Open,
         _ if expect.optional => CaseOutcome::Untested,
         _ if expect.is_flaw() => CaseOutcome::Missed,
-        _ if is_unfinished || tally.unknown >= unknown_max => CaseOutcome::Untested,
-        Some(_) => CaseOutcome::Unknown,
-        None => CaseOutcome::AsExpected,
+        _ if is_unfinished || !is_enough => CaseOutcome::Untested,
+        _ => CaseOutcome::AsExpected,
     }
 }

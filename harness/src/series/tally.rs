@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use checkers::{Summary, Verdict};
+use checkers::{CHECKERS, Summary, Verdict};
 use serde::{Deserialize, Serialize};
 
+use super::suite::SuiteCase;
 use crate::plan::Plan;
-use crate::results::signature::Signature;
+use crate::results::findings::SavedFindings;
+use crate::results::signature::{Problem, Signature, problems};
 use crate::spec::left_out::LeftOut;
 
 /// Maximum number of seeds that are listed for each signature.
@@ -19,6 +21,8 @@ pub(super) struct Tally {
     pub runs: u64,
     pub invalid: u64,
     pub unknown: u64,
+    /// The number of unknown runs in which the system did not fail. They show nothing about it.
+    pub unjudged: u64,
     /// The number of runs that have shown the expected violation.
     pub hits: u64,
     /// For a planted bug of the black box: the number of runs in which the clients alone have shown a violation.
@@ -29,6 +33,8 @@ pub(super) struct Tally {
     pub cpu_s: f64,
     pub leader_changes: u64,
     pub covered: Covered,
+    /// What each checker has judged, by its name.
+    pub checkers: BTreeMap<String, CheckerTally>,
     /// What all of the runs have left out. `None` if there is no run.
     pub left_out: Option<LeftOut>,
     /// The findings that count against the case, and the others that are not valid, sorted by signature.
@@ -36,9 +42,19 @@ pub(super) struct Tally {
     pub tolerated: Vec<FailureGroup>,
     /// The measures of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
-    /// The errors after which a run was attempted again, and those of runs that remained without a verdict.
-    pub first_errors: BTreeSet<String>,
+    /// The boots that were too slow for fast clocks, and were attempted again at a lower speed.
+    pub slow_boots: BTreeSet<String>,
+    /// The errors of runs without a verdict.
     pub errors: BTreeSet<String>,
+}
+
+/// The runs that one checker has judged.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct CheckerTally {
+    /// The number of runs in which its finding was valid or invalid.
+    pub runs: u64,
+    /// The promises that some run did not check, each with the number of the runs above that did not.
+    pub lacking: BTreeMap<String, u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -47,6 +63,8 @@ pub(super) struct Sample {
     /// The directory of a run on real processes. In the journal, it is relative to the directory of the series.
     pub run: Option<PathBuf>,
     pub values: BTreeMap<String, f64>,
+    /// A digest of the planned faults.
+    pub schedule: String,
 }
 
 /// Findings with the same signature.
@@ -83,8 +101,8 @@ pub(super) enum Dimension {
     Speeds,
     Strained,
 
-    /// Promises that a run lacked the evidence for.
-    NotChecked,
+    /// The exceptions that the checkers made, in uses.
+    Exceptions,
 }
 
 /// How often each item was covered: faults in injections, all others in runs.
@@ -130,10 +148,68 @@ impl Covered {
 }
 
 impl Tally {
+    /// Counts one run, and sorts each of its problems into failures and tolerated ones. `sign` returns the signature of a
+    /// problem. Nothing is tolerated except the violations that the case names, and a missed aim.
+    pub(super) fn of_run(
+        case: &SuiteCase,
+        seed: u64,
+        found: &SavedFindings,
+        sign: &dyn Fn(Problem) -> Signature,
+    ) -> Self {
+        let verdict = checkers::verdict(&found.findings);
+        let problems = problems(&found.findings);
+        let has_failed = problems.iter().any(|(problem, _)| problem.is_of_system());
+        let mut tally = Self {
+            runs: 1,
+            invalid: (verdict == Verdict::Invalid).into(),
+            unknown: (verdict == Verdict::Unknown).into(),
+            unjudged: (verdict == Verdict::Unknown && !has_failed).into(),
+            ..Self::default()
+        };
+        for (problem, summary) in problems {
+            let is_tolerated = case.expect.allows(&problem) || (problem.is_missed_aim() && case.may_miss_aim);
+            let group = FailureGroup {
+                verdict: problem.verdict(),
+                signature: sign(problem),
+                cases: [(case.name.clone(), 1)].into(),
+                seeds: [(case.name.clone(), seed)].into(),
+                summary,
+            };
+            add_group(if is_tolerated { &mut tally.tolerated } else { &mut tally.failures }, group);
+        }
+        for finding in &found.findings {
+            let own = tally.checkers.entry(finding.checker.clone()).or_default();
+            if finding.verdict() != Verdict::Unknown {
+                own.runs = 1;
+            } else if let Some(checker) = CHECKERS.iter().find(|checker| checker.name == finding.checker) {
+                own.lacking.insert(checker.promise().to_owned(), 0);
+            }
+        }
+        for item in &found.not_checked {
+            let own = tally.checkers.entry(item.checker.clone()).or_default();
+            own.lacking.insert(item.promise.clone(), own.runs);
+        }
+        for (exception, times) in checkers::finding::exceptions(&found.findings) {
+            tally.covered.add(Dimension::Exceptions, &exception.to_string(), times as u64);
+        }
+        tally
+    }
+
+    /// Returns the promises that none of the runs has checked.
+    pub(super) fn not_checked(&self) -> Vec<String> {
+        let mut promises = Vec::new();
+        for checker in self.checkers.values() {
+            let never = checker.lacking.iter().filter(|(_, runs)| **runs == checker.runs);
+            promises.extend(never.map(|(promise, _)| promise.clone()));
+        }
+        promises
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.runs += other.runs;
         self.invalid += other.invalid;
         self.unknown += other.unknown;
+        self.unjudged += other.unjudged;
         self.hits += other.hits;
         self.client_hits = self.client_hits.into_iter().chain(other.client_hits).reduce(u64::saturating_add);
         self.seconds += other.seconds;
@@ -146,7 +222,14 @@ impl Tally {
         other.failures.into_iter().for_each(|group| add_group(&mut self.failures, group));
         other.tolerated.into_iter().for_each(|group| add_group(&mut self.tolerated, group));
         self.samples.extend(other.samples);
-        self.first_errors.extend(other.first_errors);
+        self.slow_boots.extend(other.slow_boots);
+        for (name, other) in other.checkers {
+            let own = self.checkers.entry(name).or_default();
+            own.runs += other.runs;
+            for (promise, runs) in other.lacking {
+                *own.lacking.entry(promise).or_default() += runs;
+            }
+        }
         self.errors.extend(other.errors);
     }
 }
@@ -158,7 +241,7 @@ pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
         Err(position) => return groups.insert(position, group),
     };
     group.cases.into_iter().for_each(|(case, runs)| *known.cases.entry(case).or_default() += runs);
-    known.verdict = known.verdict.max(group.verdict);
+
     if group.seeds.first() < known.seeds.first() {
         known.summary = group.summary;
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Event, Phase};
 use checkers::measures::measure;
-use checkers::{Evidence, Expectations, Finding, Summary, TraceCoverage, Verdict, situations};
+use checkers::{Evidence, Expectations, Summary, TraceCoverage, Verdict, situations};
 use nix::time::{ClockId, clock_gettime};
 
 use super::examples;
@@ -14,13 +14,14 @@ use super::expect::known_find;
 use super::journal::Record;
 use super::runner::{SeriesRunner, Unit};
 use super::suite::PACKETS;
-use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally, add_group};
-use crate::error::{Error, Result};
+use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally};
+use crate::error::{Error, ErrorOrigin, Result};
 use crate::plan::Plan;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
+use crate::results::findings::SavedFindings;
 use crate::results::run_dir::RunDir;
-use crate::results::signature::{Signature, is_of_kind};
+use crate::results::signature::{Signature, problems};
 use crate::run::child::{self, is_interrupted};
 use crate::simulation::{self, simulate};
 
@@ -31,7 +32,7 @@ pub(super) const OBSERVED_RUNS: u64 = 1000;
 struct FinishedRun<'a> {
     plan: &'a Plan,
     evidence: &'a Evidence,
-    findings: &'a [Finding],
+    found: SavedFindings,
     /// `None` in the simulation.
     run: Option<&'a RunDir>,
     /// The packets between nodes, or the simulated messages.
@@ -39,17 +40,24 @@ struct FinishedRun<'a> {
 }
 
 impl SeriesRunner<'_> {
-    /// Performs a unit. A run that ends without a verdict is attempted once more.
+    /// Performs a unit.
     pub(super) fn perform(&self, unit: &Unit) -> Record {
         let own_cpu =
             || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
         let (began, cpu_before, mut tally, mut run) = (Instant::now(), own_cpu(), Tally::default(), None);
         for seed in unit.seeds.clone().take_while(|_| !is_interrupted()) {
-            let attempts = self.attempt(unit.case, seed).or_else(|error| {
-                tally.first_errors.insert(format!("seed {seed}: {error}"));
-                if is_interrupted() { Err(error) } else { self.attempt(unit.case, seed) }
-            });
-            match attempts {
+            let mut result = self.attempt(unit.case, seed);
+            // No other error is attempted again, because the second attempt could hide a rare crash.
+            if let Err(error) = &result
+                && error.origin == ErrorOrigin::SlowBoot
+            {
+                let cause = error.help.iter().flat_map(|help| help.lines()).next().unwrap_or_default();
+                let remark = format!("seed {seed}: {}", cause.trim_start_matches("error: "));
+                print_progress(&format!("{remark}; attempting it again at a lower speed"));
+                tally.slow_boots.insert(remark);
+                result = self.attempt(unit.case, seed);
+            }
+            match result {
                 Ok((of_run, kept)) => {
                     tally.add(of_run);
                     run = kept;
@@ -72,20 +80,20 @@ impl SeriesRunner<'_> {
     fn attempt(&self, case: usize, seed: u64) -> Result<(Tally, Option<PathBuf>)> {
         let (prepared, entry, directory) = (&self.cases[case], self.entry(case), &self.journal.directory);
         let covered = prepared.case.is_guided.then(|| self.state().tallies[case].covered.clone());
-        let first = &self.cases[self.cases_of(prepared.case.entry).start];
-        let plan = prepared.plan(entry, first, seed, &covered.unwrap_or_default())?;
+        let all = &self.cases[self.cases_of(prepared.case.entry)];
+        let plan = prepared.plan(entry, all, seed, &covered.unwrap_or_default())?;
         let is_first = |group: &&FailureGroup| {
             self.state().examples.insert(group.signature.clone())
                 && !examples::exists(directory, &group.signature)
         };
-        // An error after the verdict must not discard it: the second attempt could be valid.
+        // An error after the verdict must not discard it.
         let warn = |error: Error| print_progress(&format!("warning  {}", error.message));
         let Some(config) = prepared.config() else {
             let recording = simulate(&plan)?;
             let (evidence, packets) = (&recording.evidence, Some(recording.messages));
             let tally = self.tally(
                 case,
-                &FinishedRun { plan: &plan, evidence, findings: &recording.judge(), run: None, packets },
+                FinishedRun { plan: &plan, evidence, found: recording.judge().into(), run: None, packets },
             );
             for group in tally.failures.iter().filter(is_first) {
                 simulation::save(&directory.join(examples::path(&group.signature)), &plan)
@@ -95,28 +103,41 @@ impl SeriesRunner<'_> {
             return Ok((tally, None));
         };
         let mut runner = child::Runner::new(directory.join("runs"), &self.options.tun, None);
-        runner.keep_going = entry.is_measured();
-        let strain = |covered: &mut Covered| covered.add(Dimension::Strained, &plan.speed().to_string(), 1);
-        let ran = runner.run(&config.admit(plan.clone())?);
-        // A cluster that does not even boot gets a lower speed at once.
-        let child::RunResult { found, run, cpu_s } =
-            ran.inspect_err(|_| (0..2).for_each(|_| strain(&mut self.state().tallies[case].covered)))?;
+        // A known or allowed violation must not hide what the rest of the run would show.
+        runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
+        let speed = plan.speed().to_string();
+        let child::RunResult { found, run, cpu_s } = match runner.run(&config.admit(plan.clone())?) {
+            Ok(result) => result,
+            Err(error)
+                if error.origin == ErrorOrigin::SlowBoot && prepared.case.is_guided && plan.speed() > 1 =>
+            {
+                // This counts double, so that a cluster that does not even boot gets a lower speed at once.
+                self.state().tallies[case].covered.add(Dimension::Strained, &speed, 2);
+                return Err(error);
+            }
+            Err(error) => return Err(Error { origin: ErrorOrigin::Machine, ..error }),
+        };
+        let first_allowed = problems(&found.findings)
+            .into_iter()
+            .map(|(problem, _)| problem)
+            .min_by_key(|problem| !problem.is_of_kind(&prepared.case.expect.violations));
         let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
-        let mut tally = self.tally(
-            case,
-            &FinishedRun { plan: &plan, evidence, findings: &found.findings, run: Some(&run), packets },
-        );
+        let mut tally =
+            self.tally(case, FinishedRun { plan: &plan, evidence, found, run: Some(&run), packets });
         tally.cpu_s = cpu_s;
         let overloads = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
             Event::Overload { time, began, .. } => Some(time - began),
             _ => None,
         });
         let is_overloaded = 2 * overloads.sum::<u64>() > evidence.history.last_time();
-        if plan.speed() > 1 && (is_overloaded || found.verdict == Verdict::Unknown) {
-            strain(&mut tally.covered);
+        if plan.speed() > 1 && (is_overloaded || tally.unjudged > 0) {
+            tally.covered.add(Dimension::Strained, &speed, 1);
         }
         let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
-        for group in tally.failures.iter().chain(&tally.tolerated).filter(is_first) {
+        // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
+        let tolerated =
+            tally.tolerated.iter().filter(|group| first_allowed.as_ref() == Some(&group.signature.problem));
+        for group in tally.failures.iter().chain(tolerated).filter(is_first) {
             examples::copy(&run, &directory.join(examples::path(&group.signature))).unwrap_or_else(warn);
             // Only the complete run has the data of the nodes and the packets.
             is_kept |= tally.failures.contains(group);
@@ -130,71 +151,52 @@ impl SeriesRunner<'_> {
         Ok((tally, kept))
     }
 
-    fn tally(&self, case: usize, judged: &FinishedRun<'_>) -> Tally {
-        let &FinishedRun { plan, evidence, findings, run, .. } = judged;
-        let (entry, known) = (self.entry(case), &self.cases[case].case);
-        let (expect, summary) = (&known.expect, Summary::of(evidence));
+    fn tally(&self, case: usize, judged: FinishedRun<'_>) -> Tally {
+        let entry = self.entry(case);
+        let known = &self.cases[case].case;
+        let expect = &known.expect;
         let values = if entry.is_measured() || !expect.at_least.is_empty() {
-            measures(judged)
+            measures(&judged)
         } else {
             BTreeMap::new()
         };
-        let mut verdict = checkers::verdict(findings);
-        let too_low = expect.too_low(&values).filter(|_| verdict == Verdict::Valid);
-        verdict = too_low.as_ref().map_or(verdict, |finding| finding.verdict());
-        let hit = findings
-            .iter()
-            .find(|finding| is_of_kind(finding, &expect.violations))
-            .filter(|_| expect.fits(evidence, run));
+        let FinishedRun { plan, evidence, mut found, run, .. } = judged;
+        if found.verdict == Verdict::Valid {
+            found.findings.extend(expect.too_low(&values));
+        }
+        let label = plan.system_label();
+        let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
+        let sign = |problem| Signature {
+            system: format!("{}{bug}", label.split('@').next().unwrap_or_default()),
+            like: run.and_then(|run| known_find(plan, &problem, evidence, run)).map(str::to_owned),
+            problem,
+        };
+        let summary = Summary::of(evidence);
+        let is_hit = found.shows(&expect.violations) && expect.fits(evidence, run);
         let mut tally = Tally {
-            runs: 1,
-            invalid: (verdict == Verdict::Invalid).into(),
-            unknown: (verdict == Verdict::Unknown).into(),
-            hits: hit.is_some().into(),
+            hits: is_hit.into(),
             leader_changes: summary.leader_changes,
             covered: Covered::of(plan, &summary),
             client_hits: (plan.described.is_some() && plan.settings.bug.is_some())
-                .then(|| (hit.is_some() && is_seen_by_clients(evidence)).into()),
+                .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
+        tally.add(Tally::of_run(known, plan.seed, &found, &sign));
         if entry.is_measured() {
-            tally.samples.insert(plan.seed, Sample { verdict, run: None, values });
+            let sample = Sample {
+                verdict: checkers::verdict(&found.findings),
+                run: None,
+                values,
+                schedule: super::digest(&plan.schedule.steps),
+            };
+            tally.samples.insert(plan.seed, sample);
         }
         if run.is_some() || plan.seed.wrapping_sub(entry.seed.unwrap_or(0)) < OBSERVED_RUNS {
             let observed = situations::observe(evidence).into_iter().filter(situations::Observed::reached);
             observed.for_each(|situation| tally.covered.add(Dimension::Situations, situation.name, 1));
         }
-        for item in checkers::finding::not_checked(findings) {
-            tally.covered.add(Dimension::NotChecked, &format!("{}: {}", item.checker, item.promise), 1);
-        }
-        let label = plan.system_label();
-        let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
-        let system = format!("{}{bug}", label.split('@').next().unwrap_or_default());
-        let group = |finding: &Finding| {
-            let mut signature = Signature::of(&system, finding, evidence);
-            // A known find must not hide another failure that has the same signature.
-            if let Some(find) = run.and_then(|run| known_find(plan, finding, evidence, run)) {
-                signature.shape = format!("like {find}");
-            }
-            let (cases, seeds) = ([(known.name.clone(), 1)].into(), [(known.name.clone(), plan.seed)].into());
-            FailureGroup { signature, verdict, cases, seeds, summary: finding.summary.clone() }
-        };
-        // Unknown runs are normal in a search for a flaw, in a guided search, and in the control of a planted bug.
-        let is_control = entry.run.cluster.bug.is_some() && known.spec.cluster.bug.is_none();
-        let allows_unknown =
-            verdict == Verdict::Unknown && (expect.is_flaw() || known.is_guided || is_control);
-        let is_tolerated = |finding: &&Finding| allows_unknown || expect.allows(finding);
-        let deciding = findings
-            .iter()
-            .chain(&too_low)
-            .filter(|finding| finding.verdict() == verdict && verdict != Verdict::Valid);
-        let (tolerated, failures): (Vec<_>, Vec<_>) = deciding.partition(is_tolerated);
-        // The findings are in causal order, so later ones are often consequences of the first. A crash can have its own cause.
-        let failures =
-            failures.iter().enumerate().filter(|(nth, finding)| *nth == 0 || finding.checker == "crashes");
-        failures.for_each(|(_, finding)| add_group(&mut tally.failures, group(finding)));
-        tally.tolerated.extend(hit.or(tolerated.first().copied()).map(group));
+
         tally
     }
 }

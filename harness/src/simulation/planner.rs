@@ -7,6 +7,7 @@
 use checkers::MajorityService;
 use nemesis::faults::FAULTS;
 use nemesis::faults::selection::Choice;
+use nemesis::schedule::Schedule;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -15,7 +16,7 @@ use systems::Reads;
 use super::{Environment, check_plan, check_system, dense};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, RunConfig, Variety, plan};
+use crate::plan::{Plan, RunConfig, Variety, plan_with};
 use crate::spec::RunSpec;
 use crate::spec::tactics::TACTICS;
 
@@ -78,9 +79,21 @@ impl SimPlanner {
     ///
     /// Returns a usage error if the options contradict each other.
     pub fn plan(&self, seed: u64) -> Result<Plan> {
-        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
-        let is_dense =
-            self.spec.faults.is_none() && self.spec.scenario.is_none() && self.config.tactics.is_empty();
+        self.plan_with(seed, None)
+    }
+
+    /// Returns the configuration of a seed.
+    pub(crate) fn config(&self, seed: u64) -> RunConfig {
+        self.draw(seed, &mut Pcg64Mcg::seed_from_u64(seed)).0
+    }
+
+    fn is_dense(&self) -> bool {
+        self.spec.faults.is_none() && self.spec.scenario.is_none() && self.config.tactics.is_empty()
+    }
+
+    /// Draws everything but the faults.
+    fn draw(&self, seed: u64, rng: &mut Pcg64Mcg) -> (RunConfig, Environment) {
+        let is_dense = self.is_dense();
         // Slow links and disks keep a cluster for longer in the states between two messages.
         let slowest_us = self.config.settings.election_ms as u32 * if is_dense { 40 } else { 2 };
         let mut time_us = || slowest_us / pick(&[1, 1, 4, 20], rng);
@@ -91,7 +104,7 @@ impl SimPlanner {
             datagrams: rng.random(),
         };
         if !is_dense {
-            return Ok(plan(&self.config, seed)?.in_environment(Some(environment)));
+            return (self.config.clone(), environment);
         }
         let mut config = self.draw_settings(rng);
         if seed.is_multiple_of(SEEDS_PER_TACTIC) && config.nodes >= 3 && !self.spec.skewed_clocks {
@@ -99,9 +112,22 @@ impl SimPlanner {
             (config.faults, config.tactics) =
                 (faults.map(|fault| Choice::any(fault)).collect(), TACTICS.clone());
         }
-        let mut plan = plan(&config, seed)?.in_environment(Some(environment));
+        (config, environment)
+    }
+
+    /// Like [`plan`](Self::plan), but with the given schedule, if there is one.
+    pub(crate) fn plan_with(&self, seed: u64, schedule: Option<&Schedule>) -> Result<Plan> {
+        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
+        let (config, environment) = self.draw(seed, rng);
+        // A dense schedule is added afterwards, because no expectation derives from its steps.
+        let planned = schedule.filter(|_| !self.is_dense() || !config.tactics.is_empty());
+        let mut plan = plan_with(&config, seed, planned)?.in_environment(Some(environment));
+        if !self.is_dense() {
+            return Ok(plan);
+        }
         if config.tactics.is_empty() {
-            plan.schedule = dense::draw(&plan, self.spec.skewed_clocks, rng);
+            plan.schedule =
+                schedule.cloned().unwrap_or_else(|| dense::draw(&plan, self.spec.skewed_clocks, rng));
         }
         plan.expectations.faults.clear();
         if let MajorityService::Required(times) = &mut plan.expectations.majority_service {

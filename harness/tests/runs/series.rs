@@ -217,7 +217,7 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
 #[test]
 fn a_comparison_ends_when_it_has_its_answer() {
     let command = "compare --simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
-    Place::new("answer").ends(command, 0, "in 10 of 10 pairs");
+    Place::new("answer").ends(command, 0, "in 9 of 9 pairs");
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn an_entry_without_a_run_is_not_green() {
     let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
-    place.ends("nightly --runs 1 --tun /nonexistent/tun", 255, "Attempted twice: seed");
+    place.ends("nightly --runs 1 --tun /nonexistent/tun", 255, "ended without a verdict");
 }
 
 #[test]
@@ -416,7 +416,11 @@ fn a_suite_starts_no_program_without_consent() {
     place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 255, "ended while booting");
     assert!(place.path("ran").exists());
     write_marker(&place, "changed");
-    place.ends("nightly --night 2026-12-05 --runs 1", 255, "a program, description or scenario changed");
+    place.ends(
+        "nightly --night 2026-12-05 --runs 1",
+        255,
+        "a program, description, scenario or tactic changed",
+    );
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn facts(file: &'static DescriptionFile) -> Facts {
         restarts: node.restart,
         boot_limit: Duration::from_secs(node.boot_limit_s),
         panic_status: node.panic_status.unwrap_or(usual.panic_status),
-        panic_pattern: node.panic.as_deref().unwrap_or(usual.panic_pattern),
+
         elects_within: Some(settings.failover_timeouts.unwrap_or(FAILOVER_TIMEOUTS))
             .filter(|timeouts| has_timeout && *timeouts > 0),
         trace_coverage: match &leader {

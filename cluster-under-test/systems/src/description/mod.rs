@@ -119,11 +119,42 @@ pub struct Description {
     /// key is the name of a fault, and its value is the reason for the exclusion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded_faults: BTreeMap<String, String>,
-    /// The conditions under which the system is known not to serve clients, each with the reason.
+    /// The exceptions that the checkers make only for this system.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub exceptions: BTreeMap<Exception, String>,
+    pub exceptions: BTreeMap<Exception, Declaration>,
     /// How clients send operations to a node.
     pub client: Protocol,
+}
+
+/// Why a system needs an exception.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, deny_unknown_fields, expecting = "expected the reason, or a table with `reason` and `log`")]
+pub enum Declaration {
+    /// The reason alone.
+    Reason(String),
+    /// The form for a deliberate stop.
+    Logged {
+        /// The reason.
+        reason: String,
+        /// A pattern for the message with which the node stops.
+        log: String,
+    },
+}
+
+impl Declaration {
+    /// The reason, for reports.
+    pub fn reason(&self) -> &str {
+        let (Self::Reason(reason) | Self::Logged { reason, .. }) = self;
+        reason
+    }
+
+    /// The pattern for the message of a deliberate stop.
+    pub fn log(&self) -> Option<&str> {
+        match self {
+            Self::Reason(_) => None,
+            Self::Logged { log, .. } => Some(log),
+        }
+    }
 }
 
 /// How a node is started.
@@ -154,10 +185,10 @@ pub struct NodeTable {
     /// Whether the harness, like a service manager, restarts a node that exits by itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
-    /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, and has not died.
+    /// A pattern for the last line of a node that exits because it cannot join yet. It is started again, a limited number of times.
     pub retry: Option<String>,
-    /// A pattern for the line that the node logs when one of its threads panics. The default recognizes the panics of Rust
-    /// and Go, and uncaught exceptions in threads of Java and Python.
+    /// A pattern for the line that the node logs when one of its threads panics. It adds to the forms of common runtimes
+    /// and sanitizers, which are always recognized.
     pub panic: Option<String>,
     /// The exit status after a panic. By default, that of Rust: 101.
     pub panic_status: Option<i32>,

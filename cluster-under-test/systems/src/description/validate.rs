@@ -1,5 +1,6 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
+use checkers::Exception;
 use nemesis::clock::SPEED_MAX;
 use std::fmt;
 
@@ -235,8 +236,24 @@ impl Description {
                 .map(drop)
                 .or_else(|error| require(false, "defaults.tolerates", error))?;
         }
-        let has_reasons = self.exceptions.values().all(|reason| !reason.trim().is_empty());
-        require(has_reasons, "exceptions", "a reason is empty; write why the system does not serve clients")?;
+        for (exception, declaration) in &self.exceptions {
+            let field = &format!("exceptions.{exception}");
+            require(exception.must_be_declared(), field, "it holds for every system; remove it")?;
+            require(
+                !declaration.reason().trim().is_empty(),
+                field,
+                "write why the system needs this exception",
+            )?;
+            if *exception != Exception::StopOnClockSkew {
+                require(declaration.log().is_none(), field, "write only the reason, without `log`")?;
+                continue;
+            }
+            match declaration.log().map(regex::Regex::new) {
+                Some(Ok(log)) => require(!log.is_match(""), field, "`log` matches every message")?,
+                Some(Err(error)) => require(false, field, error)?,
+                None => require(false, field, "write { reason = \"…\", log = 'the message of the stop' }")?,
+            }
+        }
         self.check_commands()?;
         self.check_placeholders()?;
         self.all_steps().try_for_each(|(field, action, step)| self.check_step(&field, action, step))?;

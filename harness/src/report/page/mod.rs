@@ -122,6 +122,7 @@ impl RunPage<'_> {
                     p.cause { (one_line(cause)) }
                 }
                 @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Excused: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
                     p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
                 }

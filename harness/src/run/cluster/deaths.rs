@@ -6,7 +6,8 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, NodeId};
+use checkers::Exception;
+use checkers::history::{Event, ExitIntent, NodeId};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
 use nix::sys::signal::Signal;
@@ -14,7 +15,8 @@ use parking_lot::MutexGuard;
 use regex::Regex;
 
 use super::RunningCluster;
-use super::errors::Errors;
+use super::crash_report::Severity;
+use super::errors::{Errors, LoggedEnd};
 use super::machine::{NodeEnd, RunningNode};
 use crate::error::Result;
 use crate::os::logs;
@@ -38,6 +40,10 @@ pub struct Death {
     pub status: String,
     /// Whether the node panicked or crashed.
     pub crash: bool,
+    /// The message and the place with which the node ended; empty if its log shows none.
+    pub cause: String,
+    /// Why the node may have ended on purpose.
+    pub intent: Option<ExitIntent>,
     /// Whether the disk of the node had just returned an error.
     pub after_disk_error: bool,
     /// The last lines of the node's log.
@@ -67,12 +73,18 @@ impl RunningCluster {
         }
     }
 
-    /// Like [`deaths`](Self::deaths), before the history is recorded. A node may exit while it waits for the others, but a crash
-    /// is kept, so that the supervisor records it.
+    /// Like [`deaths`](Self::deaths), before the history is recorded. The deaths are kept, so that the supervisor records them.
     pub fn deaths_while_booting(&self) -> Vec<Death> {
         let deaths = self.deaths();
-        self.states().boot_crashes.extend(deaths.iter().filter(|death| death.crash).cloned());
+        let kept = deaths.iter().map(|death| Death { intent: Some(ExitIntent::Booting), ..death.clone() });
+        self.states().boot_deaths.extend(kept);
         deaths
+    }
+
+    /// Returns whether any node has ended or logged a panic during the boot.
+    pub fn has_failed_while_booting(&self) -> bool {
+        let has_panicked = |node| self.errors(node, true).take(true).iter().any(|(panic, _)| *panic);
+        self.node_ids().into_iter().any(has_panicked) || !self.states().boot_deaths.is_empty()
     }
 
     /// Detects nodes that ended by themselves.
@@ -94,46 +106,78 @@ impl RunningCluster {
     }
 
     /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs to its fault.
-    /// Any other end is recorded as a death, unless the node was removed from the cluster or asks for a retry.
+    /// So does an orderly end after SIGTERM. Any other end is recorded as a death.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
         let NodeEnd { status, in_background, was_stopped } = end;
-        let (facts, may_abort) = (self.shared.system.facts(), self.errors(node).end());
-        let crash = is_crash(status, facts.panic_status, may_abort);
+        let facts = self.shared.system.facts();
+        let logged = self.errors(node, true).end();
+        let intent = self.intent(node, status, &logged);
+        let may_abort = logged.after_disk_error && facts.aborts_on_disk_error;
+        let is_reported = logged.report.as_ref().is_some_and(|(severity, _)| match severity {
+            Severity::MemoryError | Severity::Survived => true,
+            Severity::Panic | Severity::Signal => !may_abort,
+            // Many programs announce every exit like this, also one for which they have a good reason.
+            Severity::Fatal | Severity::Traceback => {
+                intent.is_none() && !logged.after_disk_error && !was_stopped
+            }
+        });
+        let crash = is_reported || is_crash(status, facts.panic_status, may_abort);
         if was_stopped {
             self.states().terminated.insert(node, describe_status(status));
-        }
-        let is_orderly = status.code().is_some_and(|code| code != facts.panic_status);
-        if (was_stopped && !crash) || (is_orderly && self.states().removed.contains(&node)) {
-            return;
-        }
-        let at_point = facts.failpoints.map(|points| points.exit_status);
-        let retries = is_orderly && self.asks_for_retry(node) == Some(true);
-        if (facts.restarts || retries) && !was_stopped {
+            if !crash {
+                return;
+            }
+        } else if intent == Some(ExitIntent::Retry) {
+            // The node waits for work of the others, which faster clocks do not speed up.
+            self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
+        } else if facts.restarts && intent != Some(ExitIntent::Removed) {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
         }
+        let at_point = facts.failpoints.map(|points| points.exit_status);
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
             self.states().at_failpoint.insert(node, describe_status(status));
-        } else if !retries {
-            let status_seen = match in_background {
-                false => describe_status(status),
-                true => format!(
-                    "an unknown status, while running in the background (its main process had ended with {})",
-                    describe_status(status)
-                ),
-            };
-            let death =
-                Death { node, status: status_seen, crash, after_disk_error: may_abort, log: Vec::new() };
-            // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
-            let (path, bytes) = self.log(node);
-            self.states().unreported.push((death, path, bytes));
+            return;
         }
+        let mut status_seen = describe_status(status);
+        if in_background {
+            status_seen = format!(
+                "an unknown status, while running in the background (its main process had ended with {status_seen})"
+            );
+        }
+        let death = Death {
+            node,
+            status: status_seen,
+            crash,
+            intent,
+            after_disk_error: may_abort,
+            cause: cause(status, logged),
+            log: Vec::new(),
+        };
+        // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.
+        let (path, bytes) = self.log(node);
+        self.states().unreported.push((death, path, bytes));
     }
 
-    /// Whether the last line of a node's log matches `node.retry`; `None` without that field or without a log.
-    fn asks_for_retry(&self, node: NodeId) -> Option<bool> {
-        let pattern = self.shared.system.facts().described?.description.node.retry.as_deref()?;
-        let (path, bytes) = self.log(node);
-        Some(Regex::new(pattern).ok()?.is_match(&logs::last_lines(&path, bytes, 1).ok()?.pop()?))
+    /// Returns why a node may have ended on purpose.
+    fn intent(&self, node: NodeId, status: ExitStatus, logged: &LoggedEnd) -> Option<ExitIntent> {
+        let facts = self.shared.system.facts();
+        let is_orderly = signal(status).is_none() && status.code() != Some(facts.panic_status);
+        if is_orderly && self.states().removed.contains(&node) {
+            return Some(ExitIntent::Removed);
+        }
+        let description = &facts.described?.description;
+        let compiled = |pattern| Regex::new(pattern).expect("descriptions are checked when they are read");
+        if let Some(retry) = description.node.retry.as_deref().map(compiled)
+            && is_orderly
+            && logged.lines.iter().any(|line| retry.is_match(line))
+        {
+            return Some(ExitIntent::Retry);
+        }
+        let stop = compiled(description.exceptions.get(&Exception::StopOnClockSkew)?.log()?);
+        // The message must be the reason for the end. An earlier warning about the clock excuses no other crash.
+        let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_words.as_ref())?;
+        (stop.is_match(message) && signal(status).is_none_or(|signal| signal == Signal::SIGABRT))
+            .then_some(ExitIntent::ClockSkew)
     }
 
     /// Starts a thread that records the errors of the nodes, and each node that ends by itself.
@@ -141,28 +185,22 @@ impl RunningCluster {
         let (cluster, mut stopped) = (self.clone(), Vec::new());
         let check = move |is_last| {
             for node in cluster.node_ids() {
-                let lines = cluster.errors(node).take(is_last);
+                let lines = cluster.errors(node, is_last).take(is_last);
                 for (panic, text) in lines {
                     recorder.record(|time| Event::NodeError { time, node, panic, text });
                 }
             }
-            let earlier = std::mem::take(&mut cluster.states().boot_crashes);
-            for Death { node, status, crash, after_disk_error, log } in
+            let earlier = std::mem::take(&mut cluster.states().boot_deaths);
+            for Death { node, status, crash, cause, intent, after_disk_error, log } in
                 earlier.into_iter().chain(cluster.deaths())
             {
                 tracing::warn!(%node, status, "node died by itself");
-                recorder.record(|time| Event::Death {
-                    time,
-                    node,
-                    status,
-                    crash,
-                    cause: String::new(),
-                    intent: None,
-                    log,
-                });
-                stopped.extend(after_disk_error.then_some(node));
+                recorder.record(|time| Event::Death { time, node, status, crash, cause, intent, log });
+                if after_disk_error || intent == Some(ExitIntent::ClockSkew) {
+                    stopped.push(node);
+                }
             }
-            // The heal of a disk fault starts only the nodes that have stopped by then.
+            // The heal of a disk fault starts only the nodes that have stopped by then, and that of a clock fault none.
             let is_healed = |node: &mut NodeId| {
                 !is_last && recorder.in_force().iter().all(|(_, nodes)| !nodes.contains(node))
             };
@@ -171,10 +209,10 @@ impl RunningCluster {
         Periodic::start("supervisor", SUPERVISION_PERIOD, Box::new(check))
     }
 
-    /// Returns the errors of a node, after reading its logs to their end.
-    pub(super) fn errors(&self, node: NodeId) -> MutexGuard<'_, Errors> {
+    /// Returns the errors of a node, after reading its logs to their end. See [`Errors::read`] for `has_ended`.
+    pub(super) fn errors(&self, node: NodeId, has_ended: bool) -> MutexGuard<'_, Errors> {
         let mut errors = self.shared.errors[&node].lock();
-        errors.read(|| self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
+        errors.read(has_ended, || self.shared.disks.get(&node).map_or(0, |disk| disk.counts().failed));
         errors
     }
 
@@ -201,6 +239,24 @@ pub(super) fn describe_status(status: ExitStatus) -> String {
     }
 }
 
+/// The signal that ended a process, or the program below a start script: a shell then exits with 128 plus its number.
+fn signal(status: ExitStatus) -> Option<Signal> {
+    let number = status.signal().or(status.code().map(|code| code - 128))?;
+    Signal::try_from(number).ok()
+}
+
+/// Returns the message and the place with which a node ended. A signal other than SIGABRT strikes unannounced, so the
+/// lines before it say nothing, unless they are about the signal.
+fn cause(status: ExitStatus, logged: LoggedEnd) -> String {
+    let is_announced = signal(status).is_none_or(|signal| signal == Signal::SIGABRT);
+    match logged.report {
+        Some((Severity::MemoryError | Severity::Signal, text)) => text,
+        _ if !is_announced => String::new(),
+        Some((_, text)) => text,
+        None => logged.last_words.unwrap_or_default(),
+    }
+}
+
 /// Returns `true` if the node panicked, or if a signal that indicates a crash ended the node. A node that panics exits
 /// with `panic_status`. SIGKILL does not indicate a crash: if the harness did not send this signal, it usually comes
 /// from the kernel's out-of-memory killer. Any other exit status means that the node itself reported an error, such as
@@ -208,7 +264,7 @@ pub(super) fn describe_status(status: ExitStatus) -> String {
 fn is_crash(status: ExitStatus, panic_status: i32, may_abort: bool) -> bool {
     const CRASH_SIGNALS: [Signal; 5] =
         [Signal::SIGSEGV, Signal::SIGBUS, Signal::SIGILL, Signal::SIGFPE, Signal::SIGTRAP];
-    let is_ended_by = |signal: Signal| status.signal() == Some(signal as i32);
+    let is_ended_by = |wanted| signal(status) == Some(wanted);
     let is_aborted = status.code() == Some(panic_status) || is_ended_by(Signal::SIGABRT);
     (is_aborted && !may_abort) || CRASH_SIGNALS.into_iter().any(is_ended_by)
 }
@@ -226,6 +282,7 @@ mod tests {
         assert_eq!(describe_status(aborted), "signal 6 (SIGABRT)");
         assert!(is_crash(aborted, 101, false));
         assert!(!is_crash(aborted, 101, true) && is_crash(ends("kill -SEGV $$"), 101, true));
+        assert!(is_crash(ends("exit 139"), 101, true));
         assert!(is_crash(ends("exit 101"), 101, false));
         assert!(!is_crash(ends("exit 74"), 101, false));
         assert!(!is_crash(ends("kill -KILL $$"), 101, false));

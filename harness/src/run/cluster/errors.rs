@@ -1,37 +1,70 @@
 //! Finds panics and errors in the logs of the nodes, while the nodes run.
 //!
-//! A thread can panic without ending its process, so the exit status does not show every panic. Errors do not affect the
+//! A thread can panic without ending its process, so the exit status does not show every panic. And the stacks that
+//! follow a panic can be so long that the end of the log does not show why a node died. Errors do not affect the
 //! verdict; reports quote them.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use checkers::STOP_LIMIT_NS;
 use checkers::log_lines::{is_error, printable};
+use checkers::text::identity;
 use regex::Regex;
 use systems::{Facts, NodeSpec};
 
+use super::crash_report::{CrashReport, Severity, last_words};
 use crate::run::observer::Tail;
 
-/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
+/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported. A report of
+/// a crash that is still incomplete after this time is taken as it is.
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
-/// The maximum number of panics that are reported for a node.
-const PANICS_MAX: usize = 10;
+/// How often the same panic of a node is reported.
+const REPETITIONS_MAX: usize = 3;
 const STOP_LIMIT: Duration = Duration::from_nanos(STOP_LIMIT_NS);
 const LINE_CHARS: usize = 400;
+/// The number of lines in which the place of a crash, or the last words of a node, are searched.
+const LINES_MAX: usize = 100;
 
 /// A line of a log, and whether it reports a panic.
 pub(super) type ErrorLine = (bool, String);
 
+/// What the logs show about the end of a node.
+pub(super) struct LoggedEnd {
+    /// The last report of a crash that can have ended the node.
+    pub report: Option<(Severity, String)>,
+    /// The message of a node that ended without a report.
+    pub last_words: Option<String>,
+    /// The last line of each log.
+    pub lines: Vec<String>,
+    /// Whether the disk of the node had just returned an error.
+    pub after_disk_error: bool,
+}
+
+/// The standard output or the standard error of a node.
+struct OutputStream {
+    tail: Tail,
+    /// The report whose message or place is still to come, with the time of its first line and the number of its lines.
+    open: Option<(CrashReport, Instant, usize)>,
+    /// The last lines of the current process, each with the time at which it was read.
+    recent: VecDeque<(Instant, String)>,
+}
+
 /// The errors of one node.
 pub(super) struct Errors {
-    logs: [Tail; 2],
-    panic: Regex,
+    /// The standard error comes last, because it is more likely to explain an end.
+    streams: [OutputStream; 2],
+    /// The pattern `node.panic`.
+    own_panic: Option<Regex>,
     aborts_on_disk_error: bool,
     /// The number of operations that the disk of the node has refused.
     disk_errors: u64,
     /// When the disk last refused an operation of the current process.
     disk_error_at: Option<Instant>,
-    panics: usize,
+    /// The last report of the current process that can end it.
+    last_report: Option<(Instant, Severity, String)>,
+    /// How often each panic has occurred, by its identity.
+    panics: BTreeMap<String, usize>,
     /// Panics after a disk error, which count unless the process ends within [`STOP_LIMIT`].
     held_back: Vec<(Instant, String)>,
     /// Lines that are reported at once.
@@ -42,13 +75,17 @@ pub(super) struct Errors {
 
 impl Errors {
     pub(super) fn new(node: &NodeSpec, facts: &Facts) -> Self {
+        let own_panic = facts.described.and_then(|file| file.description.node.panic.as_deref());
+        let stream = |path| OutputStream { tail: Tail::new(path), open: None, recent: VecDeque::new() };
         Self {
-            logs: [node.stdout(), node.stderr()].map(Tail::new),
-            panic: Regex::new(facts.panic_pattern).expect("descriptions are checked when they are read"),
+            streams: [node.stdout(), node.stderr()].map(stream),
+            own_panic: own_panic
+                .map(|pattern| Regex::new(pattern).expect("descriptions are checked when they are read")),
             aborts_on_disk_error: facts.aborts_on_disk_error,
             disk_errors: 0,
             disk_error_at: None,
-            panics: 0,
+            last_report: None,
+            panics: BTreeMap::new(),
             held_back: Vec::new(),
             unreported: Vec::new(),
             unreported_error: None,
@@ -57,46 +94,144 @@ impl Errors {
     }
 
     /// Reads the new lines of the logs. `disk_errors` returns the number of operations that the disk has refused so far.
-    pub(super) fn read(&mut self, disk_errors: impl FnOnce() -> u64) {
+    /// If the node or the run `has_ended`, unfinished lines and reports are taken as they are.
+    pub(super) fn read(&mut self, has_ended: bool, disk_errors: impl FnOnce() -> u64) {
         // The observer reports a log that cannot be read.
-        let added = self.logs.iter_mut().flat_map(|log| log.read().unwrap_or_default()).collect::<Vec<_>>();
+        let added = self
+            .streams
+            .each_mut()
+            .map(|stream| stream.tail.read_with(has_ended, |_| true).unwrap_or_default());
         // A disk error precedes the panic that it causes, so the counter must be read after the logs.
         let disk_errors = disk_errors();
         if std::mem::replace(&mut self.disk_errors, disk_errors) < disk_errors {
             self.disk_error_at = Some(Instant::now());
         }
-        let added = String::from_utf8_lossy(&added);
-        let lines = added.lines().collect::<Vec<_>>();
-        let error = lines.iter().rfind(|line| is_error(line)).map(|line| printable(line, LINE_CHARS));
-        for (at, _) in lines.iter().enumerate().filter(|(_, line)| self.panic.is_match(line)) {
-            // Rust prints the message of a panic in the next line.
-            let text = printable(lines[at..lines.len().min(at + 2)].join(" ").trim(), LINE_CHARS);
-            let is_held_back = self.may_abort();
-            self.held_back.extend(is_held_back.then(|| (Instant::now(), text.clone())));
-            self.unreported.push((!is_held_back, text));
+        for (stream, added) in added.iter().enumerate() {
+            let added = String::from_utf8_lossy(added);
+            for line in added.lines() {
+                self.read_line(stream, line);
+            }
+            if let Some(error) = added.lines().rfind(|line| is_error(line)) {
+                self.unreported_error = Some(printable(error, LINE_CHARS));
+            }
+            if has_ended
+                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| at.elapsed() > ERROR_PERIOD)
+            {
+                self.close_report(stream);
+            }
         }
-        self.unreported_error = error.or(self.unreported_error.take());
     }
 
-    /// Returns whether a panic or an abort would now be a deliberate stop.
-    fn may_abort(&self) -> bool {
-        self.aborts_on_disk_error && self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
+    fn read_line(&mut self, stream: usize, line: &str) {
+        let recent = &mut self.streams[stream].recent;
+        if recent.len() == LINES_MAX {
+            recent.pop_front();
+        }
+        recent.push_back((Instant::now(), line.to_owned()));
+        self.last_report.take_if(|(_, severity, _)| *severity == Severity::Traceback);
+
+        let new = CrashReport::beginning_with(line, self.own_panic.as_ref());
+        // The message of a panic may contain `FATAL`, and a traceback follows the exception of a thread.
+        let can_continue =
+            |new: &CrashReport| matches!(new.severity(), Severity::Fatal | Severity::Traceback);
+        match (&mut self.streams[stream].open, new) {
+            (Some((report, _, lines)), new)
+                if new.as_ref().is_none_or(|new| can_continue(new) && report.lacks_message()) =>
+            {
+                report.add(line);
+                *lines += 1;
+            }
+            (_, Some(new)) => {
+                self.close_report(stream);
+                self.streams[stream].open = Some((new, Instant::now(), 1));
+            }
+            (_, None) => {}
+        }
+        if self.streams[stream]
+            .open
+            .as_ref()
+            .is_some_and(|(report, _, lines)| *lines >= LINES_MAX || report.describe().1)
+        {
+            self.close_report(stream);
+        }
     }
 
-    /// Notes that the node has ended by itself. Returns whether it may have stopped on purpose.
-    pub(super) fn end(&mut self) -> bool {
+    fn close_report(&mut self, stream: usize) {
+        let Some((report, at, _)) = self.streams[stream].open.take() else { return };
+        let (mut text, _) = report.describe();
+        let severity = report.severity();
+        if severity == Severity::Signal {
+            match self.last_report.clone().filter(|(earlier, ..)| earlier.elapsed() < ERROR_PERIOD) {
+                Some((_, Severity::Panic | Severity::MemoryError, _)) => return,
+                Some((_, Severity::Fatal, fatal)) => text = fatal,
+                // A program that aborts has usually just said why.
+                _ if text == "Aborted" => {
+                    let before = self.streams[stream]
+                        .recent
+                        .iter()
+                        .rev()
+                        .skip(1)
+                        .filter(|(at, _)| at.elapsed() < ERROR_PERIOD)
+                        .map(|(_, line)| line.as_str());
+                    text = last_words(before.rev()).unwrap_or(text);
+                }
+                _ => {}
+            }
+        }
+        if severity != Severity::Survived {
+            self.last_report = Some((at, severity, text.clone()));
+        }
+        match severity {
+            Severity::Fatal | Severity::Traceback => {}
+            Severity::Panic | Severity::Signal if self.aborts_on_disk_error && self.had_disk_error() => {
+                self.held_back.push((at, text.clone()));
+                self.unreported.push((false, text));
+            }
+            Severity::Panic | Severity::Signal | Severity::MemoryError | Severity::Survived => {
+                self.unreported.push((true, text))
+            }
+        }
+    }
+
+    fn had_disk_error(&self) -> bool {
+        self.disk_error_at.is_some_and(|at| at.elapsed() < STOP_LIMIT)
+    }
+
+    /// Notes that the node has ended. Nothing that this process logged or received explains the end of the next one.
+    pub(super) fn end(&mut self) -> LoggedEnd {
+        let after_disk_error = self.had_disk_error();
+        self.disk_error_at = None;
         self.held_back.clear();
-        let may_abort = self.may_abort();
-        self.disk_error_at = None;
-        may_abort
+        let lines = self.streams.iter().filter_map(|stream| Some(stream.recent.back()?.1.clone())).collect();
+        let recent = Vec::from_iter(
+            self.streams
+                .iter_mut()
+                .flat_map(|stream| stream.recent.drain(..))
+                .filter(|(at, _)| at.elapsed() < STOP_LIMIT),
+        );
+        let words_since = |from: Option<Instant>| {
+            last_words(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
+        };
+        // A node that had more to say long after a report has survived it, and died of something else.
+        let report = self
+            .last_report
+            .take()
+            .filter(|(at, ..)| at.elapsed() < STOP_LIMIT && words_since(Some(*at + ERROR_PERIOD)).is_none());
+        LoggedEnd {
+            report: report.map(|(_, severity, text)| (severity, text)),
+            last_words: words_since(None),
+            lines,
+            after_disk_error,
+        }
     }
 
-    /// Notes that the harness has killed the node. An error that the process received does not explain an abort of the next process. The node
-    /// has survived a panic unless it was probably about to stop.
+    /// Notes that the harness has killed the node. The node has survived a panic unless it was probably about to stop.
     pub(super) fn kill(&mut self) {
-        self.disk_error_at = None;
         let survived = self.held_back.drain(..).filter(|(at, _)| at.elapsed() > ERROR_PERIOD);
         self.unreported.extend(survived.map(|(_, text)| (true, text)));
+        self.disk_error_at = None;
+        self.last_report = None;
+        self.streams.iter_mut().for_each(|stream| stream.recent.clear());
     }
 
     /// Returns the lines that must be recorded now. With `is_last`, no error is held back.
@@ -110,9 +245,10 @@ impl Errors {
         let survived = self.held_back.extract_if(.., |(at, _)| is_last || at.elapsed() >= STOP_LIMIT);
         let panics = self.unreported.drain(..).chain(survived.map(|(_, text)| (true, text)));
         let mut lines = panics.collect::<Vec<_>>();
-        lines.retain(|&(panic, _)| {
-            self.panics += usize::from(panic);
-            self.panics <= PANICS_MAX
+        lines.retain(|(panic, text)| {
+            let times = self.panics.entry(identity(text)).or_default();
+            *times += usize::from(*panic);
+            *times <= REPETITIONS_MAX
         });
         lines.extend(error);
         lines

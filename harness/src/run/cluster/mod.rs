@@ -36,6 +36,7 @@ use nemesis::cluster::machine::{Machine, PrivateDirectory};
 
 mod audit;
 mod clients;
+mod crash_report;
 mod deaths;
 mod environment;
 mod errors;
@@ -83,8 +84,8 @@ struct ClusterParts {
 struct NodeStates {
     /// Deaths of nodes that were detected but not yet returned by [`RunningCluster::deaths`], each with its log and the length of the log at that time, in bytes. The restarted node appends to the same log.
     unreported: Vec<(Death, PathBuf, u64)>,
-    /// Crashes during the boot, which the history does not contain yet.
-    boot_crashes: Vec<Death>,
+    /// Deaths during the boot, which the history does not contain yet.
+    boot_deaths: Vec<Death>,
     /// The nodes that will be restarted as by a service manager, each with the time of its restart.
     restarts: BTreeMap<NodeId, Instant>,
     /// The nodes that have ended after SIGTERM, each with its exit status.

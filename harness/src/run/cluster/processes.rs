@@ -58,7 +58,7 @@ impl Processes for RunningCluster {
         let end = machine.end().map_err(os)?;
         self.shared.observer.down(node);
         if end.in_background {
-            self.errors(node).kill();
+            self.errors(node, true).kill();
             return Ok(format!(
                 "SIGKILL to a node that ran in the background; its main process had ended with {}",
                 describe_status(end.status)
@@ -69,7 +69,7 @@ impl Processes for RunningCluster {
             self.ended_by_itself(node, end);
             return Err(ClusterError::Down(node));
         }
-        self.errors(node).kill();
+        self.errors(node, true).kill();
         Ok(describe_status(end.status))
     }
 

@@ -26,11 +26,8 @@ impl Tail {
 
     /// Returns the lines that were added since the last read, each with a newline. If the node continues a line that
     /// seemed finished, the whole line is returned again.
-    pub(crate) fn read(&mut self) -> io::Result<Vec<u8>> {
-        self.read_with(false, |_| true)
-    }
-
-    /// Like [`read`](Self::read). If the node `has_ended`, its last line is returned at once, and its next process begins
+    ///
+    /// If the node `has_ended`, its last line is returned at once, and its next process begins
     /// a new line. A line without a newline is returned only if it `is_whole`.
     pub(crate) fn read_with(
         &mut self,
@@ -138,9 +135,9 @@ mod tests {
         let mut tail = Tail::new(path.clone());
         let mut read_after = |text: &str| {
             file.write_all(text.as_bytes()).expect("there is room");
-            let mut lines = tail.read().expect("the log");
+            let mut lines = tail.read_with(false, |_| true).expect("the log");
             tail.file.grown_at -= FINISHED_AFTER;
-            lines.extend(tail.read().expect("the log"));
+            lines.extend(tail.read_with(false, |_| true).expect("the log"));
             String::from_utf8(lines).expect("text")
         };
         assert_eq!(read_after("\x1b[1;32mterm\x1b(B\x1b[m=4"), "term=4\n");
@@ -157,11 +154,11 @@ mod tests {
         let mut tail = GrowingFile::new(path.clone());
         for _ in 0..8 {
             file.write_all(&vec![b'x'; LINE_BYTES_MAX / 2]).expect("there is room");
-            assert!(tail.read().expect("the log").is_empty());
+            assert!(tail.read_with(false, |_| true).expect("the log").is_empty());
             assert!(tail.partial_line.len() <= LINE_BYTES_MAX);
         }
         file.write_all(b"\nnext\n").expect("there is room");
-        assert!(tail.read().expect("the log").ends_with(b"x\nnext\n"));
+        assert!(tail.read_with(false, |_| true).expect("the log").ends_with(b"x\nnext\n"));
         std::fs::remove_file(path).expect("the file is ours");
     }
 }

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use crate::common::{Scratch, shown};
 
 mod crashes;
+mod nights;
 
 /// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.
 struct Checkout(Scratch);

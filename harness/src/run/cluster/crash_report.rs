@@ -1,0 +1,321 @@
+//! Recognizes the report of a crash in a log, and extracts its message and place.
+//!
+//! As in the triage of fuzzers, the place is the first frame of the stack that belongs to the program, and not to its
+//! runtime or its logger. [`checkers::text::identity`] later removes the numbers. When a report counts is decided in
+//! [`super::errors`].
+
+use std::sync::LazyLock;
+
+use checkers::log_lines::{is_error, printable};
+use regex::{Regex, RegexSet};
+
+const MESSAGE_CHARS: usize = 300;
+
+/// What a report says about the process that wrote it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Severity {
+    /// A violation that may end the process. After an error of its disk, a node may stop like this on purpose.
+    Panic,
+    /// A violation that may end the process, and is never deliberate.
+    MemoryError,
+    /// A violation after which the process continues, so it does not explain a later death.
+    Survived,
+    /// A shell reports that a signal ended its child. It adds nothing to a report that the child wrote.
+    Signal,
+    /// A crash if the node then ends. Programs also log such lines for errors that they handle.
+    Fatal,
+    /// Like `Fatal`, if it is also the end of the log.
+    Traceback,
+}
+
+/// A form of report. All patterns are applied to its lines, and their groups are the result.
+struct ReportForm {
+    severity: Severity,
+    /// Matches the first line.
+    start: &'static str,
+    message: &'static str,
+    /// Matches each frame. Empty if the message contains the place.
+    frame: &'static str,
+}
+
+const GO_FRAME: &str = r"^\s*(\S+)\(.*\)\n\s+\S+\.(?:go|s):\d+";
+const SANITIZER_FRAME: &str = r"^\s+#\d+ (?:0x\w+ +)?(?:in )?(\S+)";
+const SANITIZER_MESSAGE: &str = r"(\w+Sanitizer: .+?)(?: on | \(|$)";
+const PYTHON_MESSAGE: &str = r"^  .*\n(\S.*)";
+/// Python prints the innermost frame last.
+const PYTHON_FRAME: &str = r#"^  File "(.*)", line \d+, (in .*)\n(?:    .*\n)*\S"#;
+
+/// The first form that matches a line applies.
+const FORMS: &[ReportForm] = &[
+    // Rust before 1.73, current Rust, and the crate color-eyre.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"thread '.*' panicked at '",
+        message: r"panicked at '(.*?)(?:', \S+)?$",
+        frame: r"', (\S+:\d+:\d+)$",
+    },
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"thread '.*' (\(\d+\) )?panicked at ",
+        message: r"panicked at \S+:\s(.+)",
+        frame: r"panicked at (\S+):\s",
+    },
+    ReportForm {
+        severity: Severity::Panic,
+        start: "The application panicked",
+        message: r"^Message: +(.+)",
+        frame: r"^Location: (.+)",
+    },
+    // Go.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"^(panic|fatal error): ",
+        message: r"^(.+?)(?: \[recovered.*)?$",
+        frame: GO_FRAME,
+    },
+    ReportForm {
+        severity: Severity::Survived,
+        start: r"http2?: panic serving ",
+        message: r"(panic serving .+)",
+        frame: GO_FRAME,
+    },
+    ReportForm {
+        severity: Severity::Survived,
+        start: r"^WARNING: DATA RACE",
+        message: "(DATA RACE)",
+        frame: GO_FRAME,
+    },
+    // Java and its virtual machine.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r#"^Exception in thread ""#,
+        message: r#"^Exception in thread ".*?" (.+)"#,
+        frame: r"^\s+at (\S+)\(",
+    },
+    ReportForm {
+        severity: Severity::MemoryError,
+        start: r"^# A fatal error has been detected by the Java",
+        message: r"^#  (\S.*?)(?: at pc=|, pid=)",
+        frame: r"Problematic frame:\n# (.+)",
+    },
+    // Python.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"^Exception in thread ",
+        message: PYTHON_MESSAGE,
+        frame: PYTHON_FRAME,
+    },
+    ReportForm {
+        severity: Severity::Traceback,
+        start: r"^Traceback \(most recent call last\)",
+        message: PYTHON_MESSAGE,
+        frame: PYTHON_FRAME,
+    },
+    // C with glibc or musl, and C++.
+    ReportForm {
+        severity: Severity::Panic,
+        start: r":\d+: .*Assertion .* failed\.$",
+        message: r"(Assertion .* failed)",
+        frame: r"(\S+:\d+.*?): Assertion ",
+    },
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"^Assertion failed: .*\d\)$",
+        message: "(.+)",
+        frame: "",
+    },
+    ReportForm {
+        severity: Severity::Panic,
+        start: r"^terminate called after throwing",
+        message: r"(terminate called .+)\n\s+what\(\): +(.+)",
+        frame: "",
+    },
+    // Sanitizers.
+    ReportForm {
+        severity: Severity::Survived,
+        start: r"WARNING: ThreadSanitizer: ",
+        message: SANITIZER_MESSAGE,
+        frame: SANITIZER_FRAME,
+    },
+    ReportForm {
+        severity: Severity::MemoryError,
+        start: r"== ?(ERROR|WARNING): [A-Za-z]+Sanitizer: ",
+        message: SANITIZER_MESSAGE,
+        frame: SANITIZER_FRAME,
+    },
+    ReportForm {
+        severity: Severity::MemoryError,
+        start: r"^\S+:\d+:\d+: runtime error: ",
+        message: r"(runtime error: .+)",
+        frame: r"^(\S+): runtime error",
+    },
+    // dash and bash.
+    ReportForm {
+        severity: Severity::Signal,
+        start: r"(^|: line \d+: +\d+ )(Segmentation fault|Aborted|Bus error|Illegal instruction|Floating point exception)($|  | ?\(core dumped\))",
+        message: r"(Segmentation fault|Aborted|Bus error|Illegal instruction|Floating point exception)",
+        frame: "",
+    },
+    // The highest level of common loggers: as a word, as a field, and as the letter of glog.
+    ReportForm {
+        severity: Severity::Fatal,
+        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} "#,
+        message: "",
+        frame: "",
+    },
+];
+
+/// Frames of runtimes, standard libraries and loggers. Many bugs share them.
+const FOREIGN_FRAME: &str = r"^(panic$|runtime[./]|internal/|sync[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__|operator|(mem|str)[a-z]{3,4}$|(m|c|re)alloc$|free$)|/zap|logrus|zerolog|klog|\.(Panic|Fatal)(f|ln)?$|Preconditions\.";
+
+/// The patterns for the message and the frames of each form.
+static PARTS: LazyLock<Vec<[Regex; 2]>> =
+    LazyLock::new(|| FORMS.iter().map(|form| [form.message, form.frame].map(pattern)).collect());
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(&format!("(?m){text}")).expect("a test compiles all patterns")
+}
+
+/// Returns the groups of each match, joined by spaces.
+fn groups(text: &str, pattern: &Regex) -> Vec<String> {
+    let joined = |found: regex::Captures<'_>| {
+        Vec::from_iter(found.iter().skip(1).flatten().map(|group| group.as_str())).join(" ")
+    };
+    pattern.captures_iter(text).map(joined).filter(|groups| !groups.is_empty()).collect()
+}
+
+/// The lines of a report, as far as they have been read.
+pub(super) struct CrashReport {
+    /// The position in [`FORMS`]; `None` for a line that only `node.panic` matches.
+    form: Option<usize>,
+    lines: String,
+}
+
+impl CrashReport {
+    /// Returns the report that begins with this line, if one does. `own` is the pattern `node.panic`.
+    pub(super) fn beginning_with(line: &str, own: Option<&Regex>) -> Option<Self> {
+        static STARTS: LazyLock<RegexSet> = LazyLock::new(|| {
+            RegexSet::new(FORMS.iter().map(|form| form.start)).expect("a test compiles all patterns")
+        });
+        let mut form = STARTS.matches(line).into_iter().next();
+        if own.is_some_and(|own| own.is_match(line)) {
+            form =
+                form.filter(|&form| !matches!(FORMS[form].severity, Severity::Fatal | Severity::Traceback));
+        } else {
+            form?;
+        }
+        Some(Self { form, lines: format!("{line}\n") })
+    }
+
+    pub(super) fn severity(&self) -> Severity {
+        self.form.map_or(Severity::Panic, |form| FORMS[form].severity)
+    }
+
+    pub(super) fn lacks_message(&self) -> bool {
+        self.form.is_some_and(|form| !PARTS[form][0].is_match(&self.lines))
+    }
+
+    pub(super) fn add(&mut self, line: &str) {
+        self.lines += line;
+        self.lines.push('\n');
+    }
+
+    /// Returns the message and the place as one line, and whether both have been read.
+    pub(super) fn describe(&self) -> (String, bool) {
+        let first_line = self.lines.lines().next().unwrap_or_default();
+        let Some(form) = self.form.filter(|&form| !FORMS[form].message.is_empty()) else {
+            return (message_of(first_line), true);
+        };
+        let [message, frame] = &PARTS[form];
+        let Some(message) = groups(&self.lines, message).into_iter().next() else {
+            return (message_of(first_line), false);
+        };
+        let shown = printable(&message, MESSAGE_CHARS);
+        if FORMS[form].frame.is_empty() {
+            return (shown, true);
+        }
+        // A race has two stacks, in the order in which the accesses happened to occur.
+        let stacks = if message.to_lowercase().ends_with("data race") { 2 } else { 1 };
+        let mut places =
+            Vec::from_iter(self.lines.splitn(stacks, "Previous ").filter_map(|stack| place(stack, frame)));
+        let is_complete = places.len() == stacks;
+        places.sort();
+        places.dedup();
+        if places.is_empty() {
+            (shown, false)
+        } else {
+            (format!("{shown} at {}", places.join(" and ")), is_complete)
+        }
+    }
+}
+
+/// Returns the first frame of the program itself.
+fn place(stack: &str, frame: &Regex) -> Option<String> {
+    static FOREIGN: LazyLock<Regex> = LazyLock::new(|| pattern(FOREIGN_FRAME));
+    // Rust, C and Python name a file, which may be called like a package of a runtime.
+    let is_own =
+        |frame: &String| frame.contains([':', ' ']) && !frame.contains("::") || !FOREIGN.is_match(frame);
+    groups(stack, frame).into_iter().find(is_own).map(|frame| printable(&frame, MESSAGE_CHARS))
+}
+
+/// Returns a line of a log without its time. Of a JSON object, returns the message, the error and the place.
+fn message_of(line: &str) -> String {
+    static TIME: LazyLock<Regex> =
+        LazyLock::new(|| pattern(r"^.{0,24}?\d\d:\d\d:\d\d[\w.,:+-]*[\]|\x22]?\s*"));
+    let object = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+    let fields = ["msg", "message", "@message", "error", "err", "caller"]
+        .iter()
+        .filter_map(|field| object[field].as_str());
+    let fields = fields.collect::<Vec<_>>().join(": ");
+    printable(if fields.is_empty() { TIME.replace(line, "") } else { fields.into() }.trim(), MESSAGE_CHARS)
+}
+
+/// Returns the message of a program that ended without a report: its last line that is neither routine, nor a frame of
+/// a stack, nor a farewell.
+pub(super) fn last_words<'a>(lines: impl DoubleEndedIterator<Item = &'a str>) -> Option<String> {
+    static ROUTINE: LazyLock<Regex> =
+        LazyLock::new(|| pattern(r#"\b(INFO?|DEBUG|TRACE)\b|level"?[=:]"?(info|debug)|^\s|^$"#));
+    static FAREWELL: LazyLock<Regex> =
+        LazyLock::new(|| pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed).{0,20}$"));
+    let mut messages = lines.rev().filter(|line| !ROUTINE.is_match(line)).map(message_of);
+    messages.find(|message| is_error(message) || !FAREWELL.is_match(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_form_has_its_message_and_place() {
+        let mut forms = std::collections::BTreeSet::new();
+        for example in include_str!("crash_reports.txt").split("=> ").skip(1) {
+            let mut lines = example.lines();
+            let expected = lines.next().expect("a description");
+            let mut report = lines.find_map(|line| CrashReport::beginning_with(line, None)).expect(expected);
+            while !report.describe().1 {
+                report.add(lines.next().expect(expected));
+            }
+            assert_eq!(report.describe().0, expected);
+            forms.insert(report.form);
+        }
+        assert_eq!(forms.len(), FORMS.len());
+    }
+
+    #[test]
+    fn ordinary_lines_begin_no_report() {
+        for line in [
+            "INFO a non-fatal error",
+            "Aborted connection 7 to db",
+            "recovered from panic: none",
+            "LOG_FATAL_ONLY=0",
+        ] {
+            assert!(CrashReport::beginning_with(line, None).is_none(), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_last_words_are_no_farewell() {
+        let log = "[ERROR] no contact\n2026/12/01 10:00:00 entry 7 is missing\n[INFO] closing\nexit status 1";
+        assert_eq!(last_words(log.lines()).as_deref(), Some("entry 7 is missing"));
+    }
+}

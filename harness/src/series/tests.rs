@@ -1,0 +1,248 @@
+//! A generated test of the path from the findings of runs to the exit status and the reports of their series.
+//!
+//! It draws a series that is green, adds one problem to one of its runs, and requires that the series is no longer green
+//! and that every format names the addition. Only the runs themselves are made up.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use checkers::finding::{Anomaly, AnomalyKind, Doubt, Opportunities};
+use checkers::history::Header;
+use checkers::{Evidence, Finding, History, UnknownReason};
+use rand::seq::IndexedRandom;
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
+use super::expect::Expect;
+use super::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use super::suite::{SearchKind, SuiteEntry, cases};
+use super::tally::{Sample, Tally};
+use super::{Finished, Judging, write_report};
+use crate::results::findings::SavedFindings;
+use crate::results::signature::{Problem, ProblemKind, Signature};
+
+const RUNS: u64 = 4;
+const CHECKERS: [&str; 3] = ["linearizable", "crashes", "coverage"];
+const ADDITION: &str = "the added problem";
+
+/// What happens to each shard before its last run.
+#[derive(Clone, Copy, Debug)]
+enum Interruption {
+    None,
+    Resumed,
+    /// It is killed, and starts anew with another build, in which the addition does not recur.
+    Rebuilt,
+}
+
+/// A series that is green.
+#[derive(Debug)]
+struct GreenSeries {
+    entry: SuiteEntry,
+    /// A failure of all runs but the first, which is allowed, expected, or known from the night before.
+    usual: Option<Problem>,
+    shards: u64,
+    interruption: Interruption,
+}
+
+fn draw(added: &Problem, rng: &mut Pcg64Mcg) -> GreenSeries {
+    // The usual failure is as similar to the addition as it can be, or anything else.
+    let mut usual = Problem { identity: "usual".to_owned(), ..added.clone() };
+    if !usual.is_of_system() || rng.random() {
+        let kinds = Vec::from_iter(violations().filter(|kind| *kind != added.kind));
+        usual = Problem {
+            checker: CHECKERS.choose(rng).expect("a checker").to_string(),
+            kind: *kinds.choose(rng).expect("a kind"),
+            identity: added.identity.clone(),
+        };
+    }
+    let mut entry =
+        SuiteEntry { name: "a".to_owned(), search: Some(SearchKind::Random), ..SuiteEntry::default() };
+    let kinds = Vec::from_iter(usual.to_kind());
+    let mut has_usual = true;
+    match rng.random_range(0..5) {
+        0 => entry.expect = Some(Expect { allowed: kinds, ..Expect::default() }),
+        1 => entry.expect = Some(Expect { violations: kinds, ..Expect::default() }),
+        2 => has_usual = false,
+        _ => {}
+    }
+    match rng.random_range(0..3) {
+        0 => entry.search = Some(SearchKind::Guided),
+        1 if usual.to_kind().is_some() => {
+            entry.vary = vec!["pre-vote=off".to_owned(), "pre-vote=on".to_owned()];
+            entry.compare = vec!["term_rise".to_owned()];
+        }
+        _ => {}
+    }
+    // Only failures of the system outlive their build.
+    let interruptions = [Interruption::None, Interruption::Resumed, Interruption::Rebuilt];
+    let interruption = interruptions[rng.random_range(0..if added.is_of_system() { 3 } else { 2 })];
+    GreenSeries { entry, usual: has_usual.then_some(usual), shards: rng.random_range(1..=2), interruption }
+}
+
+fn violations() -> impl Iterator<Item = ProblemKind> {
+    AnomalyKind::ALL.iter().copied().filter(|kind| kind.is_violation()).map(ProblemKind::Violation)
+}
+
+/// Returns the findings of a run with these problems, as a series reads them from `findings.json`.
+fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
+    let findings = CHECKERS.map(|checker| {
+        let mut anomalies = Vec::new();
+        let mut doubts = Vec::new();
+        for (problem, text) in problems.iter().filter(|(problem, _)| problem.checker == checker) {
+            let identity = problem.identity.clone();
+            match problem.kind {
+                ProblemKind::Violation(kind) => {
+                    let mut anomaly = Anomaly::new(kind, vec![text.to_string()], Vec::new());
+                    anomaly.identity = identity;
+                    anomalies.push(anomaly);
+                }
+                ProblemKind::Unknown(reason) => {
+                    doubts.push(Doubt { reason, identity, text: text.to_string() })
+                }
+            }
+        }
+        Finding::new(Opportunities::new(1, ""), anomalies, "held").doubting(doubts).by(checker)
+    });
+    let header = Header { origin_ns: 0, system: "mykv".into(), workload: "register".into(), seed: 0 };
+    let evidence = Evidence::from(History::new(header, Vec::new()).expect("an empty history"));
+    serde_json::from_str(&checkers::explain::to_json(&findings, &evidence)).expect("our own format")
+}
+
+impl GreenSeries {
+    /// Returns the work of one seed in all cases. The first run misses its aim, and the last case gets the addition.
+    fn work(&self, seed: u64, addition: Option<(u64, &Problem)>) -> Vec<JournalLine> {
+        let missed = Problem {
+            checker: "coverage".to_owned(),
+            kind: ProblemKind::Unknown(UnknownReason::MissedAim),
+            identity: String::new(),
+        };
+        let cases = cases(std::slice::from_ref(&self.entry)).expect("a valid entry");
+        let mut lines = Vec::new();
+        for (position, case) in cases.iter().enumerate() {
+            let usual = if seed == 0 { Some(&missed) } else { self.usual.as_ref() };
+            // A finding lists only ten anomalies of a kind.
+            let mut problems = Vec::from_iter(usual.map(|usual| (usual, "as usual"))).repeat(11);
+            if let Some((at, added)) = addition
+                && at == seed
+                && position + 1 == cases.len()
+            {
+                problems.push((added, ADDITION));
+            }
+            let found = findings(&problems);
+            let mut tally = Tally::of_run(case, seed, &found, &|problem| Signature {
+                system: "mykv".to_owned(),
+                problem,
+                like: None,
+            });
+            tally.hits = found.shows(&case.expect.violations).into();
+            tally.samples.insert(
+                seed,
+                Sample { verdict: found.verdict, run: None, values: [].into(), schedule: String::new() },
+            );
+            lines.push(JournalLine::Work(
+                Record { case: position, unit: Some(seed), seed, run: None, ended_s: 0.0, tally }.into(),
+            ));
+        }
+        lines
+    }
+
+    /// Writes the journals and the report of a night. Returns the directory of the report too.
+    fn night(&self, results: &Path, date: &str, addition: Option<(u64, &Problem)>) -> (Finished, PathBuf) {
+        let mut directories = Vec::new();
+        for number in 1..=self.shards {
+            let shard = Shard { number, of: self.shards };
+            let directory = results.join(format!("suite/{date}-{shard}"));
+            let attempt = |build: &str, seeds: &[u64], addition| {
+                let header = SeriesHeader {
+                    suite: "suite".to_owned(),
+                    label: date.to_owned(),
+                    shard,
+                    harness: build.to_owned(),
+                    programs: Vec::new(),
+                    entries: vec![self.entry.clone()],
+                };
+                let (journal, _) = SeriesJournal::open(&directory, header, None).expect("a journal");
+                for line in seeds.iter().flat_map(|seed| self.work(*seed, addition)) {
+                    journal.append(&line).expect("a line");
+                }
+                journal
+            };
+            let seeds = Vec::from_iter((0..RUNS).filter(|seed| shard.has(0, *seed)));
+            let journal = match self.interruption {
+                Interruption::None => attempt("old", &seeds, addition),
+                Interruption::Resumed => {
+                    drop(attempt("old", &seeds[..1], addition));
+                    attempt("old", &seeds[1..], addition)
+                }
+                Interruption::Rebuilt => {
+                    drop(attempt("old", &seeds, addition));
+                    attempt("new", &seeds, None)
+                }
+            };
+            journal.append(&JournalLine::End(SeriesEnd::default())).expect("a line");
+            directories.push(directory);
+        }
+        let own = (self.shards == 1).then(|| directories[0].clone());
+        let finished =
+            write_report(&directories, own.as_deref(), results, &Judging::default()).expect("a report");
+        (finished, own.unwrap_or_else(|| results.join("suite").join(date)))
+    }
+}
+
+/// Requires that all formats agree with the exit status, and name the addition exactly if it is not 0.
+fn require(status: u8, (finished, directory): &(Finished, PathBuf), context: &str) {
+    assert_eq!(finished.status, status, "{context}\n{}", finished.text);
+    let files = super::report::FILES.map(|name| fs::read_to_string(directory.join(name)).expect(name));
+    for text in files.iter().chain([&finished.text]) {
+        assert_eq!(text.contains(ADDITION), status != 0, "{context}\n{text}");
+    }
+    let [markdown, junit, page, json] = files;
+    let word = finished.text.split_whitespace().next().expect("a verdict");
+    assert!(
+        [&["VALID", "KNOWN"][..], &["INVALID"], &["UNKNOWN"]][usize::from(status)].contains(&word),
+        "{context}: {word}"
+    );
+    assert!(markdown.starts_with(&format!("# {word}")), "{context}");
+    assert!(page.contains(&format!("<h1 class=\"{}\"", word.to_lowercase())), "{context}");
+    assert!(
+        json.contains(&format!("\"verdict\":\"{}\",\"status\":{status}", word.to_lowercase())),
+        "{context}"
+    );
+    assert_eq!(
+        (junit.contains("<failure"), junit.contains("<error")),
+        (status == 1, status == 2),
+        "{context}\n{junit}"
+    );
+}
+
+#[test]
+fn no_series_stays_green_after_one_more_violation_or_death() {
+    let results = std::env::temp_dir().join(format!("harness-generated-series-{}", std::process::id()));
+    let rng = &mut Pcg64Mcg::seed_from_u64(1);
+    let reasons = UnknownReason::ALL.iter().copied().filter(|reason| *reason != UnknownReason::MissedAim);
+    let reasons = Vec::from_iter(reasons).repeat(4).into_iter().chain([UnknownReason::Death; 30]);
+    for kind in violations().chain(reasons.map(ProblemKind::Unknown)) {
+        let added = Problem {
+            checker: CHECKERS.choose(rng).expect("a checker").to_string(),
+            kind,
+            identity: "added".to_owned(),
+        };
+        let series = draw(&added, rng);
+        // Other doubts are to be expected beside a failure, so they are added to the run that has none.
+        let always_counts = [UnknownReason::UnreadableResponse, UnknownReason::CheckerFailed]
+            .map(ProblemKind::Unknown)
+            .contains(&kind);
+        let seed = if added.is_of_system() || always_counts { rng.random_range(0..RUNS) } else { 0 };
+        let context = format!("{added:?} in seed {seed} of {series:?}");
+        let status = if added.to_kind().is_some() { 1 } else { 2 };
+
+        series.night(&results, "2027-01-01", None);
+        require(0, &series.night(&results, "2027-01-02", None), &context);
+        require(status, &series.night(&results, "2027-01-03", Some((seed, &added))), &context);
+        if !added.is_of_system() {
+            // What keeps runs from being judged never becomes known.
+            require(status, &series.night(&results, "2027-01-04", Some((seed, &added))), &context);
+        }
+        fs::remove_dir_all(&results).expect("the directory is ours");
+    }
+}

@@ -1,0 +1,164 @@
+//! Nights, searches and comparisons of described systems.
+
+use std::process::Stdio;
+
+use serde_json::Value as Json;
+
+use super::Checkout;
+use crate::common::{object, wait_for};
+
+impl Checkout {
+    /// Runs a night in January with these flaws of `store.py`.
+    #[track_caller]
+    fn night(&self, day: u32, flaws: &str, runs: u32, status: i32) -> String {
+        self.write("flaws", flaws);
+        let text = self.run(
+            status,
+            &format!("nightly night.toml --night 2027-01-0{day} --runs {runs} --jobs 3 --allow-programs"),
+        );
+        let junit = self.read(&format!("results/night/2027-01-0{day}-1of1/junit.xml"));
+        assert_eq!(junit.contains("<failure") || junit.contains("<error"), status != 0, "{junit}");
+        text
+    }
+
+    /// Returns the summary of a series.
+    fn summary(&self, arguments: &str) -> Json {
+        object(&self.command(&format!("{arguments} --json")).output().expect("the harness starts"))
+    }
+}
+
+#[track_caller]
+fn has(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
+}
+
+#[test]
+fn another_assertion_is_a_new_failure() {
+    let checkout = Checkout::new("assertions");
+    checkout.night(1, "assert-metrics", 1, 1);
+    has(&checkout.night(2, "assert-commit", 1, 1), &["1 new, 0 known", "commit <= last_index"]);
+}
+
+#[test]
+fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
+    let checkout = Checkout::new("panics");
+    let store = checkout.read("store.py");
+    for (day, message, status, headline) in [
+        (1, "removed all 3 voters", 1, "1 new"),
+        (2, "removed all 15 voters", 0, "KNOWN    0 new, 1 known"),
+        (3, "the log is corrupt", 1, "1 new"),
+    ] {
+        checkout.write(
+            "store.py",
+            &store.replace(
+                "if starts == 2:",
+                &format!("if starts == 2:\n    log('panic: {message}\\n'); sys.exit(2)"),
+            ),
+        );
+        has(&checkout.night(day, "none", 1, status), &[headline, message]);
+    }
+}
+
+#[test]
+fn lost_writes_beside_a_known_failure_are_new() {
+    let checkout = Checkout::new("beside");
+    checkout.night(1, "forget-term", 1, 1);
+    has(&checkout.night(2, "forget-term lose-data", 1, 1), &["1 known", "lost-writes · lost write"]);
+}
+
+#[test]
+fn a_death_for_another_reason_is_new() {
+    let checkout = Checkout::new("deaths");
+    has(&checkout.night(1, "port-sometimes", 1, 2), &["death (cannot bind the port for metrics)"]);
+    has(&checkout.night(2, "fatal-mostly", 2, 1), &["1 new", "a committed entry is missing"]);
+}
+
+#[test]
+fn a_search_tolerates_no_death() {
+    let checkout = Checkout::new("search");
+    checkout
+        .write("dies-in-search.toml", &checkout.read("dies-in-search.toml").replace("sleep 8", "sleep 3"));
+    checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
+    let text = checkout.run(1, "test --system dies-in-search.toml --tactics short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
+    has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
+}
+
+#[test]
+fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
+    for day in [1, 2] {
+        let checkout = Checkout::new(&format!("killed-{day}"));
+        checkout.write("flaws", "lose-data");
+        let mut command =
+            checkout.command("nightly night.toml --night 2027-01-01 --runs 9 --jobs 1 --allow-programs");
+        let mut night = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
+        let directory = checkout.path("results/night/2027-01-01-1of1");
+        wait_for("the second run", || {
+            std::fs::read_dir(directory.join("runs"))
+                .into_iter()
+                .flatten()
+                .flatten()
+                .any(|run| run.path().to_string_lossy().ends_with("000001"))
+        });
+        night.kill().and_then(|()| night.wait()).expect("it is our child");
+
+        checkout.write("store.py", &(checkout.read("store.py") + "# another build\n"));
+        has(&checkout.night(day, "none", 1, 1), &["lost write", "found by an earlier attempt", "example: "]);
+        has(&checkout.read(&format!("results/night/history/2027-01-0{day}.json")), &["20270101000000"]);
+    }
+}
+
+#[test]
+fn a_series_names_the_promises_that_no_run_checked() {
+    let summary = Checkout::new("unchecked").summary(
+        "test --system correct.toml --nodes 1 --faults none --time-limit 1 --rate 50 --runs 2 --jobs 2",
+    );
+    let not_checked = summary["cases"][0]["not_checked"].to_string();
+    assert!(not_checked.contains("one leader per term") && !not_checked.contains("panics"), "{summary}");
+}
+
+#[test]
+fn a_series_with_changed_tactics_starts_anew() {
+    let checkout = Checkout::new("tactics");
+    let run = |fault: &str| {
+        checkout.write("mine.toml", &format!("[one]\nsteps = \"{fault} leader\\nuntil successor\""));
+        checkout.run(0, "test --system black-box --simulated --tactics mine.toml --time-limit 5s --runs 1")
+    };
+    run("kill");
+    has(&run("pause"), &["tactic changed, so the series starts anew"]);
+}
+
+#[test]
+fn both_sides_of_a_comparison_get_the_same_faults() {
+    let checkout = Checkout::new("paired");
+    for options in [
+        "--system black-box --runs 1 --jobs 2",
+        "--system black-box --simulated --runs 6",
+        "--simulated --runs 8",
+    ] {
+        let summary = checkout.summary(&format!(
+            "compare --a pre-vote=off --b pre-vote=on --nodes 3 --time-limit 5s {options}"
+        ));
+        let pairs = &summary["cases"][0]["pairs"];
+        assert!(
+            pairs["unequal"] == 0 && pairs["used"].as_u64().max(pairs["replaced"].as_u64()) > Some(0),
+            "{options}: {pairs}"
+        );
+    }
+}
+
+#[test]
+fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
+    let checkout = Checkout::new("replaced");
+    // The second kill is skipped if n1 happens to be the leader.
+    let steps = "steps = [{ at_ms = 500, duration_ms = 5000, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'kill', target = 'n1' }]";
+    checkout.write(
+        "mine.toml",
+        &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 5\ntime_limit_s = 7\n{steps}"),
+    );
+    let summary = checkout.summary(
+        "compare --simulated --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 20 --runs 12",
+    );
+    let pairs = &summary["cases"][0]["pairs"];
+    assert!(pairs["used"] == 12 && pairs["replaced"].as_u64() > Some(0), "{pairs}");
+    assert_eq!(summary["verdict"], "valid");
+}
