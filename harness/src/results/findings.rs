@@ -7,7 +7,7 @@ use checkers::{Finding, NotChecked, Verdict};
 use serde::Deserialize;
 use systems::file;
 
-use super::signature::problems;
+use super::signature::{Signature, problems};
 use crate::error::{Error, Result};
 
 /// The findings that were saved with a failure.
@@ -33,6 +33,25 @@ pub fn read_findings(place: &Path) -> Result<SavedFindings> {
         .map_err(|error| Error::usage(format!("{}: {error}", path.display())))
 }
 
+/// The file in which the example of a series names the failure that it stands for.
+pub(crate) const EXAMPLE_OF: &str = "signature.json";
+
+/// Returns the kinds of violations of which a repetition of this run must show one. The example of a new failure may
+/// also have a known one, which must not pass for it.
+///
+/// # Errors
+///
+/// Fails if the findings cannot be read.
+pub(crate) fn sought_kinds(place: &Path) -> Result<Vec<String>> {
+    let signature = file::read(&place.join(EXAMPLE_OF))
+        .ok()
+        .and_then(|text| serde_json::from_str::<Signature>(&text).ok());
+    match signature {
+        Some(signature) => Ok(Vec::from_iter(signature.problem.to_kind())),
+        None => Ok(read_findings(place)?.kinds()),
+    }
+}
+
 impl From<Vec<Finding>> for SavedFindings {
     fn from(findings: Vec<Finding>) -> Self {
         let not_checked = checkers::finding::not_checked(&findings).into_iter().cloned().collect();
@@ -44,6 +63,16 @@ impl SavedFindings {
     /// Whether the run has a violation of one of these kinds; see [`super::signature::Problem::is_of_kind`].
     pub(crate) fn shows(&self, kinds: &[String]) -> bool {
         problems(&self.findings).iter().any(|(problem, _)| problem.is_of_kind(kinds))
+    }
+
+    /// Whether the run has the verdict of another one, and all its reasons for an unknown verdict.
+    pub(crate) fn resembles(&self, other: &Self) -> bool {
+        let own = problems(&self.findings);
+        let mut doubts = problems(&other.findings)
+            .into_iter()
+            .filter(|(problem, _)| problem.verdict() == Verdict::Unknown);
+        self.verdict == other.verdict
+            && doubts.all(|(doubt, _)| own.iter().any(|(problem, _)| *problem == doubt))
     }
 
     /// The first finding that has the verdict of the run. `None` for a valid run.

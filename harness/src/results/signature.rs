@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use checkers::finding::AnomalyKind;
+use checkers::finding::{Anomaly, AnomalyKind};
 use checkers::{Finding, UnknownReason, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -29,20 +29,26 @@ pub(crate) struct Problem {
 /// Returns the problems of a run, each with a line about its first occurrence. Violations come first, in causal order.
 pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     let mut all = Vec::<(Problem, String)>::new();
-    let mut add = |finding: &Finding, kind, identity: &str, text| {
-        let problem = Problem { checker: finding.checker.clone(), kind, identity: identity.to_owned() };
+    let mut add = |problem: Problem, text| {
         if all.iter().all(|(known, _)| *known != problem) {
             all.push((problem, text));
         }
     };
     for finding in findings {
         for anomaly in finding.violations() {
-            add(finding, ProblemKind::Violation(anomaly.kind), &anomaly.identity, anomaly.headline());
+            add(Problem::of(finding, anomaly), anomaly.headline());
         }
     }
     for finding in findings {
         for doubt in &finding.doubts {
-            add(finding, ProblemKind::Unknown(doubt.reason), &doubt.identity, doubt.text.clone());
+            add(
+                Problem {
+                    checker: finding.checker.clone(),
+                    kind: ProblemKind::Unknown(doubt.reason),
+                    identity: doubt.identity.clone(),
+                },
+                doubt.text.clone(),
+            );
         }
     }
     if all.iter().any(|(problem, _)| problem.is_of_system()) {
@@ -52,6 +58,15 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
 }
 
 impl Problem {
+    /// Returns the problem of one violation in a finding.
+    pub(crate) fn of(finding: &Finding, violation: &Anomaly) -> Self {
+        Self {
+            checker: finding.checker.clone(),
+            kind: ProblemKind::Violation(violation.kind),
+            identity: violation.identity.clone(),
+        }
+    }
+
     pub(crate) fn verdict(&self) -> Verdict {
         match self.kind {
             ProblemKind::Unknown(_) => Verdict::Unknown,

@@ -73,6 +73,12 @@ impl Runner {
         }
     }
 
+    /// Returns a runner whose runs do not end early at a violation of linearizability, unless that is one of these kinds.
+    pub(crate) fn seeking(&self, kinds: &[String]) -> Self {
+        let ends_at_it = kinds.iter().any(|kind| kind.starts_with(checkers::LINEARIZABLE.name));
+        Self { keep_going: self.keep_going || !ends_at_it, ..self.clone() }
+    }
+
     /// Runs the plan and waits for its verdict.
     ///
     /// # Errors

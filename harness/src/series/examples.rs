@@ -20,7 +20,7 @@ use crate::reproduce::replay::replay;
 use crate::reproduce::saved;
 use crate::reproduce::shrink::{Effort, shrink, simulated};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::findings::{EXAMPLE_OF, SavedFindings, read_findings};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::results::signature::Signature;
@@ -44,13 +44,13 @@ pub(super) fn exists(series: &Path, signature: &Signature) -> bool {
 /// Copies the example of a signature from the first shard that has one, unless the series has one already.
 pub(super) fn gather(shards: &[PathBuf], signature: &Signature, series: &Path) -> Result<()> {
     let shard = shards.iter().find(|shard| !exists(series, signature) && exists(shard, signature));
-    shard.map_or(Ok(()), |shard| {
-        copy(&RunDir::open(&shard.join(path(signature)))?, &series.join(path(signature)))
-    })
+    shard.map_or(Ok(()), |shard| copy(&RunDir::open(&shard.join(path(signature)))?, series, signature))
 }
 
 /// Copies the files that are needed to judge a run, its logs around the failure, and its smallest plan.
-pub(super) fn copy(run: &RunDir, place: &Path) -> Result<()> {
+pub(super) fn copy(run: &RunDir, series: &Path, signature: &Signature) -> Result<()> {
+    let place = &series.join(path(signature));
+    crate::os::write(&place.join(EXAMPLE_OF), &super::json(signature))?;
     let (evidence, _) = read_evidence(run)?;
     let Judgement { findings, diagnosis, .. } = judge_run(run)?;
     let (_, until_ms) = Timeline::new(&evidence, &findings, &[], diagnosis.as_ref(), 1).focus;

@@ -138,7 +138,7 @@ impl SeriesRunner<'_> {
         let tolerated =
             tally.tolerated.iter().filter(|group| first_allowed.as_ref() == Some(&group.signature.problem));
         for group in tally.failures.iter().chain(tolerated).filter(is_first) {
-            examples::copy(&run, &directory.join(examples::path(&group.signature))).unwrap_or_else(warn);
+            examples::copy(&run, directory, &group.signature).unwrap_or_else(warn);
             // Only the complete run has the data of the nodes and the packets.
             is_kept |= tally.failures.contains(group);
         }

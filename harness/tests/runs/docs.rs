@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use checkers::transactions::Level;
-use checkers::{CHECKERS, SITUATIONS};
+use checkers::{CHECKERS, Exception, SITUATIONS};
 use harness::spec::scenario::{self, SCENARIOS, Scenario};
 use harness::workload::WORKLOADS;
 use history_import::MODELS;
@@ -149,16 +149,37 @@ fn reference() -> String {
     text
 }
 
-#[test]
-fn the_reference_matches_the_code() {
-    let path = repository().join("docs/reference.md");
-    let generated = reference();
+fn require_generated(page: &str, generated: &str) {
+    let path = repository().join(page);
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(&path, &generated).expect("the documentation can be written");
+        fs::write(&path, generated).expect("the documentation can be written");
     }
     let written = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         written == generated,
-        "docs/reference.md is out of date: run `UPDATE_DOCS=1 cargo test --workspace --test runs docs`"
+        "{page} is out of date: run `UPDATE_DOCS=1 cargo test --workspace --test runs docs`"
     );
+}
+
+#[test]
+fn the_reference_matches_the_code() {
+    require_generated("docs/reference.md", &reference());
+}
+
+#[test]
+fn the_book_lists_every_exception() {
+    const PAGE: &str = "docs/exceptions.md";
+    const TITLE: &str = "What the checkers excuse";
+    let written = fs::read_to_string(repository().join(PAGE)).expect(PAGE);
+    let before = written.split(&format!("\n## {TITLE}")).next().unwrap_or_default();
+    let rows = Exception::ALL.iter().map(|exception| {
+        let systems = if exception.must_be_declared() { "those that declare it" } else { "all" };
+        vec![code(exception), exception.about().to_owned(), systems.to_owned()]
+    });
+    let table = table(
+        TITLE,
+        "This table is generated from the code.",
+        head(&["exception", "what is excused", "systems"]).chain(rows),
+    );
+    require_generated(PAGE, &format!("{before}{table}"));
 }

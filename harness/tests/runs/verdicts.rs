@@ -79,7 +79,7 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
             &["Not checked:", "logs match", "a connected majority serves"],
         ),
         ("resets", "echo reset; echo leader in term 1", None, &[]),
-        ("panics", panic, Some("crashes"), &["panicked at node.rs:1:1: no entry"]),
+        ("panics", panic, Some("crashes"), &["no entry at node.rs:1:1"]),
         (
             "reads",
             "touch broken; echo follower in term 4; echo error: no quorum",

@@ -1,11 +1,12 @@
 //! Finds where in its schedule a run failed.
 
 use checkers::history::{Event, FaultPhase, Outcome, Phase};
-use checkers::{Counterexample, Evidence, Verdict};
+use checkers::{Counterexample, Evidence};
 use nemesis::schedule::Schedule;
 
 use crate::plan::Plan;
 use crate::results::findings::SavedFindings;
+use crate::results::signature::Problem;
 
 /// How often a plan has the tactic that failed. A tactic hits its window only now and then.
 pub(crate) const REPETITIONS: usize = 8;
@@ -19,9 +20,12 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn first(evidence: &Evidence, found: &SavedFindings) -> Option<Self> {
-        let invalid = found.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid);
-        let times = invalid.flat_map(|finding| &finding.anomalies).filter_map(|anomaly| {
+    /// Finds the first violation of one of these kinds.
+    pub(crate) fn first(evidence: &Evidence, found: &SavedFindings, kinds: &[String]) -> Option<Self> {
+        let sought = found.findings.iter().flat_map(|finding| {
+            finding.violations().filter(|anomaly| Problem::of(finding, anomaly).is_of_kind(kinds))
+        });
+        let times = sought.filter_map(|anomaly| {
             let core = Counterexample::of(evidence, anomaly);
             let traced = core.trace.iter().map(|event| event.time_ns);
             core.operations.iter().filter_map(|operation| operation.completed_ns).chain(traced).max()

@@ -7,10 +7,11 @@
 mod anchor;
 mod failure;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use anchor::{anchor, resolve};
 use checkers::Verdict;
+use checkers::plain::one_line;
 pub(crate) use failure::{Failure, REPETITIONS};
 use serde_json::json;
 
@@ -20,7 +21,7 @@ use crate::plan::consent::Admitted;
 use crate::report::statistics::rate;
 use crate::report::{ProgressView, print_progress};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::read_findings;
+use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 use crate::simulation::save_in;
@@ -28,7 +29,7 @@ use crate::simulation::save_in;
 /// The result of repeating a recorded run.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The anomalies of the recorded run, each as `CHECKER: TITLE`.
+    /// The kinds of violations that are sought.
     original_kinds: Vec<String>,
     /// The verdict of the recorded run.
     original_verdict: Verdict,
@@ -48,6 +49,8 @@ struct Repetition {
     /// Whether this repetition and the recorded run have an anomaly of the same kind. If the recorded run has no
     /// violation: whether both runs have the same verdict.
     reproduced: bool,
+    /// The kinds of its violations.
+    kinds: Vec<String>,
     run: std::path::PathBuf,
 }
 
@@ -65,24 +68,27 @@ pub fn replay(
     as_planned: bool,
 ) -> Result<Replayed> {
     let original = read_findings(recorded.path())?;
+    let original_kinds = sought_kinds(recorded.path())?;
+    let runner = &runner.seeking(&original_kinds);
     let plan = if as_planned {
         Plan::clone(admitted)
     } else {
         let evidence = read_evidence(recorded)?.0;
-        let failure = Failure::first(&evidence, &original).filter(|_| admitted.has_tactics());
+        let failure =
+            Failure::first(&evidence, &original, &original_kinds).filter(|_| admitted.has_tactics());
         failure.map_or_else(
             || anchor(admitted, &evidence),
             |failure| failure.repeated(admitted, usize::MAX, REPETITIONS),
         )
     };
     print_progress(&plan.summary());
-    let original_kinds = original.kinds();
+
     let mut runs = BTreeMap::new();
     let progress = ProgressView::new("replay", times.into());
     let mut record = |nth: u32, run: RunDir| {
         let found_again = read_findings(run.path())?;
         let reproduced = if original_kinds.is_empty() {
-            found_again.verdict == original.verdict
+            found_again.resembles(&original)
         } else {
             found_again.shows(&original_kinds)
         };
@@ -91,7 +97,15 @@ pub fn replay(
             first.map(|finding| format!(" · {}: {}", finding.checker, finding.summary)).unwrap_or_default();
         progress.line(&format!("run {} of {times} · {}{summary}", nth + 1, found_again.verdict));
         // The repetitions end in any order. The map sorts them by number.
-        runs.insert(nth, Repetition { verdict: found_again.verdict, reproduced, run: run.path().to_owned() });
+        runs.insert(
+            nth,
+            Repetition {
+                verdict: found_again.verdict,
+                reproduced,
+                kinds: found_again.kinds(),
+                run: run.path().to_owned(),
+            },
+        );
         let hits = runs.values().filter(|repeat| repeat.reproduced).count();
         progress.at(runs.len() as u64, &format!("{hits} of {} reproduced", runs.len()));
         Ok(())
@@ -138,13 +152,19 @@ impl Replayed {
         let times = self.runs.len();
         let original = match &self.original_kinds[..] {
             [] => format!("the run was {}", self.original_verdict),
-            [kind, ..] => kind.clone(),
+            [kind, ..] => one_line(kind).to_string(),
         };
         let (hits, speed) = (self.hits(), self.plan.speed());
         let rate = rate(hits, times).expect("there was at least one run");
         let speed = if speed > 1 { format!(", at speed {speed}") } else { String::new() };
         let mut text =
             format!("  original {original}\n  recurred {hits} of {times}, a rate of {rate}{speed}\n");
+        let seen = self.runs.iter().flat_map(|run| &run.kinds);
+        let kinds = BTreeSet::from_iter(seen.clone().chain(&self.original_kinds));
+        for kind in kinds.iter().filter(|_| kinds.len() > 1) {
+            let runs = seen.clone().filter(|other| other == kind).count();
+            text += &format!("           {runs} of {times}: {}\n", one_line(kind));
+        }
         if let Some(normal) = &self.at_normal_speed {
             text += &format!("  speed 1  {} of {}\n", normal.hits(), normal.runs.len());
         }

@@ -30,7 +30,7 @@ use crate::report::statistics::rate;
 use crate::report::{ProgressView, labelled};
 use crate::reproduce::replay::{Failure, REPETITIONS, anchor, resolve};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::read_findings;
+use crate::results::findings::{read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
 
@@ -196,7 +196,7 @@ impl ShrinkState {
 
     /// Starts a search: selects the first plan and measures its failure rate.
     fn begin(failed: &RunDir, context: &SearchContext<'_>) -> Result<Self> {
-        let kinds = read_findings(failed.path())?.kinds();
+        let kinds = sought_kinds(failed.path())?;
         if kinds.is_empty() {
             return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
                 .help("`harness check` shows its verdict"));
@@ -346,7 +346,7 @@ impl ShrinkState {
 /// The plans with which a search may start, each with a description. The shortest plan comes first.
 fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
     let (evidence, _) = read_evidence(failed)?;
-    let failure = Failure::first(&evidence, &read_findings(failed.path())?);
+    let failure = Failure::first(&evidence, &read_findings(failed.path())?, &sought_kinds(failed.path())?);
     if plan.has_tactics() {
         let repeated =
             |(about, earlier, times)| Some((about, failure.as_ref()?.repeated(&plan, earlier, times)));
@@ -436,7 +436,7 @@ impl SearchContext<'_> {
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
     ) -> Result<Repeated> {
         let (mut outcome, began) = (Repeated { hits: 0, tries: 0, failed: None }, Instant::now());
-        self.runner.repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
+        self.runner.seeking(kinds).repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
             outcome.tries += 1;
             outcome.hits += u32::from(ran.found.shows(kinds));
             let unneeded =

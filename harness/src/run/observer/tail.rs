@@ -154,11 +154,11 @@ mod tests {
         let mut tail = GrowingFile::new(path.clone());
         for _ in 0..8 {
             file.write_all(&vec![b'x'; LINE_BYTES_MAX / 2]).expect("there is room");
-            assert!(tail.read_with(false, |_| true).expect("the log").is_empty());
+            assert!(tail.read().expect("the log").is_empty());
             assert!(tail.partial_line.len() <= LINE_BYTES_MAX);
         }
         file.write_all(b"\nnext\n").expect("there is room");
-        assert!(tail.read_with(false, |_| true).expect("the log").ends_with(b"x\nnext\n"));
+        assert!(tail.read().expect("the log").ends_with(b"x\nnext\n"));
         std::fs::remove_file(path).expect("the file is ours");
     }
 }

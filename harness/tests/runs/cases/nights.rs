@@ -92,12 +92,9 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
             checkout.command("nightly night.toml --night 2027-01-01 --runs 9 --jobs 1 --allow-programs");
         let mut night = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts");
         let directory = checkout.path("results/night/2027-01-01-1of1");
-        wait_for("the second run", || {
-            std::fs::read_dir(directory.join("runs"))
-                .into_iter()
-                .flatten()
-                .flatten()
-                .any(|run| run.path().to_string_lossy().ends_with("000001"))
+        wait_for("the first run", || {
+            std::fs::read_to_string(directory.join("journal.jsonl"))
+                .is_ok_and(|journal| journal.matches('\n').count() > 1)
         });
         night.kill().and_then(|()| night.wait()).expect("it is our child");
 
@@ -150,7 +147,7 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     let checkout = Checkout::new("replaced");
     // The second kill is skipped if n1 happens to be the leader.
-    let steps = "steps = [{ at_ms = 500, duration_ms = 5000, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'kill', target = 'n1' }]";
+    let steps = "steps = [{ at_ms = 500, duration_ms = 6400, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'kill', target = 'n1' }]";
     checkout.write(
         "mine.toml",
         &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 5\ntime_limit_s = 7\n{steps}"),
