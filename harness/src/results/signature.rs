@@ -41,13 +41,18 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
     }
     for finding in findings {
         for doubt in &finding.doubts {
+            let same = finding
+                .doubts
+                .iter()
+                .filter(|other| other.reason == doubt.reason && other.identity == doubt.identity);
+            let text = same.map(|other| &*other.text).collect::<Vec<_>>().join("; ");
             add(
                 Problem {
                     checker: finding.checker.clone(),
                     kind: ProblemKind::Unknown(doubt.reason),
                     identity: doubt.identity.clone(),
                 },
-                doubt.text.clone(),
+                text,
             );
         }
     }

@@ -146,8 +146,9 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
 #[test]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     let checkout = Checkout::new("replaced");
-    // The second kill is skipped if n1 happens to be the leader.
-    let steps = "steps = [{ at_ms = 500, duration_ms = 6400, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'kill', target = 'n1' }]";
+    // The pause is skipped if the clients happen to be slow.
+    let steps = "steps = [{ at_ms = 500, duration_ms = 6400, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'pause', target = 'n1', \
+        trigger = { when = { acknowledged = { operations = 11, since = 'start' } }, within_ms = 1, otherwise = 'skip' } }]";
     checkout.write(
         "mine.toml",
         &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 5\ntime_limit_s = 7\n{steps}"),
