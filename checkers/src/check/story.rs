@@ -37,7 +37,7 @@
 //! n1: append 3@1 a 4@2 b after 1 in 2 | apply 3@1 a state f | snapshot 3@1 taken data f | restore 3 state f
 //! n1: members 5 n1 n2 | answer leader-alive n3 2 | read 5@1 lease 40 | transfer sent n2 1 | exit | reset | group-leader g2 1
 //! n1: pre-vote 2 | vote-stored 2 | lost 2 | messages n2 100 | snapshot-sent 5 n2 | chunk 5 64 | matched 2 n2
-//! n1: voters 3 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
+//! n1: voters 3 | shown 2 n1 | received n2 2 | compared 5@1 3@1 | status 9 8 | shared-terms   (own log first; last and commit index)
 //! n1: logged 5 add x 1 | responses write x 1 fail conflict ok write x
 //! n1: configuration version=3.5 n1 n2 learners n3
 //! ----
@@ -252,7 +252,7 @@ impl<'a> StoryLine<'a> {
                     pre_vote,
                     check_quorum,
                     simulated,
-                    approximate: false,
+                    approximate: self.words.contains(&"approximate"),
                 });
             }
             "complete" => expectations.complete = true,
@@ -553,6 +553,7 @@ impl<'a> StoryLine<'a> {
             "failpoint" => TraceEvent::Failpoint { name: self.rest() },
             "reset" => TraceEvent::Reset,
             "shared-terms" => TraceEvent::SharedTerms,
+            "shown" => TraceEvent::VoteShown { term: self.number(), vote: Some(self.node()) },
             "voters" => TraceEvent::Voters { count: self.number() },
             "received" => TraceEvent::VoteReceived {
                 own: self.accept("own"),

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::leadership::leadership_intervals;
 use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
-use crate::evidence::{Evidence, Exception, TraceCoverage, receipts};
+use crate::evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
 use crate::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_write};
 use crate::text::log_lines::printable;
@@ -34,6 +34,12 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 
     if let Some(text) = invalid_responses(history) {
         doubt(UnknownReason::UnreadableResponse, text);
+    }
+    if let Some(gap) = gaps::in_logs(evidence) {
+        doubt(UnknownReason::MissingEvidence, format!("a log is late or silent: {gap}"));
+    }
+    if let Some(text) = gaps::real_time(evidence) {
+        doubt(UnknownReason::MissingEvidence, text);
     }
     for text in missed_aims(evidence, &summary) {
         doubt(UnknownReason::MissedAim, text);

@@ -29,6 +29,18 @@ pub enum Exception {
 
     // Elections and leases.
     LeaseUnderSkewedClock,
+    RequestedTransfer,
+    UnloggedTransfer,
+    LateFounder,
+    TermAfterResignation,
+    UnrepeatedViolation,
+    DelayedPreVote,
+    UnsteadyLeader,
+    LateStepDown,
+    VoteBeforeExit,
+    ResumedLeader,
+    TermAfterReset,
+    MessagesUnderFault,
 }
 
 impl Exception {
@@ -62,6 +74,38 @@ impl Exception {
             }
             Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
 
+            Self::RequestedTransfer => {
+                "a campaign is not judged, because the leader of the term just before it was asked to hand over, and no log names the successor"
+            }
+            Self::UnloggedTransfer => {
+                "a campaign lacks a PreVote round, but another node could reach the candidate, and the description has no `leader.transfer`"
+            }
+            Self::LateFounder => "a node campaigns for term 1 without PreVotes after the boot",
+            Self::TermAfterResignation => {
+                "a leader that has stepped down enters the next term without a campaign"
+            }
+            Self::UnrepeatedViolation => {
+                "on real processes, a rule of PreVote or leader stickiness is broken fewer than three times, or at most twice as often as there are signs of load or of correct behaviour"
+            }
+            Self::DelayedPreVote => {
+                "a campaign counts an old PreVote that a fault on this link may have held back"
+            }
+            Self::UnsteadyLeader => {
+                "a leader without a majority stays too long, but the machine stood still, or another fault may have delayed it or its messages"
+            }
+            Self::LateStepDown => {
+                "the log of a leader shows a truncation before its step-down, and another log shows a newer leader within 2 s"
+            }
+            Self::VoteBeforeExit => {
+                "the log of a node lacks a vote that arrived within 1 s of the end of this node"
+            }
+            Self::ResumedLeader => "a restarted leader leads its own term again without a campaign",
+            Self::TermAfterReset => {
+                "a node that has discarded its state (`leader.reset`, or a wiped disk) leads a term whose earlier leader no longer leads"
+            }
+            Self::MessagesUnderFault => {
+                "a link has up to 8 times the usual messages while one of its nodes is impaired, or 100 times the heartbeats under a skewed clock"
+            }
             Self::LeaseUnderSkewedClock => {
                 "a lease ends early, and a clock was skewed since its last renewal"
             }
@@ -70,7 +114,10 @@ impl Exception {
 
     /// Returns whether the exception holds only for systems whose description lists it in `[exceptions]`.
     pub fn must_be_declared(self) -> bool {
-        matches!(self, Self::StopOnClockSkew | Self::PartialPartition | Self::FaultyDisk)
+        matches!(
+            self,
+            Self::StopOnClockSkew | Self::TermAfterResignation | Self::PartialPartition | Self::FaultyDisk
+        )
     }
 }
 

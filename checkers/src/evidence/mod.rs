@@ -4,6 +4,7 @@
 pub(crate) mod connectivity;
 pub(crate) mod disturbance;
 mod exception;
+pub(crate) mod gaps;
 pub(crate) mod leadership;
 pub(crate) mod level;
 mod observable;
@@ -36,6 +37,18 @@ pub struct Evidence {
 }
 
 impl Evidence {
+    /// Returns the number of events in each file of the run, by which an incomplete copy is recognized.
+    pub fn sizes(&self) -> BTreeMap<String, usize> {
+        let operations = self.history.operations();
+        let completions = operations.iter().filter(|operation| operation.complete_event.is_some()).count();
+        let events = operations.len() + completions + self.history.incidents().len();
+        let mut sizes = BTreeMap::from([("history.jsonl".to_owned(), events)]);
+        for trace in &self.traces {
+            sizes.insert(format!("nodes/{}/trace.jsonl", trace.node()), trace.lines().len());
+        }
+        sizes
+    }
+
     /// Returns the trace events of all nodes, grouped by node.
     pub(crate) fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         self.traces.iter().flat_map(Trace::events)
@@ -178,7 +191,7 @@ pub struct RaftSettings {
     /// Whether the run is simulated: without a recorded fault, no node is late, no message is lost, and a message or a
     /// sync takes at most a twentieth of `election_ms`.
     pub simulated: bool,
-    /// Whether the timers of the system only resemble those above. The checkers of timers and messages then cannot judge it.
+    /// Whether the timers of the system only resemble those above. Its trace is then judged by the rules for logs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approximate: bool,
 }

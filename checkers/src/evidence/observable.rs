@@ -50,6 +50,11 @@ impl Observable {
 }
 
 impl Expectations {
+    /// Returns whether the trace or the log shows this kind of event.
+    pub(crate) fn shows(&self, observable: Observable) -> bool {
+        self.lacks(TraceCoverage::Nothing, &[observable]).is_none()
+    }
+
     /// Returns what a description must add, so that runs have this coverage and show these observables; `None` if they
     /// already do.
     pub fn lacks(&self, coverage: TraceCoverage, observables: &[Observable]) -> Option<String> {

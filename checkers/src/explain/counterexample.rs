@@ -180,6 +180,7 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
         }
         TraceEvent::Failpoint { name } => format!("dies at the failpoint {name}"),
         TraceEvent::Reset => "discards its Raft state".to_owned(),
+        TraceEvent::RealTime { what } => format!("ran in real time: {what}"),
         TraceEvent::OlderTerm { term } => format!("logs the older term {term}"),
         TraceEvent::LeaderWithoutTerm => "leads an unknown term".to_owned(),
         TraceEvent::SharedTerms => "allows several leaders in a term".to_owned(),

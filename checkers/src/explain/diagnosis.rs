@@ -41,7 +41,8 @@ pub struct Diagnosis {
     pub cause: String,
     /// The faults that can have triggered the violation, in one sentence that begins with the most likely one.
     pub fault: Option<String>,
-    /// The panic or last error of an involved node, and the most frequent error of the clients, in one sentence each.
+    /// The panic or last error of an involved node, the line of a log that shows the violation, and the
+    /// most frequent error of the clients, in one sentence each.
     pub errors: Vec<String>,
     /// The event that completes the proof of the violation.
     pub event: Option<EventRef>,
@@ -83,6 +84,13 @@ impl Diagnosis {
         };
         let from = faults.iter().map(|fault| fault.began).fold(case.first_event(), Time::min);
         let mut errors = Vec::from_iter(node_error(evidence, &nodes, from, at, symptom == Symptom::Crash));
+        if let Some(event) = &event {
+            for trace in &evidence.traces {
+                for (place, _) in trace.named(&[&event.event]) {
+                    errors.extend(place.quote().iter().map(|line| message(line)));
+                }
+            }
+        }
         if symptom.is_failure() {
             errors.extend(client_error(evidence, &nodes, symptom, case.first_event()));
         }

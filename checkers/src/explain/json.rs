@@ -20,6 +20,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         verdict: Verdict,
         findings: Vec<FindingWithCores<'a>>,
         not_checked: Vec<&'a NotChecked>,
+        judged_events: BTreeMap<String, usize>,
     }
     #[derive(Serialize)]
     struct FindingWithCores<'a> {
@@ -61,6 +62,7 @@ pub fn to_json(findings: &[Finding], evidence: &Evidence) -> String {
         verdict: verdict(findings),
         findings: entries,
         not_checked: not_checked(findings),
+        judged_events: evidence.sizes(),
     };
     let mut text = serde_json::to_string_pretty(&file).expect("findings have string keys only");
     text.push('\n');

@@ -1,7 +1,7 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
 use super::{Budget, Finding, UnknownReason, Verdict};
-use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage};
+use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage, gaps};
 
 /// A checker for one property of a run.
 pub struct Checker {
@@ -31,6 +31,8 @@ pub struct Checker {
 pub(crate) struct Logged {
     pub(crate) needs: TraceCoverage,
     pub(crate) observables: &'static [Observable],
+    /// Whether the check relies on the times of lines, or on the absence of a line.
+    pub(crate) needs_times: bool,
     /// Returns the setting that the description must state, if it does not.
     pub(crate) unstated: fn(&Expectations) -> Option<&'static str>,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
@@ -42,7 +44,13 @@ impl Logged {
         observables: &'static [Observable],
         judge: fn(&Evidence, Budget) -> Finding,
     ) -> Self {
-        Self { needs, observables, unstated: |_| None, judge }
+        Self {
+            needs,
+            observables,
+            needs_times: !matches!(needs, TraceCoverage::Nothing),
+            unstated: |_| None,
+            judge,
+        }
     }
 }
 
@@ -145,6 +153,12 @@ impl Checker {
             },
             None if needs != TraceCoverage::Nothing && evidence.events().next().is_none() => {
                 Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace")
+            }
+            None if logged.is_some_and(|logged| logged.needs_times) && gaps::in_logs(evidence).is_some() => {
+                Finding::skipped("a log is late or silent")
+            }
+            None if self.symptom.depends_on_heals() && gaps::real_time(evidence).is_some() => {
+                Finding::skipped("a timer did not follow the speed")
             }
             None => judge(evidence, budget),
         };

@@ -253,7 +253,8 @@ impl Finding {
 
     /// Escapes control characters and line breaks in the texts. Findings quote keys, log lines and replies, and a
     /// quoted text could otherwise look like another line of the report.
-    pub(crate) fn escaped(mut self) -> Finding {
+    #[must_use]
+    pub fn escaped(mut self) -> Finding {
         let texts = self.anomalies.iter_mut().flat_map(|anomaly| &mut anomaly.text);
         let doubts = self.doubts.iter_mut().map(|doubt| &mut doubt.text);
         for text in texts.chain(doubts).chain([&mut self.summary]) {

@@ -405,6 +405,11 @@ pub enum TraceEvent {
     },
     /// The log of the node, or its response to a status request, shows how far it has come.
     Progress(Progress),
+    /// The harness has noticed that a program or a timer of the node did not follow the speed of the run.
+    RealTime {
+        /// The program, and what it does.
+        what: String,
+    },
     /// The processes of the node have ended, for any reason. The harness records this event, because a node cannot
     /// record its own end.
     Exit,
@@ -491,9 +496,25 @@ pub struct TraceLine {
     pub event: TraceEvent,
 }
 
+/// The line of a log from which the harness has derived an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSource {
+    /// The text of the line.
+    pub line: String,
+    /// The patterns that match it, as a description writes them.
+    pub patterns: Vec<String>,
+    /// The last time at which the log did not have the line yet, on the clock of the trace.
+    pub absent_at: u64,
+}
+
 impl TraceLine {
     /// Formats the event as a line of the trace of `node`, including the newline.
     pub fn to_json(&self, node: NodeId) -> String {
+        self.to_json_from(node, None)
+    }
+
+    /// Like [`to_json`](Self::to_json), for an event that may come from a log.
+    pub fn to_json_from(&self, node: NodeId, log_source: Option<&LogSource>) -> String {
         #[derive(Serialize)]
         struct WrittenLine<'a> {
             format: u32,
@@ -501,8 +522,10 @@ impl TraceLine {
             at: u64,
             #[serde(flatten)]
             event: &'a TraceEvent,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            log_source: Option<&'a LogSource>,
         }
-        let written = WrittenLine { format: FORMAT, node, at: self.at_ns, event: &self.event };
+        let written = WrittenLine { format: FORMAT, node, at: self.at_ns, event: &self.event, log_source };
         serde_json::to_string(&written).expect("an event has string keys only") + "\n"
     }
 }
@@ -513,20 +536,29 @@ pub struct Trace {
     name: String,
     node: NodeId,
     lines: Vec<TraceLine>,
+    /// The source of each event that comes from a log, by the index of the event.
+    sources: BTreeMap<usize, LogSource>,
 }
 
 impl Trace {
     /// Creates a trace from events in memory. Findings refer to the trace by `name`, the name of its file relative to
     /// the run directory.
     pub fn new(name: &str, node: NodeId, lines: Vec<TraceLine>) -> Trace {
-        Trace { name: name.to_owned(), node, lines }
+        Trace { name: name.to_owned(), node, lines, sources: BTreeMap::new() }
     }
 
     /// Reads the trace of `node`. `name` is the name of the trace file relative to the run directory.
     pub fn parse(text: &str, name: &str, node: NodeId) -> Result<(Trace, Vec<Warning>), Malformed> {
         let mut lines = json::lines(text, name);
-        let read = lines.by_ref().map(|line| read_line(&line?, node)).collect::<Result<_, _>>()?;
-        Ok((Trace::new(name, node, read), lines.warning().into_iter().collect()))
+        let mut trace = Trace::new(name, node, Vec::new());
+        for line in lines.by_ref() {
+            let line = line?;
+            if let Some(source) = line.optional("log_source")? {
+                trace.sources.insert(trace.lines.len(), source);
+            }
+            trace.lines.push(read_line(&line, node)?);
+        }
+        Ok((trace, lines.warning().into_iter().collect()))
     }
 
     /// Returns the node that the trace belongs to.
@@ -577,6 +609,20 @@ impl Place<'_> {
     /// Returns the file and the line of the event.
     pub(crate) fn locate(&self) -> EventRef {
         EventRef { file: self.trace.name.clone(), line: self.line() }
+    }
+
+    /// Returns the line of a log from which the event was derived.
+    pub(crate) fn source(&self) -> Option<&LogSource> {
+        self.trace.sources.get(&self.index)
+    }
+
+    /// Quotes this line and its patterns, because a pattern that matches too much looks like a bug of the system.
+    pub(crate) fn quote(&self) -> Vec<String> {
+        let Some(source) = self.source() else { return Vec::new() };
+        vec![
+            format!("{} logged: {}", self.node(), source.line),
+            format!("This line matches {}", source.patterns.join(", ")),
+        ]
     }
 
     /// Returns the place of the previous event of the same trace.
@@ -724,6 +770,7 @@ fn read_event(line: &Line<'_>) -> Result<TraceEvent, Malformed> {
             commit: line.optional("commit")?,
             applied: line.optional("applied")?,
         }),
+        "real_time" => TraceEvent::RealTime { what: line.field("what")? },
         "exit" => TraceEvent::Exit,
         event => return Err(line.malformed("event", format!("`{event}` is not an event of format {FORMAT}"))),
     })

@@ -11,6 +11,7 @@ use crate::evidence::Evidence;
 use crate::evidence::Observable;
 use crate::evidence::TraceCoverage;
 use crate::evidence::disturbance::disturbances;
+use crate::evidence::gaps;
 use crate::evidence::leadership::leadership_intervals;
 use crate::finding::Budget;
 use crate::history::trace::Place;
@@ -121,7 +122,8 @@ pub fn measure(evidence: &Evidence) -> Vec<Measured> {
     let history = &evidence.history;
     let began = history.phase_start(Phase::Drive).unwrap_or(0);
     let ended = history.phase_start(Phase::FinalReads).unwrap_or_else(|| history.last_time());
-    let run = MeasuredRun { evidence, began, ended };
+    let is_traced = evidence.shows_leaders() && gaps::in_logs(evidence).is_none();
+    let run = MeasuredRun { evidence, began, ended, is_traced };
     MEASURES
         .iter()
         .map(|measure| Measured { measure: measure.name.to_owned(), value: (measure.of)(&run) })
@@ -133,12 +135,24 @@ struct MeasuredRun<'a> {
     evidence: &'a Evidence,
     began: Time,
     ended: Time,
+    /// Whether the traces show the leaders, completely and in time.
+    is_traced: bool,
 }
 
 impl MeasuredRun<'_> {
     /// Computes a value from the traces. Without traces, the value is unknown (`None`) instead of 0.
     fn traced(&self, of: fn(&Self) -> f64) -> Option<f64> {
-        self.evidence.shows_leaders().then(|| of(self))
+        if !self.is_traced {
+            return None;
+        }
+        let mut began = self.began;
+        // The first election belongs to the boot, even if its line is read after the first request.
+        if self.evidence.expectations.trace_coverage == TraceCoverage::Leadership
+            && let Some(first) = leadership_intervals(self.evidence).first()
+        {
+            began = began.max(first.from + 1).min(self.ended);
+        }
+        Some(of(&Self { began, ..*self }))
     }
 
     /// Computes a value from the votes in the traces. If the traces contain no votes, the value is unknown (`None`)

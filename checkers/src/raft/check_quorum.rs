@@ -6,7 +6,7 @@
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind, Tenure};
 use super::{Anomalies, when, without_settings};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, Exception};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Time};
@@ -41,6 +41,8 @@ pub(super) fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let places: Vec<_> = [elected].into_iter().chain(ended).collect();
         anomalies.add_text(AnomalyKind::LeaderWithoutAQuorum, Some(period.until), &places, text);
     }
+    let excused = run.leaders_that_stay(limit(run) + run.election).saturating_sub(anomalies.found);
+    anomalies.excuse(Exception::UnsteadyLeader, excused);
     let leaders = run.steps().tenures.len();
     let valid = format!("{}, none for too long without a majority", count(leaders, "leader"));
     let missing = format!("no leader was cut off for {}", seconds(limit(run)));

@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
 use crate::evidence::connectivity::stable_periods;
 use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::{Evidence, RaftSettings};
+use crate::evidence::{Evidence, RaftSettings, gaps};
 use crate::history::trace::{Trace, TraceEvent, TraceLine};
 use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
 
@@ -24,13 +24,10 @@ const DELAY_MAX: Time = 10 * SECOND;
 /// The minimum slack of a run on real processes.
 const REAL_SLACK_MIN: Time = 10 * SECOND;
 
-/// Returns the Raft settings of a run, if they are known, and the history contains all faults. The checkers of logs need
-/// no exact timers. A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
-fn settings(evidence: &Evidence) -> Option<RaftSettings> {
+/// A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
+pub(super) fn has_all_faults(evidence: &Evidence) -> bool {
     let has = |phase| evidence.history.phase_start(phase).is_some();
-    let has_all_faults = has(Phase::Recovery) || !has(Phase::Drive);
-    let is_logged = !evidence.expectations.trace_coverage.is_everything();
-    evidence.expectations.raft.filter(|settings| has_all_faults && (is_logged || !settings.approximate))
+    has(Phase::Recovery) || !has(Phase::Drive)
 }
 
 /// A period on the clock of the history, including both ends.
@@ -63,8 +60,17 @@ pub(super) struct Conditions<'a> {
 }
 
 impl<'a> Conditions<'a> {
+    /// For the rules that rely on the exact timers and messages of Raft.
+    pub(super) fn exact(evidence: &'a Evidence) -> Option<Self> {
+        Self::new(evidence).filter(|run| !run.settings.approximate)
+    }
+
+    /// Returns `None` if the settings are unknown, or the history may lack a fault.
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
-        let settings = settings(evidence)?;
+        let settings = evidence
+            .expectations
+            .raft
+            .filter(|_| has_all_faults(evidence) && gaps::real_time(evidence).is_none())?;
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
         let (heartbeat, election) = (duration(settings.heartbeat_ms), duration(settings.election_ms));
         let speed = Time::from(evidence.expectations.speed.unwrap_or(1).max(1));
@@ -95,6 +101,21 @@ impl<'a> Conditions<'a> {
                 .filter(|leader| period.running.contains(leader) && !period.faulty.contains(leader));
             running.any(|leader| period.could_lead().all(|node| node != leader))
         })
+    }
+
+    /// Returns how many leaders kept their role for longer than `length` of a period in which they had no majority.
+    pub(super) fn leaders_that_stay(&self, length: Time) -> usize {
+        let periods = stable_periods(self.evidence, length);
+        let stays = |tenure: &&Tenure<'_>| {
+            let leader = tenure.leader();
+            periods.iter().any(|period| {
+                let led = period.until.min(tenure.until()).saturating_sub(period.from.max(tenure.elected.at));
+                led > length
+                    && period.running.contains(&leader)
+                    && period.could_lead().all(|node| node != leader)
+            })
+        };
+        self.steps().tenures.iter().filter(stays).count()
     }
 
     pub(super) fn steps(&self) -> &ClusterSteps<'a> {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use super::{Anomalies, when};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::restorations::restorations;
-use crate::evidence::{Evidence, TraceCoverage};
+use crate::evidence::{Evidence, Exception, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
 use crate::history::NodeId;
 use crate::history::trace::{Place, Role, Term, TraceEvent};
@@ -41,7 +41,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut leading: BTreeMap<(NodeId, RaftGroup<'_>), Term> = BTreeMap::new();
     // The leaders that have restarted, and have not campaigned since.
     let mut restarted = BTreeMap::new();
-    let (mut has_resumed, mut has_candidates) = (false, false);
+    let mut resumptions = 0;
+    let mut has_candidates = false;
     for (place, event) in evidence.events() {
         let (group, role, term) = match event {
             TraceEvent::Role { role, term } if has_terms => (None, *role, *term),
@@ -55,13 +56,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let key = (place.node(), group);
         let resumed = if role == Role::Follower { None } else { restarted.remove(&key) };
         has_candidates |= role == Role::Candidate;
-        has_resumed |= role == Role::Leader && resumed == Some(term);
+        if role == Role::Leader && resumed == Some(term) {
+            resumptions += 1;
+        }
         if role != Role::Leader {
             leading.remove(&key);
         } else if leading.insert(key, term).or(resumed) != Some(term) {
             leaders.entry((cluster(place), group, term)).or_default().push(place);
         }
     }
+    let mut anomalies = Anomalies::new(evidence);
+    anomalies.excuse(Exception::ResumedLeader, resumptions);
     let places_of = |wanted: TraceEvent| {
         evidence.events().filter(move |(_, event)| **event == wanted).map(|(place, _)| place)
     };
@@ -79,6 +84,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
                 })
         };
         let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
+        anomalies.excuse(Exception::TermAfterReset, uses.clone().count() - 1);
         *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
     }
     if leaders.is_empty() && !has_terms {
@@ -88,7 +94,6 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         // Without this check, a run without leader events in its traces would be valid.
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
-    let mut anomalies = Anomalies::new(evidence);
     for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
         let same_node = places.iter().all(|place| place.node() == places[0].node());
         let kind =
@@ -112,7 +117,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut finding = anomalies
         .finding(Opportunities::new(leaders.len(), "no node became leader"), valid)
         .with_checked("terms", leaders.len());
-    if has_resumed && !has_candidates {
+    if resumptions > 0 && !has_candidates {
         let missing = "a leader kept its term after a restart, and no log shows campaigns";
         finding = finding.without("no node is elected twice in a term", missing);
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::conditions::{Conditions, SECOND, Window, affects_link};
 use super::{Anomalies, without_settings};
-use crate::evidence::{Evidence, TraceCoverage};
+use crate::evidence::{Evidence, Exception, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
 use crate::history::trace::{Place, Trace, TraceEvent, TraceLine};
 use crate::history::{NodeId, Time};
@@ -40,12 +40,17 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let Some(run) = &Conditions::exact(evidence) else { return without_settings(evidence) };
     let (mut anomalies, mut reported) = (Anomalies::new(evidence), BTreeSet::new());
     let links = links(evidence);
     for (&(from, to), marks) in &links {
         let (one, other) = (from.min(to), from.max(to));
-        if let Some((first, last)) = storm(run, [from, to], marks)
+        let mut needs_fault = false;
+        let found = storm(run, [from, to], marks, &mut needs_fault);
+        if needs_fault && found.is_none() {
+            anomalies.excuse(Exception::MessagesUnderFault, 1);
+        }
+        if let Some((first, last)) = found
             && reported.insert((one, other))
         {
             let (until, sent) = (seconds(last.at), last.sent - first.sent);
@@ -92,6 +97,7 @@ fn storm<'a>(
     run: &Conditions<'_>,
     link: [NodeId; 2],
     marks: &[SentSoFar<'a>],
+    needs_fault: &mut bool,
 ) -> Option<(SentSoFar<'a>, SentSoFar<'a>)> {
     let mut windows = (0..marks.len()).flat_map(|end| {
         WINDOWS.into_iter().filter_map(move |size| {
@@ -101,7 +107,13 @@ fn storm<'a>(
         })
     });
     let (first, last, window) = windows.find(|(first, last, _)| {
-        !is_explained(run, link, Window { from: first.at, until: last.at }, last.sent - first.sent)
+        !is_explained(
+            run,
+            link,
+            Window { from: first.at, until: last.at },
+            last.sent - first.sent,
+            needs_fault,
+        )
     })?;
     // The window may begin with the slower traffic before the storm.
     let gap_mean = last.at.saturating_sub(first.at) / (window.len() as u64 - 1);
@@ -110,7 +122,14 @@ fn storm<'a>(
 }
 
 /// Returns whether a correct node can send `sent` messages in the period. Tries the cheapest explanations first.
-fn is_explained(run: &Conditions<'_>, link: [NodeId; 2], period: Window, sent: u64) -> bool {
+/// Sets `needs_fault` if the usual work does not explain them.
+fn is_explained(
+    run: &Conditions<'_>,
+    link: [NodeId; 2],
+    period: Window,
+    sent: u64,
+    needs_fault: &mut bool,
+) -> bool {
     if run.settings.simulated && sent >= FLOOD && period.until <= period.from + SECOND {
         return false;
     }
@@ -128,6 +147,7 @@ fn is_explained(run: &Conditions<'_>, link: [NodeId; 2], period: Window, sent: u
     }
     let concerns = |nodes: &BTreeSet<NodeId>| link.iter().any(|node| nodes.contains(node));
     let mut explained = routine(period) + work(run, link, period);
+    *needs_fault |= sent > explained;
     if faults(period).any(|fault| concerns(&fault.effect.skewed)) {
         explained += SKEWED_FACTOR * heartbeats(period);
     }

@@ -31,7 +31,7 @@ pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod steps;
 
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, Exception};
 use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason, listed};
 use crate::history::trace::Place;
 use crate::history::{Event, NodeId, Outcome, Time};
@@ -57,9 +57,7 @@ const NOT_SIMULATED: &str = "only a simulated run has exact times";
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
 fn without_settings(evidence: &Evidence) -> Finding {
     let missing = match evidence.expectations.raft {
-        Some(settings) if !settings.approximate || !evidence.expectations.trace_coverage.is_everything() => {
-            "the run ended early"
-        }
+        Some(_) if !conditions::has_all_faults(evidence) => "the run ended early",
         Some(_) | None => "the exact timers of the system are unknown",
     };
     Finding::skipped(missing)
@@ -96,11 +94,17 @@ struct Anomalies<'a> {
     /// The earliest anomalies in order of time, each with the time of the violation.
     listed: Vec<(Time, Anomaly)>,
     found: usize,
+    /// The exceptions that kept something from being an anomaly, each with the number of its uses.
+    excused: Vec<(Exception, usize)>,
 }
 
 impl<'a> Anomalies<'a> {
     fn new(evidence: &'a Evidence) -> Self {
-        Anomalies { evidence, listed: Vec::new(), found: 0 }
+        Anomalies { evidence, listed: Vec::new(), found: 0, excused: Vec::new() }
+    }
+
+    fn excuse(&mut self, exception: Exception, times: usize) {
+        self.excused.push((exception, times));
     }
 
     /// Adds an anomaly with one line for the wrong step of a node, and one for each event that proves it wrong. Each
@@ -132,8 +136,9 @@ impl<'a> Anomalies<'a> {
         kind: AnomalyKind,
         at: Option<Time>,
         places: &[Place<'_>],
-        text: Vec<String>,
+        mut text: Vec<String>,
     ) -> Option<&mut Anomaly> {
+        text.extend(places.iter().flat_map(Place::quote));
         let at = at.or(places.iter().map(|&place| self.evidence.time(place)).max()).unwrap_or(0);
         let position = self.listed.partition_point(|(listed, _)| *listed <= at);
         self.found += 1;
@@ -154,6 +159,10 @@ impl<'a> Anomalies<'a> {
             );
         }
         let listed = self.listed.into_iter().map(|(_, anomaly)| anomaly).collect();
-        Finding::new(opportunities, listed, valid).of_total(self.found)
+        let mut finding = Finding::new(opportunities, listed, valid).of_total(self.found);
+        for (exception, times) in self.excused {
+            finding = finding.excusing(exception, times);
+        }
+        finding
     }
 }

@@ -6,7 +6,7 @@
 use super::conditions::{Conditions, MILLISECOND, Window, affects_link};
 use super::steps::{NodeStep, Reason, StepKind};
 use super::{Anomalies, time, without_settings};
-use crate::evidence::Evidence;
+use crate::evidence::{Evidence, Exception};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{PreVoteAnswer, Role, Term};
@@ -24,8 +24,12 @@ pub(crate) const CHECKER: Checker = Checker {
     ..Checker::new(check)
 };
 
-fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    if run.settings.approximate {
+        // The rules for logs need no exact timers, and a trace has all their events.
+        return (super::logged::pre_votes::PRE_VOTE.judge)(evidence, budget);
+    }
     let mut judge = PreVoteRules { run, anomalies: Anomalies::new(evidence) };
     let (mut campaigns, mut answers) = (0, 0);
     for node in &run.steps().nodes {
@@ -95,10 +99,12 @@ impl PreVoteRules<'_, '_> {
         };
         if step.voters.is_empty()
             || step.has_majority(has_recent)
-            || step.has_majority(|voter| has_recent(voter) || has_delayed(voter))
             || run.steps().is_transferred(candidate, previous, step.at)
         {
             return;
+        }
+        if step.has_majority(|voter| has_recent(voter) || has_delayed(voter)) {
+            return self.anomalies.excuse(Exception::DelayedPreVote, 1);
         }
         let (kind, flaw) = if step.has_majority(|voter| voter == candidate || latest(voter).is_some()) {
             (AnomalyKind::CampaignWithStalePreVotes, "with PreVotes of earlier rounds".to_owned())

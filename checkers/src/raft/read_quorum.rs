@@ -21,7 +21,7 @@ pub(crate) const CHECKER: Checker = Checker {
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
+    let Some(run) = &Conditions::exact(evidence) else { return without_settings(evidence) };
     let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(evidence), 0, false);
     for node in &run.steps().nodes {
         // A commit shows that the leader has a majority, so most reads need no closer look.

@@ -26,7 +26,7 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.simulated {
+    if !run.settings.simulated || run.settings.approximate {
         return Finding::skipped(NOT_SIMULATED);
     }
     let (mut anomalies, steps) = (Anomalies::new(evidence), run.steps());

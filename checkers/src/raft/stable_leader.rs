@@ -25,9 +25,13 @@ pub(crate) const CHECKER: Checker = Checker {
     ..Checker::new(check)
 };
 
-fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+fn check(evidence: &Evidence, budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.simulated {
+    if run.settings.approximate && run.settings.check_quorum {
+        // The rules for logs need no exact timers, and a trace has all their events.
+        return (super::logged::timers::STABLE_LEADER.judge)(evidence, budget);
+    }
+    if !run.settings.simulated || run.settings.approximate {
         return Finding::skipped(NOT_SIMULATED);
     }
     if run.heartbeat > run.election / 2 {

@@ -38,16 +38,25 @@ stories! {
         queue_first_in_first_out, read_from_the_future, reads_go_back, refused_for_no_reason,
         same_value_twice, set_in_any_order, set_lost_element, stale_read, stale_read_of_few_values,
         swapped_away, value_from_nowhere, wrong_object;
-    elections: logged_outdated_log, logged_fewer_voters, logged_no_majority, early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
+    elections: logged_vote_before_exit,
+        logged_outdated_log, logged_fewer_voters, logged_no_majority, early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
         vote_durable_late, vote_of_an_old_term;
-    pre_vote: logged_isolated_campaign, logged_late_founder, logged_rounds_in_phase, logged_timer_reset, logged_without_a_round,
+    pre_vote: logged_undeclared_resignations,
+        described_trace,
+        logged_term_once,
+        logged_without_transfers,
+        logged_transfer_to_another,
+        logged_unproven_transfer,
+        logged_isolated_campaign, logged_late_founder, logged_rounds_in_phase, logged_timer_reset, logged_without_a_round,
         logged_resigned_leaders, logged_leaders_adopt_terms,
         fast_clock, grant_held_back, granted_despite_leader, heartbeats_between_grants,
         newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
         round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
     replication: logged_slow_voter, logged_stuck_voter, cut_off, stalled, stalled_snapshot;
-    check_quorum: logged_leader_stays, followers_halted, loaded_machine, slow_clock, stays, steps_down;
+    check_quorum: silent_logs,
+        described_trace,
+        logged_leader_stays, followers_halted, loaded_machine, slow_clock, stays, steps_down;
     stable_leader: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
         transfer;
     message_storm: backlog, flood, heartbeats, ping_pong, snapshot;
@@ -93,7 +102,10 @@ stories! {
         a_panic_is_a_crash_also_where_the_disk_refuses, disk_full, nobody_died, panic,
         the_disk_of_another_node_is_no_reason_to_stop, thread_panics, panic_and_crash_are_one,
         a_crash_hides_no_other_end, only_a_skewed_node_may_stop, retries_have_a_limit;
-    coverage: invalid_response, aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
+    coverage: silent_old_leader,
+        silent_follower,
+        late_log,
+        invalid_response, aim_missed, aims_reached, enough, heal_in_doubt, lacking, never_healed,
         key_never_read,
         no_successor, idle_successor, successor_writes;
     leader_append_only: logged_late_step_down, logged_truncation, appended, deleted, nobody_led, overwritten, replaced_by_a_snapshot;

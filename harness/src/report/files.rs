@@ -11,6 +11,7 @@ use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning, situations};
 
 use super::page::RunPage;
 use crate::error::{Error, Result};
+use crate::results::earlier::EarlierJudgement;
 use crate::results::evidence::read_evidence;
 use crate::results::judgement::{Judgement, judge};
 use crate::results::run_dir::RunDir;
@@ -38,6 +39,9 @@ pub fn judge_run_within(run: &RunDir, level: Option<Level>, budget: Budget) -> R
         return judge_run(run);
     }
     let (mut evidence, warnings) = read_evidence(run)?;
+    if let Some(judgement) = EarlierJudgement::read(run).of_incomplete(&evidence, budget, &warnings) {
+        return Ok(judgement);
+    }
     evidence.expectations.consistency = level.map_or(evidence.expectations.consistency, Into::into);
     Ok(judge(CHECKERS, &evidence, budget, warnings))
 }
@@ -59,6 +63,16 @@ pub(crate) fn report(
     always: bool,
 ) -> Result<Judgement> {
     let plan = run.read_plan()?;
+    let earlier = EarlierJudgement::read(run);
+    if let Some(mut judgement) = earlier.of_incomplete(&evidence, Budget::default(), &warnings) {
+        judgement.has_report = run.report().is_file();
+        if always && !judgement.has_report {
+            judgement
+                .unwritten
+                .push(Error::usage(format!("{} is an incomplete copy of a run", run.path().display())));
+        }
+        return Ok(judgement);
+    }
     let judgement = thread::scope(|scope| {
         let observing = scope.spawn(|| situations::observe(&evidence));
         let judgement = judge(CHECKERS, &evidence, Budget::default(), warnings);
@@ -66,6 +80,16 @@ pub(crate) fn report(
         Judgement { situations, ..judgement }
     });
     let findings = checkers::explain::to_json(&judgement.findings, &evidence);
+    if earlier.has_more_than(&judgement.findings)
+        && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
+    {
+        return Ok(Judgement { unwritten: vec![error], ..judgement });
+    }
+    // The report quotes the logs, which a copy may lack.
+    let lacks_logs = plan.node_ids().into_iter().any(|node| run.logs(node).iter().all(|log| !log.exists()));
+    if !always && lacks_logs && findings == earlier.text && run.report().is_file() {
+        return Ok(Judgement { has_report: true, ..judgement });
+    }
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
     let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
         let Judgement { findings, situations, diagnosis, picture, .. } = &judgement;

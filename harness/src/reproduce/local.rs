@@ -76,6 +76,15 @@ pub(crate) fn localize(
         let shown = facts.evidence();
         plan.expectations.trace_coverage = shown.trace_coverage;
         plan.expectations.observables = shown.observables;
+        let exceptions = &mut plan.expectations.exceptions;
+        if let Some(old) = &recorded.described {
+            exceptions.retain(|exception, _| !old.description.exceptions.contains_key(exception));
+        }
+        if let Some(new) = facts.described {
+            for (&exception, declared) in &new.description.exceptions {
+                exceptions.insert(exception, declared.reason().to_owned());
+            }
+        }
     }
 
     // Until the plan is admitted, only paths are looked up, because asking a program for its version starts it.

@@ -11,6 +11,7 @@ use checkers::Verdict;
 
 use crate::error::{Error, Result};
 use crate::report::files::judge_run;
+use crate::results::earlier::EarlierJudgement;
 use crate::results::run_dir::RunDir;
 
 /// The name of the directory for saved failures, inside the results directory.
@@ -62,8 +63,10 @@ pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
     }
     let traces = run.read_plan()?.node_ids().into_iter().map(|node| run.trace(node));
     traces.filter(|file| file.exists()).try_for_each(copy)?;
-    // Judge the copy to create its findings. Do not copy the findings of the original run: they may be outdated if the
-    // directory of the run is read-only.
+    // The findings show whether the run is complete. If it is, judging the copy brings them up to date.
+    if !EarlierJudgement::read(run).text.is_empty() {
+        copy(run.findings())?;
+    }
     let saved = judge_run(&RunDir::open(place)?)?;
     saved.unwritten.into_iter().next().map_or(Ok(()), Err)
 }

@@ -1,5 +1,6 @@
 //! The files of a run, and their verdict. Nothing here starts a node or formats a report.
 
+pub(crate) mod earlier;
 pub mod evidence;
 pub mod findings;
 pub mod history_file;

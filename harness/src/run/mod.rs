@@ -94,6 +94,7 @@ pub async fn run(
     let switch_is_running = cluster.network().is_running();
     if driven.is_ok() {
         cluster.record_states()?;
+        cluster.record_real_time()?;
         cluster.record_requests(progress)?;
         // A trace has the members already.
         if cluster.system().facts().described.is_some_and(|file| file.has(systems::Action::Members))

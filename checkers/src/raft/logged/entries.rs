@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{NO_ENTRIES, clusters};
 use crate::evidence::overload::counted_between;
-use crate::evidence::{Evidence, Observable, TraceCoverage, receipts};
+use crate::evidence::{Evidence, Exception, Observable, TraceCoverage, receipts};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities, UnknownReason};
 use crate::history::trace::{Place, Progress, Role, TraceEvent};
 use crate::history::{Phase, Time};
@@ -39,7 +39,9 @@ fn append_only(evidence: &Evidence, _budget: Budget) -> Finding {
                         && other.at_ns() <= place.at_ns() + READ_SLACK
                         && matches!(*event, TraceEvent::Role { role: Role::Leader, term: newer } if newer >= term)
                 };
-                if !evidence.events().any(is_successor) {
+                if evidence.events().any(is_successor) {
+                    anomalies.excuse(Exception::LateStepDown, 1);
+                } else {
                     let what = format!(
                         "deleted the entries of its log from index {from_index} while it was leader of term {term}"
                     );

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::timers::{Repeated, Unrequested};
-use super::while_fixed;
+use super::timers::{Campaigns, Repeated};
+use super::{booted_at, while_fixed};
 use crate::evidence::disturbance::Disturbance;
-use crate::evidence::{Evidence, Observable, TraceCoverage};
+use crate::evidence::{Evidence, Exception, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::history::Time;
 use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
@@ -31,17 +31,22 @@ const GRANTS_MIN: usize = 20;
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    let (mut anomalies, unrequested) = (Anomalies::new(evidence), Unrequested::of(evidence));
+    let mut anomalies = Anomalies::new(evidence);
+    let unrequested = Campaigns::of(run);
     let mut campaigns = 0;
     for node in &run.steps().nodes {
-        for step in node.steps.iter().filter(|step| unrequested.has(step)) {
+        for step in node.steps.iter().filter(|step| unrequested.contains(step)) {
+            if let Some(exception) = unrequested.exception(step) {
+                anomalies.excuse(exception, 1);
+                continue;
+            }
             campaigns += 1;
             campaign(run, node, step, &mut anomalies);
         }
     }
     terms(run, &mut anomalies);
     // The other rules are those of libraries that log their grants, and whose followers log their terms.
-    let shows_answers = evidence.expectations.observables.contains(&Observable::PreVoteGranted);
+    let shows_answers = evidence.expectations.shows(Observable::PreVoteGranted);
     if shows_answers {
         answers(run, &mut anomalies);
         timers(run, &mut anomalies);
@@ -50,7 +55,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let rounds = run
         .steps()
         .all()
-        .filter(|step| step.kind == StepKind::PreVote && unrequested.covers(step.at))
+        .filter(|step| step.kind == StepKind::PreVote && step.at >= booted_at(evidence))
         .count();
     let valid = format!(
         "{} and {} follow the rules of PreVote",
@@ -80,9 +85,18 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
 fn campaign(run: &Conditions<'_>, node: &NodeSteps<'_>, step: &NodeStep<'_>, anomalies: &mut Anomalies<'_>) {
     let (term, lead) = (step.term, Window::ending(step.at, HANDLED_WITHIN / run.speed.min(2)));
     if step.role != Role::PreCandidate {
-        if run.evidence.expectations.observables.contains(&Observable::Transfer) && step.voters.len() > 1 {
+        if step.voters.len() == 1 {
+            return;
+        }
+        // No leader can have handed over to a node that was cut off from all others.
+        let is_alone =
+            step.voters.iter().all(|&voter| voter == node.id || run.is_silenced(voter, node.id, lead));
+        if run.evidence.expectations.shows(Observable::Transfer) || (is_alone && run.is_steady(node.id, lead))
+        {
             let what = format!("campaigned in term {term} without a PreVote round or a transfer");
             anomalies.add(AnomalyKind::CampaignWithoutPreVote, step.place, &what, &[]);
+        } else {
+            anomalies.excuse(Exception::UnloggedTransfer, 1);
         }
         return;
     }
@@ -105,15 +119,21 @@ fn campaign(run: &Conditions<'_>, node: &NodeSteps<'_>, step: &NodeStep<'_>, ano
     }
 }
 
-/// Only a campaign begins a term, or a leader that has stepped down, as in Kafka. A log may lack the line of a campaign.
+/// Only a campaign begins a term. A log may lack the line of a campaign.
 fn terms(run: &Conditions<'_>, anomalies: &mut Anomalies<'_>) {
     let (steps, mut entered) = (run.steps(), Repeated::default());
-    let next = BTreeSet::from_iter(steps.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)));
-    let begins = |step: &&NodeStep<'_>| match (step.role, step.kind) {
-        (Role::Follower, StepKind::Term { .. }) => next.contains(&(step.place.node(), step.term)),
-        (role, _) => role == Role::Candidate,
-    };
-    let begun = BTreeSet::from_iter(steps.all().filter(begins).map(|step| step.term));
+    let mut begun: BTreeSet<_> =
+        steps.all().filter(|step| step.role == Role::Candidate).map(|step| step.term).collect();
+    if run.evidence.expectations.exceptions.contains_key(&Exception::TermAfterResignation) {
+        let next: BTreeSet<_> =
+            steps.tenures.iter().map(|led| (led.leader(), led.elected.term + 1)).collect();
+        for step in steps.all() {
+            let has_resigned = step.role == Role::Follower && next.contains(&(step.place.node(), step.term));
+            if has_resigned && matches!(step.kind, StepKind::Term { .. }) && begun.insert(step.term) {
+                anomalies.excuse(Exception::TermAfterResignation, 1);
+            }
+        }
+    }
     for step in steps.all().filter(|step| step.term > 1 && !begun.contains(&step.term)) {
         if matches!(step.kind, StepKind::Term { reason: Reason::Message, .. }) {
             let what = format!("entered term {}, in which no node had campaigned", step.term);

@@ -3,14 +3,14 @@
 //! On real processes, load can explain any single timeout. So a rule about timers counts its opportunities in a
 //! [`Repeated`], and reports only what happens again and again.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{booted_at, while_fixed};
-use crate::evidence::{Evidence, Observable, TraceCoverage};
+use crate::evidence::disturbance::disturbances;
+use crate::evidence::{Evidence, Exception, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
-use crate::history::trace::{Place, Term, TraceEvent};
-use crate::history::{Event, FaultPhase, Outcome, Time};
+use crate::history::trace::{Place, Role, Term};
+use crate::history::{NodeId, Time};
 use crate::raft::check_quorum;
 use crate::raft::conditions::{Conditions, SECOND, Window};
 use crate::raft::steps::{NodeStep, Reason, StepKind, Tenure};
@@ -46,7 +46,7 @@ impl<K> Default for Repeated<'_, K> {
 }
 
 impl<K> Repeated<'_, K> {
-    /// Adds one anomaly with the first violations, if they far outnumber the other events.
+    /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them.
     pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
         let mut wrong = Vec::from_iter(self.wrong.into_values());
         wrong.sort_by_key(|(place, _)| place.at_ns());
@@ -54,50 +54,61 @@ impl<K> Repeated<'_, K> {
             let (last, what) = &wrong[REPETITIONS - 1];
             let what = format!("{what}; this happened {}", count(wrong.len(), "time"));
             anomalies.add(kind, *last, &what, &wrong[..REPETITIONS - 1]);
+        } else {
+            anomalies.excuse(Exception::UnrepeatedViolation, wrong.len());
         }
     }
 }
 
-/// The campaigns that no transfer of leadership explains. The target of a transfer needs no PreVotes.
-pub(super) struct Unrequested {
-    /// The boot, and the time from each request for a transfer until its success. A failed request may arrive at any later time.
-    excused: Vec<Range<Time>>,
-    /// The terms in which a log shows a transfer.
-    terms: Vec<Term>,
+/// Tells the campaigns that follow an election timeout from those of the boot and of transfers, which need no PreVotes.
+pub(super) struct Campaigns {
+    booted_at: Time,
+    /// The terms in which a log shows a transfer, each with the successor.
+    transfers: BTreeSet<(Term, NodeId)>,
+    /// The terms whose leader was asked to hand over, with the time of the request. A request without a response may take effect at any
+    /// later time, but it ends only this term.
+    requests: Vec<(Term, Time)>,
 }
 
-impl Unrequested {
-    pub(super) fn of(evidence: &Evidence) -> Self {
-        // A transfer is the only fault without a lasting effect.
-        let requested = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Fault { began, time, effect, phase: FaultPhase::Inject, receipt, .. }
-                if effect.is_empty() && receipt.outcome != Outcome::Skipped =>
-            {
-                Some(*began..if receipt.outcome == Outcome::Installed { time + SECOND } else { Time::MAX })
+impl Campaigns {
+    pub(super) fn of(run: &Conditions<'_>) -> Self {
+        let mut transfers = BTreeSet::new();
+        let mut requests = Vec::new();
+        for step in run.steps().all() {
+            let StepKind::TransferSent { to } = step.kind else { continue };
+            transfers.insert((step.term, to));
+            // This line of a leader does not name the successor.
+            if to == step.place.node() && step.role == Role::Leader {
+                requests.push((step.term, step.at.saturating_sub(SECOND)));
             }
-            _ => None,
-        });
-        let terms = evidence.events().filter_map(|(_, event)| match *event {
-            TraceEvent::Transfer { term, .. } => Some(term),
-            _ => None,
-        });
-        Self {
-            excused: requested.chain(std::iter::once(0..booted_at(evidence))).collect(),
-            terms: terms.collect(),
         }
+        // A transfer is the only fault without a lasting effect.
+        for fault in disturbances(run.evidence).iter().filter(|fault| fault.effect.is_empty()) {
+            for tenure in &run.steps().tenures {
+                if fault.nodes.contains(&tenure.leader()) && fault.touches(tenure.elected.at, tenure.until())
+                {
+                    requests.push((tenure.elected.term, fault.began));
+                }
+            }
+        }
+        Self { booted_at: booted_at(run.evidence), transfers, requests }
     }
 
-    pub(super) fn covers(&self, at: Time) -> bool {
-        !self.excused.iter().any(|period| period.contains(&at))
-    }
-
-    /// Whether the step is such a campaign. A founder may campaign for the first term when it is initialized, however late.
-    pub(super) fn has(&self, step: &NodeStep<'_>) -> bool {
+    /// Whether the step is a campaign after the boot, for which no log shows a transfer to this node.
+    pub(super) fn contains(&self, step: &NodeStep<'_>) -> bool {
         matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. })
-            && self.covers(step.at)
-            && step.term > 1
+            && step.at >= self.booted_at
             && !step.voters.is_empty()
-            && !self.terms.contains(&step.term.saturating_sub(1))
+            && !self.transfers.contains(&(step.term.saturating_sub(1), step.place.node()))
+    }
+
+    /// Returns why such a campaign is not judged.
+    pub(super) fn exception(&self, step: &NodeStep<'_>) -> Option<Exception> {
+        if step.term <= 1 {
+            return Some(Exception::LateFounder);
+        }
+        let is_requested = self.requests.iter().any(|&(term, at)| term + 1 == step.term && at <= step.at);
+        is_requested.then_some(Exception::RequestedTransfer)
     }
 }
 
@@ -112,14 +123,25 @@ fn steps_down(evidence: &Evidence, budget: Budget) -> Finding {
 /// and §9.6). With PreVote, it does not even campaign.
 fn stable_leader(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.pre_vote && !evidence.expectations.observables.contains(&Observable::PreVoteRefused) {
+    if !run.settings.pre_vote && !evidence.expectations.shows(Observable::PreVoteRefused) {
         return Finding::skipped(
             "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
         );
     }
-    let (steps, unrequested) = (run.steps(), Unrequested::of(evidence));
+    let steps = run.steps();
+    let campaigns = Campaigns::of(run);
+    let mut anomalies = Anomalies::new(evidence);
     let (mut deposed, mut challenges) = (Repeated::default(), 0);
-    for step in steps.all().filter(|step| step.kind == StepKind::PreVote || unrequested.has(step)) {
+    for step in steps.all().filter(|step| step.kind == StepKind::PreVote || campaigns.contains(step)) {
+        if step.kind != StepKind::PreVote
+            && let Some(exception) = campaigns.exception(step)
+        {
+            // With PreVote, the checker `pre-vote` counts this campaign.
+            if !run.settings.pre_vote {
+                anomalies.excuse(exception, 1);
+            }
+            continue;
+        }
         let (node, before) = (step.place.node(), Window::ending(step.at, run.election));
         let is_working = |tenure: &&Tenure<'_>| {
             let follows = |voter| voter != node && run.seem_connected(tenure.leader(), voter, before);
@@ -146,7 +168,6 @@ fn stable_leader(evidence: &Evidence, _budget: Budget) -> Finding {
             deposed.wrong.insert(led, (step.place, what));
         }
     }
-    let mut anomalies = Anomalies::new(evidence);
     let can_fail = challenges >= REPETITIONS.max(2 * deposed.right + 1);
     deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, &mut anomalies);
     let finding = anomalies.finding(

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters, while_fixed};
-use crate::evidence::{Evidence, Observable, TraceCoverage};
+use crate::evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::history::NodeId;
 use crate::history::trace::{Place, Role, Term, TraceEvent};
@@ -11,8 +11,10 @@ use crate::raft::Anomalies;
 use crate::raft::conditions::SECOND;
 use crate::text::count;
 
-pub(in crate::raft) const ONE_VOTE: Logged =
-    Logged::new(TraceCoverage::Leadership, &[Observable::VoteReceived], one_vote);
+pub(in crate::raft) const ONE_VOTE: Logged = Logged {
+    needs_times: false,
+    ..Logged::new(TraceCoverage::Leadership, &[Observable::VoteReceived], one_vote)
+};
 pub(in crate::raft) const MAJORITY: Logged = Logged { judge: majority, ..ONE_VOTE };
 
 const NO_VOTES: &str = "no log shows a vote of another node; is the log level too low?";
@@ -151,8 +153,11 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
                 };
                 if !votes.contains(&(voter, term, place.node()))
                     && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
-                    && !evidence.of_node(voter).any(has_ended)
                 {
+                    if evidence.of_node(voter).any(has_ended) {
+                        anomalies.excuse(Exception::VoteBeforeExit, 1);
+                        continue;
+                    }
                     let what =
                         format!("counted a vote of {voter} in term {term}, which {voter} had not cast");
                     anomalies.add(AnomalyKind::VoteThatWasNotCast, place, &what, &[]);
@@ -176,7 +181,9 @@ fn majority(evidence: &Evidence, _budget: Budget) -> Finding {
             anomalies.add(AnomalyKind::VoteForAnOutdatedLog, place, &what, &[]);
         }
     }
-    invented_votes(evidence, &mut anomalies);
+    if gaps::in_logs(evidence).is_none() {
+        invented_votes(evidence, &mut anomalies);
+    }
     let (voters, until) = (fixed_voters(evidence).0.len(), fixed_voters(evidence).1);
     let missing = match voters {
         0 => NOT_FIXED,

@@ -262,6 +262,12 @@ impl From<Pattern> for WrittenPattern {
     }
 }
 
+impl std::fmt::Display for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        toml::Value::try_from(&self.written).expect("a pattern consists of texts").fmt(f)
+    }
+}
+
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
         self.written == other.written

@@ -115,7 +115,7 @@ impl DescriptionFile {
             table.patterns_mut().flatten().for_each(|pattern| {
                 pattern.retain(&|condition| Placeholders::new(self, node).holds(condition));
             });
-            let prefix = name.map_or("leader".to_owned(), |name| format!("elections.{name}"));
+            let prefix = table_name(name.as_deref());
             all.extend(table.matches(log).map(|(field, lines)| PatternMatches {
                 field: format!("{prefix}.{field}"),
                 lines: lines.len(),
@@ -158,6 +158,10 @@ pub fn recognize_library(logs: &[String]) -> Option<&'static str> {
         },
     );
     scores.max().map(|(_, name)| name)
+}
+
+fn table_name(election: Option<&str>) -> String {
+    election.map_or("leader".to_owned(), |name| format!("elections.{name}"))
 }
 
 fn status_log(node: &NodeSpec) -> PathBuf {
@@ -436,7 +440,18 @@ impl Translator for LogReader {
                 (_, Some(_)) => None,
             }));
         }
-        LogLine { stamp_ns: events.first().and_then(|_| stamp_ns(line)), events }
+        if events.is_empty() {
+            return LogLine::default();
+        }
+        let mut patterns = Vec::new();
+        for (name, table) in &self.tables {
+            for (field, pattern) in table.patterns() {
+                if field != "own_id" && pattern.is_match(&subject) {
+                    patterns.push(format!("{}.{field} = {pattern}", table_name(name.as_deref())));
+                }
+            }
+        }
+        LogLine { stamp_ns: stamp_ns(line), events, patterns }
     }
 }
 

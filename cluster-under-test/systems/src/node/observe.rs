@@ -51,4 +51,6 @@ pub struct LogLine {
     pub stamp_ns: Option<u64>,
     /// The events that the line reports, in order.
     pub events: Vec<TraceEvent>,
+    /// The patterns that match a line with events, as a description writes them.
+    pub patterns: Vec<String>,
 }

@@ -1,11 +1,12 @@
-//! Adds evidence about requests to the traces at the end of a run: the second responses that clients received, and the
-//! operations in the system's own log.
+//! Adds evidence to the traces at the end of a run: the second responses that clients received, the operations in the
+//! system's own log, and the timers that ran in real time.
 
 use std::fs::File;
 use std::io::Write;
 
 use checkers::history::NodeId;
 use checkers::trace::{SecondResponse, TraceEvent, TraceLine};
+use nemesis::cluster::Processes;
 
 use super::RunningCluster;
 use crate::error::{Error, Result};
@@ -37,6 +38,18 @@ impl RunningCluster {
                     progress.warn(&format!("the log of {node} is not checked: {reason}"));
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Writes to the traces which programs and timers have not followed the speed of the run.
+    pub fn record_real_time(&self) -> Result<()> {
+        if self.shared.plan.speed() == 1 {
+            return Ok(());
+        }
+        for (&node, clock) in &self.shared.clocks {
+            let unreached = clock.unreached_by_speed(&self.pids(node).map_err(Error::harness)?);
+            self.append_to_trace(node, unreached.into_iter().map(|what| TraceEvent::RealTime { what }))?;
         }
         Ok(())
     }

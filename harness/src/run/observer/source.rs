@@ -19,11 +19,15 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use checkers::history::NodeId;
-use checkers::trace::{TraceEvent, TraceLine};
+use checkers::log_lines::printable;
+use checkers::trace::{LogSource, TraceEvent, TraceLine};
 use systems::{LogLine, Observe, Translator};
 
 use super::tail::{GrowingFile, Tail};
 use crate::os::clock::monotonic_ns;
+
+/// The length up to which a trace quotes a line of a log.
+const QUOTED_CHARS: usize = 400;
 
 /// The source of the trace events of one node.
 pub(super) struct TraceSource {
@@ -135,10 +139,17 @@ impl Translation {
         let now_ns = monotonic_ns();
         let mut translated = Vec::new();
         for line in String::from_utf8_lossy(lines).lines() {
-            let LogLine { stamp_ns, events } = self.translator.read(line);
+            let LogLine { stamp_ns, events, patterns } = self.translator.read(line);
+            if events.is_empty() {
+                continue;
+            }
+            let source =
+                LogSource { line: printable(line, QUOTED_CHARS), patterns, absent_at: self.last_read_ns };
             for event in events {
                 let at_ns = self.stamp(stamp_ns, now_ns);
-                translated.extend_from_slice(TraceLine { at_ns, event }.to_json(self.node).as_bytes());
+                translated.extend_from_slice(
+                    TraceLine { at_ns, event }.to_json_from(self.node, Some(&source)).as_bytes(),
+                );
             }
         }
         self.last_read_ns = read_ns;
@@ -184,7 +195,7 @@ mod tests {
         fn read(&mut self, line: &str) -> LogLine {
             let Some((stamp, term)) = line.split_once(' ') else { return LogLine::default() };
             let role = TraceEvent::Role { role: Role::Leader, term: term.parse().expect("a term") };
-            LogLine { stamp_ns: stamp.parse().ok(), events: vec![role] }
+            LogLine { stamp_ns: stamp.parse().ok(), events: vec![role], patterns: Vec::new() }
         }
     }
 

@@ -8,8 +8,11 @@ use serde_json::Value as Json;
 
 use crate::common::{Scratch, shown};
 
+mod clocks;
 mod crashes;
+mod logs;
 mod nights;
+mod records;
 
 /// A copy of the files in `tests/cases/`, in which commands run with `harness` on the `PATH`.
 struct Checkout(Scratch);

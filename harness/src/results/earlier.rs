@@ -1,0 +1,84 @@
+//! Keeps what an earlier judgement of a run has found, when the run is judged again.
+//!
+//! A copy of a run may lack a trace or the end of a file. The checkers then find less, or report what only a missing event
+//! explains. So the violations of such a copy are those in its `findings.json`.
+
+use std::collections::BTreeMap;
+
+use checkers::{Budget, CHECKERS, Evidence, Finding, UnknownReason, Verdict, Warning};
+use serde::Deserialize;
+
+use super::judgement::{Judgement, findings, judgement};
+use super::run_dir::RunDir;
+
+/// The content of an existing `findings.json`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct EarlierJudgement {
+    findings: Vec<Finding>,
+    judged_events: BTreeMap<String, usize>,
+    /// The text of the file; empty if there is none.
+    #[serde(skip)]
+    pub(crate) text: String,
+}
+
+impl EarlierJudgement {
+    pub(crate) fn read(run: &RunDir) -> Self {
+        // A run from an untrusted source could contain a pipe, or a link to any file of the user.
+        if !run.findings().symlink_metadata().is_ok_and(|file| file.is_file()) {
+            return Self::default();
+        }
+        let text = systems::file::read(&run.findings()).unwrap_or_default();
+        let parsed = serde_json::from_str(&text).unwrap_or_default();
+        Self { text, ..parsed }
+    }
+
+    /// Returns the judgement of evidence that lacks events which were judged earlier; `None` if it has all of them.
+    pub(crate) fn of_incomplete(
+        &self,
+        evidence: &Evidence,
+        budget: Budget,
+        warnings: &[Warning],
+    ) -> Option<Judgement> {
+        let sizes = evidence.sizes();
+        let mut all = Vec::new();
+        let mut warnings = warnings.to_vec();
+        for (file, &judged) in &self.judged_events {
+            let present = sizes.get(file).copied().unwrap_or(0);
+            if present < judged {
+                let file = checkers::plain::one_line(file).into_owned();
+                let text = format!(
+                    "this copy has {present} of {judged} events, so the violations are those in findings.json, which was not changed"
+                );
+                all.push(
+                    Finding::unknown(
+                        UnknownReason::Incomplete,
+                        format!("{file} is incomplete: it has {present} of {judged} events"),
+                    )
+                    .by("record"),
+                );
+                warnings.push(Warning { file, line: present + 1, text, lacks_end: false });
+            }
+        }
+        if all.is_empty() {
+            return None;
+        }
+        for finding in self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid) {
+            all.push(finding.clone().escaped());
+        }
+        for finding in findings(CHECKERS, evidence, budget) {
+            if finding.verdict() != Verdict::Invalid && all.iter().all(|kept| kept.checker != finding.checker)
+            {
+                all.push(finding);
+            }
+        }
+        Some(judgement(evidence, all, budget, warnings))
+    }
+
+    /// Whether the file has a kind of violation that these findings lack, as after a change of the checkers.
+    pub(crate) fn has_more_than(&self, findings: &[Finding]) -> bool {
+        let kinds: Vec<_> =
+            findings.iter().flat_map(Finding::violations).map(|anomaly| anomaly.kind).collect();
+        self.findings.iter().flat_map(Finding::violations).any(|anomaly| !kinds.contains(&anomaly.kind))
+    }
+}

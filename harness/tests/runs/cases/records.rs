@@ -1,0 +1,61 @@
+//! A record works in another checkout, and loses nothing as an incomplete copy.
+
+use std::fs;
+
+use super::Checkout;
+use crate::common::object;
+
+/// Returns a checkout with a failure in `results/saved/lost`.
+fn with_failure(name: &str, flaw: &str) -> Checkout {
+    let checkout = Checkout::new(name);
+    checkout.write("flaws", flaw);
+    checkout.run(1, "test --system ./store.toml --scenario ./one-kill.toml --seed 1 --rate 100");
+    checkout.run(0, "report results/latest --save lost");
+    checkout
+}
+
+#[test]
+fn a_replay_runs_this_checkout_and_names_the_differences() {
+    let ci = with_failure("recording", "lose-data");
+    let laptop = Checkout::new("replaying");
+    fs::rename(ci.path("results/saved/lost"), laptop.path("lost")).expect("our own files");
+    fs::remove_file(laptop.path("one-kill.toml")).expect("our own file");
+    ci.write("flaws", "none");
+    laptop.write("flaws", "lose-data");
+    laptop.write("store.py", &(laptop.read("store.py") + "# A later commit.\n"));
+
+    let replayed =
+        object(&laptop.command("replay lost --allow-programs --json").output().expect("it starts"));
+    assert_eq!(replayed["reproduced"], 1, "{replayed}");
+    assert_eq!(replayed["ran"]["description"].as_str(), laptop.path("store.toml").to_str());
+    assert_eq!(replayed["ran"]["differences"][0]["kind"], "moved");
+    assert_eq!(replayed["ran"]["differences"][1]["name"], "store.py");
+
+    drop(ci);
+    fs::rename(laptop.path("store.toml"), laptop.path("renamed.toml")).expect("our own file");
+    assert!(laptop.run(254, "replay lost --allow-programs").contains("--system FILE.toml"));
+    // Without a network, these commands end after they have named their programs.
+    for command in ["shrink lost", "test --plan lost/plan.json"] {
+        let text = laptop.run(255, &format!("{command} --system ./renamed.toml --tun /nonexistent"));
+        assert!(text.contains("renamed.toml") && text.contains("store.py has changed"), "{text}");
+    }
+}
+
+#[test]
+fn an_incomplete_copy_keeps_its_violations() {
+    let checkout = with_failure("incomplete", "forget-term lose-data");
+    let files =
+        || ["findings.json", "report.html"].map(|name| checkout.read(&format!("results/latest/{name}")));
+    let before = files();
+    fs::remove_dir_all(checkout.path("results/latest/nodes")).expect("our own files");
+    let history = checkout.read("results/latest/history.jsonl");
+    for length in [history.len(), history.len() / 10] {
+        checkout.write("results/latest/history.jsonl", &history[..length]);
+        let text = checkout.run(1, "check results/latest --verbose");
+        assert!(text.contains("trace.jsonl is incomplete") && text.contains("were lost"), "{text}");
+        checkout.run(1, "explain results/latest");
+        assert!(files() == before, "a file was changed");
+    }
+    checkout.run(0, "report results/latest --save cut");
+    assert_eq!(checkout.read("results/saved/cut/findings.json"), before[0]);
+}
