@@ -40,6 +40,7 @@ pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;
 pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
+pub use evidence::connectivity::StablePeriod;
 pub use evidence::summary::{AIMS, Summary};
 pub use evidence::{
     Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,

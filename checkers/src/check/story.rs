@@ -28,6 +28,8 @@
 //! fault partition-chain inject installed n1 n2 cut n1 n3 n3 n1   (or cuts these links, given as pairs: from, to)
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds)
+//! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
+//! fault demote inject installed n3    (makes it a learner)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
@@ -280,14 +282,24 @@ impl<'a> StoryLine<'a> {
                 let began = if self.accept("since") { self.time() } else { time };
                 let backup =
                     self.accept("backup").then(|| Backup { began_ns: self.time(), ended_ns: self.time() });
-                let sync_delay_ms = self.accept("delay").then(|| self.number());
+                let delay_ms = self.accept("delay").then(|| self.number());
                 let (nodes, cut) = self.nodes_and_cut(&fault);
-                let effect = match phase {
+                let mut effect = match phase {
+                    FaultPhase::Inject if fault == "delay" && !cut.is_empty() => FaultEffect {
+                        impaired: cut.iter().flat_map(|&(from, to)| [from, to]).collect(),
+                        impaired_links: cut,
+                        ..FaultEffect::default()
+                    },
                     FaultPhase::Inject if cut.is_empty() => effect_of(&fault, &nodes),
                     FaultPhase::Inject => FaultEffect { cut, ..FaultEffect::default() },
                     FaultPhase::Heal => FaultEffect::default(),
                 };
-                let effect = Box::new(FaultEffect { sync_delay_ms, backup, ..effect });
+                if fault == "delay" {
+                    effect.packet_delay_ms = delay_ms;
+                } else {
+                    effect.sync_delay_ms = delay_ms;
+                }
+                let effect = Box::new(FaultEffect { backup, ..effect });
                 Event::Fault { time, began, injection, fault, phase, nodes, receipt, effect }
             }
             "overload" => Event::Overload { time, began: self.time(), slowdown: self.parse("a slowdown") },
@@ -583,6 +595,7 @@ fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
         "power" => FaultEffect { down: nodes.clone(), lost_unsynced: nodes, ..none },
         "wipe" => FaultEffect { down: nodes.clone(), wiped: nodes.clone(), removed: nodes, ..none },
         "pause" => FaultEffect { stopped: nodes, ..none },
+        "demote" => FaultEffect { removed: nodes.clone(), learners: nodes, ..none },
         "remove" => FaultEffect { removed: nodes, ..none },
         "delay" | "partition" => FaultEffect { impaired: nodes, ..none },
         "clock" => FaultEffect { skewed: nodes, ..none },

@@ -47,6 +47,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
         doubt(UnknownReason::UnprovenHeal, text);
     }
+    // Other faults of the run must not hide that its disk faults test nothing.
+    if let Some(text) = history.incidents().iter().find_map(|(_, event)| receipts::unused_disk(event)) {
+        doubt(UnknownReason::MissingEvidence, text);
+    }
     if has_ended {
         for text in never_healed(history) {
             doubt(UnknownReason::UnprovenHeal, text);

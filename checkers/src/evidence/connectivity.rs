@@ -3,22 +3,58 @@
 //! Connectivity is derived from the recorded effects of faults, never from the names of faults. A new period starts
 //! whenever a fault starts or is healed, a node dies or boots, a configuration changes, or a phase of the run begins.
 //! While a fault is being installed or healed, its effect may be incomplete. So a period with an incomplete effect is
-//! not *settled*, and checkers draw no conclusions from this period.
+//! not *settled*, and checkers draw no conclusions from this period. A change of members is different: it can take a
+//! minute, but only one node is in doubt. So a majority must do without this node, in the old and in the new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::Evidence;
 use crate::evidence::disturbance::{Disturbance, disturbances};
+use crate::evidence::{Evidence, MajorityService};
 use crate::history::trace::TraceEvent;
-use crate::history::{Event, FaultPhase, NodeId, Outcome, Time};
+use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
 
 /// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
 /// needs at most as many sets as there are nodes.
 const SETS_MAX: usize = 10_000;
 
+/// Returns whether packets and syncs with this delay leave Raft enough time: a round trip takes an order of magnitude less
+/// than the election timeout (Raft paper, §5.6).
+pub(crate) fn is_slight(delay: Time, election: Time) -> bool {
+    delay <= election / 20
+}
+
+/// The voters of each configuration that may be in use.
+pub(crate) type Configurations = BTreeSet<BTreeSet<NodeId>>;
+
+/// Returns the configurations that these faults make possible between `from` and `until`.
+pub(crate) fn possible_voters<'a>(
+    nodes: &[NodeId],
+    faults: impl Iterator<Item = &'a Disturbance>,
+    from: Time,
+    until: Time,
+) -> Configurations {
+    let mut possible = Configurations::from([nodes.iter().copied().collect()]);
+    for fault in faults {
+        // The nodes of one fault leave and return one by one.
+        for &node in &fault.effect.removed {
+            let without: Configurations =
+                possible.iter().map(|voters| voters - &BTreeSet::from([node])).collect();
+            if fault.has_removed(from, until) {
+                possible.clear();
+            }
+            possible.extend(without);
+            if possible.len() > SETS_MAX {
+                // No set of nodes is a majority of no voters, so nothing is required.
+                return Configurations::from([BTreeSet::new()]);
+            }
+        }
+    }
+    possible
+}
+
 /// A period in which no fault, node or configuration changed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StablePeriod {
+pub struct StablePeriod {
     pub(crate) from: Time,
     pub(crate) until: Time,
     /// Whether no fault was being installed or healed during the period.
@@ -27,7 +63,7 @@ pub(crate) struct StablePeriod {
     pub(crate) disturbed: bool,
     /// Nodes whose processes run.
     pub(crate) running: BTreeSet<NodeId>,
-    /// Nodes with a skewed clock, a faulty disk, lost data, bad links or too little processor time.
+    /// Nodes with a skewed clock, a faulty disk, lost data or too little processor time.
     pub(crate) faulty: BTreeSet<NodeId>,
     /// The faulty nodes, once for each of their faults.
     faults: Vec<NodeId>,
@@ -37,25 +73,41 @@ pub(crate) struct StablePeriod {
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// Links that carry no packets, as pairs of sender and receiver.
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// Links that lose packets, or delay them more than slightly.
+    impaired_links: BTreeSet<(NodeId, NodeId)>,
+    /// The sum of the [slight](is_slight) delays, which make no node or link faulty.
+    pub(crate) slight_delay: Time,
+    /// Nodes that a fault has removed from the voters, or may have removed.
+    removed: BTreeSet<NodeId>,
+    /// Those of them that may not even be learners.
+    pub(crate) outside: BTreeSet<NodeId>,
     /// The voters of each configuration that a running node may use; several during a membership change.
-    configurations: BTreeSet<BTreeSet<NodeId>>,
+    configurations: Configurations,
 }
 
 /// Finds the periods that last longer than `length`.
 pub(crate) fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePeriod> {
     let faults = disturbances(evidence);
     let traced = Traced::of(evidence);
-    let changing = changing(evidence);
+    let changing = changing(evidence, &faults);
     let mut edges = BTreeSet::from([0, evidence.history.last_time()]);
     let phases =
         evidence.history.incidents().iter().filter(|(_, event)| matches!(event, Event::Phase { .. }));
     edges.extend(phases.map(|(_, event)| event.time()));
     edges.extend(changing.iter().flat_map(|&(from, until)| [from, until]));
     edges.extend(faults.iter().flat_map(|fault| [Some(fault.began), fault.ended]).flatten());
+    for fault in faults.iter().filter(|fault| !fault.effect.removed.is_empty()) {
+        edges.insert(fault.injected);
+        edges.extend(fault.healing.into_iter().flat_map(<[Time; 2]>::from));
+    }
     edges.extend(traced.configurations.values().flatten().map(|(at, _)| *at));
     // If a fault restarts a node repeatedly, these restarts do not start new periods.
     let steady = |node: NodeId, at: Time| {
-        !faults.iter().any(|fault| fault.touches(at, at) && fault.effect.impaired.contains(&node))
+        !faults.iter().any(|fault| {
+            fault.touches(at, at)
+                && fault.effect.impaired.contains(&node)
+                && fault.effect.impaired_links.is_empty()
+        })
     };
     let boots = traced.boots.iter().flat_map(|(&node, boots)| boots.iter().map(move |&at| (node, at)));
     edges.extend(boots.filter(|&(node, at)| steady(node, at)).map(|(_, at)| at));
@@ -72,30 +124,66 @@ pub(crate) fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePer
 }
 
 impl StablePeriod {
+    /// Returns the state of a cluster under faults with these effects. `election` is the election timeout.
+    pub fn under(nodes: &[NodeId], effects: &[FaultEffect], election: Time) -> Self {
+        let all: BTreeSet<NodeId> = nodes.iter().copied().collect();
+        let mut period = Self { running: all.clone(), ..Self::default() };
+        for effect in effects {
+            period.add(effect, election);
+            period.removed.extend(&effect.removed);
+        }
+        period.configurations.insert(&all - &period.removed);
+        period
+    }
+
+    /// Adds the effects of a fault, except those on the members.
+    fn add(&mut self, effect: &FaultEffect, election: Time) {
+        self.disturbed = true;
+        if let Some(delay) = effect.delay()
+            && is_slight(self.slight_delay.saturating_add(delay), election)
+        {
+            self.slight_delay += delay;
+            return;
+        }
+        self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
+        self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
+        self.cut.extend(&effect.cut);
+        self.unreachable.extend(&effect.unreachable);
+        self.impaired_links.extend(&effect.impaired_links);
+        for nodes in [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped] {
+            self.faults.extend(nodes);
+        }
+        if effect.impaired_links.is_empty() {
+            self.faults.extend(&effect.impaired);
+        }
+        self.faulty.extend(&self.faults);
+    }
+
     fn with<'a>(
         mut self,
         evidence: &Evidence,
-        faults: impl Iterator<Item = &'a Disturbance>,
+        faults: impl Iterator<Item = &'a Disturbance> + Clone,
         traced: &Traced,
     ) -> Self {
-        self.running = evidence.expectations.nodes.iter().copied().collect();
-        let mut possible = BTreeSet::from([self.running.clone()]);
-        for Disturbance { effect, shown, .. } in faults {
-            self.running.retain(|node| !effect.down.contains(node) && !effect.stopped.contains(node));
-            self.disturbed = true;
-            self.disks.extend(effect.faulty_disk.iter().map(|&node| (node, effect.sync_delay_ms)));
-            self.cut.extend(&effect.cut);
-            self.unreachable.extend(&effect.unreachable);
-            for nodes in
-                [&effect.skewed, &effect.faulty_disk, &effect.lost_unsynced, &effect.wiped, &effect.impaired]
-            {
-                self.faulty.extend(nodes);
-                self.faults.extend(nodes);
+        let expected = &evidence.expectations;
+        let election_ms = match &expected.majority_service {
+            MajorityService::Required(times) => times.answer_ms,
+            MajorityService::NotJudged(_) => expected.raft.map_or(0, |raft| raft.election_ms),
+        };
+        self.running = expected.nodes.iter().copied().collect();
+        for fault in faults.clone() {
+            let effect = &fault.effect;
+            if fault.healing.is_none_or(|(_, healed)| self.from < healed) {
+                self.add(effect, election_ms.saturating_mul(1_000_000));
+                self.removed.extend(&effect.removed);
             }
-            // A removal without proof may or may not have happened.
-            let without = BTreeSet::from_iter(possible.iter().map(|voters| voters - &effect.removed));
-            possible = if *shown { without } else { &possible | &without };
+            if self.from < fault.injected {
+                self.outside.extend(&effect.removed);
+            } else {
+                self.outside.extend(effect.removed.difference(&effect.learners));
+            }
         }
+        let possible = possible_voters(&expected.nodes, faults, self.from, self.until);
         let known = self.running.iter().filter_map(|node| traced.configuration(*node, self.from));
         let known = BTreeSet::from_iter(known.cloned());
         self.configurations = if known.is_empty() { possible } else { known };
@@ -105,6 +193,25 @@ impl StablePeriod {
     /// Returns whether both nodes run and receive each other's packets.
     pub(crate) fn connected(&self, one: NodeId, other: NodeId) -> bool {
         self.receives_from(one, other) && self.receives_from(other, one)
+    }
+
+    /// Returns whether both nodes are connected by links that are not impaired.
+    pub(crate) fn well_connected(&self, one: NodeId, other: NodeId) -> bool {
+        self.connected(one, other)
+            && !self.impaired_links.contains(&(one, other))
+            && !self.impaired_links.contains(&(other, one))
+    }
+
+    /// Returns whether the node sends or receives packets over an impaired link.
+    pub(crate) fn has_impaired_link(&self, node: NodeId) -> bool {
+        self.impaired_links
+            .iter()
+            .any(|&(from, to)| (from == node || to == node) && self.receives_from(to, from))
+    }
+
+    /// Returns whether there is a connected majority, and clients can reach all of its nodes.
+    pub fn spares_majority(&self) -> bool {
+        self.connected_majority().is_some_and(|nodes| nodes.is_disjoint(&self.unreachable))
     }
 
     /// Returns whether both nodes run and `node` receives the packets of `from`.
@@ -124,10 +231,17 @@ impl StablePeriod {
     }
 
     /// Returns the running nodes that are connected with a majority, even if they have faults such as a skewed clock.
-    pub(crate) fn could_lead(&self) -> impl Iterator<Item = NodeId> {
+    pub fn could_lead(&self) -> impl Iterator<Item = NodeId> {
         self.running.iter().copied().filter(|&node| {
             let reached = self.running.iter().copied().filter(|&other| self.connected(node, other));
             self.is_majority(&reached.collect())
+        })
+    }
+
+    /// Returns whether the node is not connected with a majority in any configuration in use.
+    pub(crate) fn lacks_majority(&self, node: NodeId) -> bool {
+        self.configurations.iter().all(|voters| {
+            2 * voters.iter().filter(|&&voter| self.connected(node, voter)).count() <= voters.len()
         })
     }
 
@@ -147,13 +261,15 @@ impl StablePeriod {
     /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any leader, so
     /// its log is up to date, and it can be elected.
     pub(crate) fn centre(&self) -> Option<NodeId> {
+        if !self.faulty.is_empty() || !self.impaired_links.is_empty() {
+            return None;
+        }
+        if self.configurations.iter().any(|voters| !voters.is_disjoint(&self.removed)) {
+            return None;
+        }
         let reaches_all =
             |node: &NodeId| self.configurations.iter().flatten().all(|&other| self.connected(*node, other));
-        self.running
-            .iter()
-            .copied()
-            .filter(|&node| self.faulty.is_empty() && self.is_voter(node))
-            .find(reaches_all)
+        self.running.iter().copied().filter(|&node| self.is_voter(node)).find(reaches_all)
     }
 
     /// Returns all running nodes, if one of them is a [centre](Self::centre).
@@ -164,7 +280,7 @@ impl StablePeriod {
     /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
     /// fault. Returns `None` if the search finds no connected majority.
     pub(crate) fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
-        let free = self.running.difference(&self.faulty).copied();
+        let free = self.running.difference(&self.faulty).copied().filter(|node| !self.removed.contains(node));
         let free = free.filter(|node| self.configurations.iter().any(|voters| voters.contains(node)));
         let mut sets = 0;
         self.connected_among(free.collect(), &mut sets)
@@ -177,19 +293,24 @@ impl StablePeriod {
         if *sets > SETS_MAX || !self.is_majority(&nodes) {
             return None;
         }
-        let cuts = |node: NodeId| nodes.iter().filter(|&&other| !self.connected(node, other)).count();
+        let cuts = |node: NodeId| nodes.iter().filter(|&&other| !self.well_connected(node, other)).count();
         let (cuts, worst) = nodes.iter().map(|&node| (cuts(node), node)).max()?;
         if cuts == 0 {
             return Some(nodes);
         }
-        let with = nodes.iter().copied().filter(|&other| self.connected(worst, other)).collect();
+        let with = nodes.iter().copied().filter(|&other| self.well_connected(worst, other)).collect();
         let without = nodes.iter().copied().filter(|&other| other != worst).collect();
         self.connected_among(with, sets).or_else(|| self.connected_among(without, sets))
     }
 }
 
-/// Returns the periods in which faults were being installed or healed.
-fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
+/// Returns the periods in which faults were being installed or healed, except changes of members.
+fn changing(evidence: &Evidence, faults: &[Disturbance]) -> Vec<(Time, Time)> {
+    let changes_members = |index| {
+        faults.iter().any(|fault| {
+            !fault.effect.removed.is_empty() && (fault.event == index || fault.heal == Some(index))
+        })
+    };
     let changing = |event: &Event| match event {
         Event::Fault { phase: FaultPhase::Inject, receipt, .. } if receipt.outcome == Outcome::Skipped => {
             None
@@ -199,7 +320,13 @@ fn changing(evidence: &Evidence) -> Vec<(Time, Time)> {
         Event::Fault { began, time, .. } => Some((*began, *time)),
         _ => None,
     };
-    evidence.history.incidents().iter().filter_map(|(_, event)| changing(event)).collect()
+    evidence
+        .history
+        .incidents()
+        .iter()
+        .filter(|(index, _)| !changes_members(*index))
+        .filter_map(|(_, event)| changing(event))
+        .collect()
 }
 
 /// The boots and configurations that the nodes' traces contain, with times on the clock of the history.

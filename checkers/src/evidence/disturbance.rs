@@ -3,6 +3,8 @@
 //! A disturbance lasts from the start of the injection to the end of the heal. Injection and heal include the time in
 //! which the nemesis collects evidence.
 
+use std::collections::BTreeSet;
+
 use crate::evidence::Evidence;
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
@@ -26,12 +28,24 @@ pub(crate) struct Disturbance {
     injection: Option<usize>,
     /// The event of the heal that ended the fault; `None` if the history contains no such event.
     pub(crate) heal: Option<EventIndex>,
+    /// The end of the injection.
+    pub(crate) injected: Time,
+    /// The start and the end of the heal. Only a change of members without proof lasts longer.
+    pub(crate) healing: Option<(Time, Time)>,
 }
 
 impl Disturbance {
     /// Returns whether the disturbance was in force at any time between `from` and `until`.
     pub(crate) fn touches(&self, from: Time, until: Time) -> bool {
         self.began <= until && self.ended.is_none_or(|ended| ended >= from)
+    }
+
+    /// Returns whether the nodes that the fault removes were certainly no voters from `from` to `until`.
+    pub(crate) fn has_removed(&self, from: Time, until: Time) -> bool {
+        self.shown
+            && !self.effect.abandoned
+            && self.injected <= from
+            && self.healing.is_none_or(|(began, _)| until <= began)
     }
 
     /// Names the fault and its nodes: `kill of n1+n2`.
@@ -74,14 +88,29 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                 event: index,
                 injection: *injection,
                 heal: None,
+                injected: *time,
+                healing: None,
             }),
-            Event::Fault { time, injection, fault, phase: FaultPhase::Heal, nodes, receipt, .. } => {
+            Event::Fault {
+                time, began, injection, fault, phase: FaultPhase::Heal, nodes, receipt, ..
+            } => {
+                let mut returned = BTreeSet::new();
                 for healed in undone(&mut all, *injection, fault, nodes) {
-                    // A change of members without proof can still commit later, so it stays possible until the recovery.
+                    // A change of members without proof can still commit later, so it stays possible.
                     let keeps_members = healed.effect.removed.is_empty();
                     healed.shown &= keeps_members || receipt.outcome == Outcome::Installed;
                     healed.ended = (keeps_members || healed.shown).then_some(*time);
                     healed.heal = Some(index);
+                    healed.healing = Some((*began, *time));
+                    if healed.shown && !healed.effect.abandoned {
+                        returned.extend(healed.effect.removed.iter().copied());
+                    }
+                }
+                // The proof that a node has left and returned since then ends this doubt.
+                for earlier in open(&mut all) {
+                    if earlier.heal.is_some() && earlier.effect.removed.is_subset(&returned) {
+                        earlier.ended = Some(*time);
+                    }
                 }
             }
             Event::Death { time, node, .. } => {
@@ -96,6 +125,8 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
                     event: index,
                     injection: None,
                     heal: None,
+                    injected: began,
+                    healing: None,
                 });
             }
             Event::Phase { time, phase: Phase::Recovery } => {
@@ -116,7 +147,8 @@ fn undone<'a>(
     fault: &str,
     nodes: &[NodeId],
 ) -> Vec<&'a mut Disturbance> {
-    let mut candidates = open(all).filter(|open| open.fault == fault).collect::<Vec<_>>();
+    let mut candidates =
+        open(all).filter(|open| open.fault == fault && open.heal.is_none()).collect::<Vec<_>>();
     if injection.is_some() {
         candidates.retain(|open| open.injection == injection);
     } else if let Some(exact) = candidates.iter().position(|open| open.nodes == nodes) {

@@ -26,6 +26,12 @@ pub enum Exception {
     // Outages.
     PartialPartition,
     FaultyDisk,
+    FaultyLeader,
+    FaultyMajority,
+    ConstrainedElection,
+    LongerFailover,
+    RecoveryUnderOverload,
+    OnlyLeaderWrites,
 
     // Elections and leases.
     LeaseUnderSkewedClock,
@@ -73,6 +79,20 @@ impl Exception {
                 "an outage while two nodes are cut off from each other, and a third is connected with both"
             }
             Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
+            Self::FaultyLeader => {
+                "an outage while the majority hears a leader or candidate with a skewed clock, a slow disk or processor, or bad links; delays of up to a twentieth of the election timeout excuse nothing, and bad links excuse no leader that lacks a majority"
+            }
+            Self::FaultyMajority => "an outage while every majority contains such a node or link",
+            Self::ConstrainedElection => "an outage while only nodes with outdated logs reach a majority",
+            Self::LongerFailover => {
+                "an outage exceeds its limit by no more than the rest of the boot of a restarted node of the majority, a packet delay that has just ended, five round trips of a slight delay, and five times the lateness of the clients' own timers"
+            }
+            Self::RecoveryUnderOverload => {
+                "a node recovers within the limit only because overloaded time counts one fifth"
+            }
+            Self::OnlyLeaderWrites => {
+                "followers need only read after the heal, if they refused writes before the first fault, and no node that never led has accepted one"
+            }
 
             Self::RequestedTransfer => {
                 "a campaign is not judged, because the leader of the term just before it was asked to hand over, and no log names the successor"

@@ -1,8 +1,8 @@
 //! Time on an overloaded machine.
 //!
 //! Nodes that wait for a processor miss their heartbeats and start slowly, so even a correct system is late. Time limits
-//! therefore count overloaded time only in part. An overload explains nothing but lateness: no panic, no forbidden event, and no
-//! node that still does not serve when the extended limit has passed.
+//! therefore count overloaded time only in part. An overload explains nothing but lateness: no panic, no forbidden event. Only a
+//! severe overload explains a node that still does not serve when the extended limit has passed.
 
 use crate::history::{Event, History, Time};
 
@@ -25,7 +25,18 @@ pub(crate) fn counted_between(history: &History, from: Time, until: Time) -> Tim
     counted(until.saturating_sub(from), overlaps.fold(0, Time::saturating_add))
 }
 
-/// Whether the machine was overloaded at any time after `from`.
-pub(crate) fn was_overloaded(history: &History, from: Time) -> bool {
-    history.incidents().iter().any(|(_, event)| matches!(*event, Event::Overload { time, .. } if time > from))
+/// A slowdown at which no extension of a limit helps, because the timeouts of clients and nodes are not extended.
+const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
+
+/// Whether the overload was severe for at least half of the time after `from`. Fast clocks multiply the slowdown by `speed`.
+pub(crate) fn was_severe(history: &History, from: Time, speed: u32) -> bool {
+    let mut severe: Time = 0;
+    for (_, event) in history.incidents() {
+        if let Event::Overload { time, began, slowdown } = *event
+            && slowdown.saturating_mul(speed) >= SEVERE_SLOWDOWN
+        {
+            severe = severe.saturating_add(time.saturating_sub(began.max(from)));
+        }
+    }
+    severe > 0 && severe >= history.last_time().saturating_sub(from) / 2
 }

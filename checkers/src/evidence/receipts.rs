@@ -39,6 +39,15 @@ pub(crate) fn injection(event: &Event, name: &str) -> Option<String> {
     }
 }
 
+/// Reports a disk fault on a node that keeps its data elsewhere.
+pub(crate) fn unused_disk(event: &Event) -> Option<String> {
+    let Event::Fault { fault, receipt, .. } = event else { return None };
+    let node = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedDisk)?.node?;
+    Some(format!(
+        "{fault} tested nothing, because {node} stores nothing in {{data}}; make it store its data there, or leave out the disk faults"
+    ))
+}
+
 fn reason(receipt: &Receipt) -> String {
     contrary(receipt).map_or("without evidence".to_owned(), observation)
 }

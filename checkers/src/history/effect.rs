@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
+use super::{NodeId, Time};
 
 /// The effects of one injection, from its start to its heal. An instantaneous action, such as a leadership transfer,
 /// has no effects.
@@ -49,10 +49,22 @@ pub struct FaultEffect {
     /// Nodes that were removed from the cluster's members.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<NodeId>,
+    /// Those of them that were added again as learners.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub learners: BTreeSet<NodeId>,
+    /// Whether the removal was only requested, from a leader that could not commit it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub abandoned: bool,
     /// Nodes that have too little processor time, are restarted repeatedly, or have links that delay, lose or alter
     /// packets.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub impaired: BTreeSet<NodeId>,
+    /// If only links are impaired, and not the nodes at their ends: these links, as pairs of sender and receiver.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub impaired_links: BTreeSet<(NodeId, NodeId)>,
+    /// The time within which these links deliver a packet, in milliseconds; `None` if they may lose packets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub packet_delay_ms: Option<u64>,
     /// Nodes that receive requests to discard the old revisions of the whole cluster.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub compacting: BTreeSet<NodeId>,
@@ -72,6 +84,11 @@ pub struct Backup {
 }
 
 impl FaultEffect {
+    /// Returns the delay of packets or syncs, if the fault does nothing else.
+    pub(crate) fn delay(&self) -> Option<Time> {
+        self.packet_delay_ms.or(self.sync_delay_ms).map(|delay_ms| delay_ms.saturating_mul(1_000_000))
+    }
+
     /// Returns whether the fault has no lasting effect.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

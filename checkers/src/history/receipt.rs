@@ -56,6 +56,8 @@ pub enum Source {
     Until,
     /// A condition for which a tactic has waited in vain.
     Expired,
+    /// A write after the loss of the leader, without which the faults would have outlasted the limit of `availability`.
+    Failover,
     /// A remark of the nemesis, such as the reason why it skipped a node.
     Nemesis,
     /// The reason why an earlier attempt had no effect.
@@ -88,6 +90,8 @@ pub enum Source {
     DiskJournal,
     /// The data that the faulty disk discarded in a power loss.
     DiskLoss,
+    /// A faulty disk on which its node has never stored anything.
+    UnusedDisk,
     /// The members that the nodes report.
     MemberList,
     /// The response of a node to a request of the nemesis.
@@ -131,6 +135,7 @@ impl Observation {
             Source::Trigger => "trigger",
             Source::Until => "until",
             Source::Expired => "expired",
+            Source::Failover => "failover",
             Source::Nemesis | Source::Retry => "nemesis",
             Source::Shape => "shape",
             Source::Error => "error",
@@ -143,7 +148,7 @@ impl Observation {
             Source::DiskProbe => "probe on the disk",
             Source::TcpInfo => "TCP_INFO of a new connection",
             Source::Mount => "files through the mount",
-            Source::DiskJournal | Source::DiskLoss => "disk journal",
+            Source::DiskJournal | Source::DiskLoss | Source::UnusedDisk => "disk journal",
             Source::MemberList => "members",
             Source::Response => "response",
             Source::Traces => "traces",

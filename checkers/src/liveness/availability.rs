@@ -4,18 +4,18 @@
 //! connected majority can always elect a leader: the node that has the most up-to-date log (Raft paper, §5.4.1). So a
 //! connected majority must serve clients within a few election timeouts after each change of nodes, links or members. The
 //! same holds for a star, whose centre is connected with all nodes. A successful update on any node counts as service,
-//! because the update proves that a majority commits entries. [`Exemption`] lists the reasons why a correct cluster may still
+//! because the update proves that a majority commits entries. [`super::exemption`] lists the reasons why a correct cluster may still
 //! fail to serve clients.
 //!
-//! A fault that ends within the limit cannot cause a violation. If a run has no longer fault, the promise is not checked.
+//! A fault that ends within the limit cannot cause a violation. So the nemesis keeps a fault that takes the leader away
+//! until a write succeeds. If a run has neither such a failover nor a longer fault, the promise is not checked.
 //!
 //! The time for which a single node does not serve affects the verdict only if the run sets a limit, and only while the node
 //! is connected with every node that could lead.
 
-use crate::evidence::{Evidence, MajorityService};
-use crate::finding::{Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason};
-use crate::history::is_update;
-use crate::liveness::exemption::Exemption;
+use crate::evidence::{Evidence, Exception, MajorityService};
+use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason};
+use crate::history::{Event, History, Source, is_update};
 use crate::liveness::service::Service;
 use crate::text::{count, seconds};
 
@@ -44,34 +44,64 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }
-    let Service { anomalies, overloaded, exempted, .. } = service;
-    if !anomalies.is_empty() {
-        return Finding::new(Opportunities::new(periods, "no fault lasted for the limit"), anomalies, "");
+    let Service { anomalies, overloaded, exempted, extended, .. } = service;
+    let mut outages = Vec::new();
+    let mut exceptions = vec![(Exception::LongerFailover, extended)];
+    for (exemption, lengths) in exempted {
+        let Some(exception) = exemption.exception() else { continue };
+        let longest = seconds(lengths.iter().copied().max().unwrap_or(0));
+        outages.push(format!("no update succeeded for {longest}: {}", exemption.reason(expected)));
+        exceptions.push((exception, lengths.len()));
     }
-    if let Some(outage) = overloaded {
-        let summary = format!("{outage}, but the machine was overloaded; replay the run with less load");
-        return Finding::unknown(UnknownReason::Overload, summary);
-    }
-    let limit = match limit {
-        Ok(limit) => seconds(limit),
-        Err(reason) => return Finding::skipped(reason),
+
+    let failovers = failovers(&evidence.history);
+    let (opportunities, missing) = match limit {
+        Err(reason) => (0, reason.to_owned()),
+        Ok(_) if !evidence.history.operations().iter().any(is_update) => {
+            (0, "the workload has no updates that must succeed".to_owned())
+        }
+        Ok(limit) => {
+            let missing =
+                format!("no fault that spares a majority lasted for the limit of {}", seconds(limit));
+            (periods + failovers, outages.first().cloned().unwrap_or(missing))
+        }
     };
-    let outages = exempted.iter().map(|(exemption, longest)| {
-        (exemption, format!("no update succeeded for {}: {}", seconds(*longest), exemption.reason(expected)))
+    let mut occasions = Vec::new();
+    if failovers > 0 {
+        occasions.push(count(failovers, "failover"));
+    }
+    if periods > 0 {
+        occasions.push(format!("{} of at least this length", count(periods, "period")));
+    }
+    let held = format!("no outage of {} in {}", seconds(limit.unwrap_or(0)), occasions.join(" and "));
+    let doubt = overloaded.map(|outage| {
+        Doubt::new(
+            UnknownReason::Overload,
+            format!("{outage}, but the machine was overloaded; replay the run with less load"),
+        )
     });
-    // Without a majority, the system promises nothing.
-    let mut outages =
-        outages.filter(|(exemption, _)| **exemption != Exemption::NoMajority).map(|(_, outage)| outage);
-    if !evidence.history.operations().iter().any(is_update) {
-        return Finding::skipped("the workload has no updates that must succeed");
+    let mut finding = Finding::new(Opportunities::new(opportunities, &missing), anomalies, held)
+        .doubting(doubt)
+        .with_checked("periods", periods)
+        .with_checked("failovers", failovers);
+    if opportunities > 0 {
+        for outage in outages {
+            finding = finding.without("service under every fault", &outage);
+        }
     }
-    if periods == 0 {
-        let missing = format!("no fault that spares a majority lasted for the limit of {limit}");
-        return Finding::skipped(&outages.next().unwrap_or(missing));
+    for (exception, times) in exceptions {
+        finding = finding.excusing(exception, times);
     }
-    let valid = format!("no outage of {limit} in {} of at least this length", count(periods, "period"));
-    let finding =
-        Finding::new(Opportunities::new(periods, "no fault lasted for the limit"), Vec::new(), valid)
-            .with_checked("periods", periods);
-    outages.fold(finding, |finding, outage| finding.without("service under every fault", &outage))
+    finding
+}
+
+/// Returns how often faults would have outlasted the limit, had no write succeeded.
+fn failovers(history: &History) -> usize {
+    let mut failovers = 0;
+    for (_, event) in history.incidents() {
+        if let Event::Fault { receipt, .. } = event {
+            failovers += receipt.evidence.iter().filter(|seen| seen.source == Source::Failover).count();
+        }
+    }
+    failovers
 }

@@ -26,6 +26,8 @@ pub(crate) enum Exemption {
     ConstrainedElection,
     /// There is neither a connected majority nor a star (Raft paper, section 2).
     NoMajority,
+    /// A node is connected with a majority, but every majority has a faulty node or an impaired link.
+    NoHealthyMajority,
     /// A node with a skewed clock, a slow disk, a slow processor or bad links led or campaigned, and the connected majority
     /// received its messages (Raft paper, section 5.6). A disk that hangs or fails is no exemption.
     FaultyLeader,
@@ -34,6 +36,17 @@ pub(crate) enum Exemption {
 }
 
 impl Exemption {
+    /// Returns the exception as which an outage counts. Without a majority, the system promises nothing.
+    pub(crate) fn exception(self) -> Option<Exception> {
+        match self {
+            Self::NoMajority => None,
+            Self::NoHealthyMajority => Some(Exception::FaultyMajority),
+            Self::ConstrainedElection => Some(Exception::ConstrainedElection),
+            Self::FaultyLeader => Some(Exception::FaultyLeader),
+            Self::Known(exception) => Some(exception),
+        }
+    }
+
     /// Returns the exemption as a clause.
     pub(crate) fn reason(self, expected: &Expectations) -> String {
         match self {
@@ -41,6 +54,7 @@ impl Exemption {
                 "only nodes whose logs may be outdated reached a majority".to_owned()
             }
             Self::NoMajority => "there was no connected majority".to_owned(),
+            Self::NoHealthyMajority => "every majority had a faulty node or link".to_owned(),
             Self::FaultyLeader => "a slow or skewed node may have led or campaigned".to_owned(),
             Self::Known(limit) => format!("a known limit of the system: {}", expected.exceptions[&limit]),
         }
@@ -69,7 +83,16 @@ impl Outage<'_> {
         {
             return Some(Exemption::ConstrainedElection);
         }
-        let Some(majority) = &self.majority else { return Some(Exemption::NoMajority) };
+        let Some(majority) = &self.majority else {
+            let is_impaired = period
+                .running
+                .iter()
+                .any(|node| period.faulty.contains(node) || period.has_impaired_link(*node));
+            if is_impaired && period.could_lead().next().is_some() {
+                return Some(Exemption::NoHealthyMajority);
+            }
+            return Some(Exemption::NoMajority);
+        };
         let hangs =
             |delay_ms: u64| delay_ms.saturating_mul(1_000_000) >= self.election.saturating_mul(HANG_TIMEOUTS);
         let cannot_store = |node| period.has_only_faulty_disk(node) && period.disks[&node].is_none_or(hangs);
@@ -81,9 +104,18 @@ impl Outage<'_> {
         {
             return Some(Exemption::FaultyLeader);
         }
+        // Bad links do not keep a leader without a majority from stepping down.
+        for &node in period.running.difference(majority) {
+            if period.has_impaired_link(node) && received(node) {
+                let could_lead = period.could_lead().any(|other| other == node);
+                if self.campaigned(node) || (could_lead && self.led_or_campaigned(node)) {
+                    return Some(Exemption::FaultyLeader);
+                }
+            }
+        }
         let applies = |limit: &&Exception| match limit {
             Exception::PartialPartition => period.is_partially_partitioned(),
-            Exception::FaultyDisk => !period.disks.is_empty(),
+            Exception::FaultyDisk => period.disks.keys().any(|node| period.running.contains(node)),
             _ => false,
         };
         self.evidence.expectations.exceptions.keys().find(applies).map(|&limit| Exemption::Known(limit))
@@ -153,13 +185,15 @@ impl Outage<'_> {
         all.filter(|(_, times)| *times > 0).collect()
     }
 
-    /// Returns whether the node led or campaigned during the outage. Also returns true if the traces do not show
-    /// leaders and campaigns.
-    fn led_or_campaigned(&self, node: NodeId) -> bool {
+    /// Returns whether the node campaigned during the outage, or the traces do not show campaigns.
+    fn campaigned(&self, node: NodeId) -> bool {
         !self.evidence.expectations.trace_coverage.covers(TraceCoverage::Leadership)
             || self.evidence.traces.is_empty()
-            || self.leaders().iter().any(|interval| interval.node == node)
             || self.campaigns().contains_key(&node)
+    }
+
+    fn led_or_campaigned(&self, node: NodeId) -> bool {
+        self.campaigned(node) || self.leaders().iter().any(|interval| interval.node == node)
     }
 
     /// Describes what prevented the connected majority from serving clients, as far as the traces show the reason.

@@ -8,14 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::Evidence;
 use crate::evidence::disturbance::disturbances;
-use crate::evidence::overload::{counted_between, was_overloaded};
+use crate::evidence::leadership::leadership_intervals;
+use crate::evidence::overload::{counted_between, was_severe};
+use crate::evidence::{Evidence, Exception};
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason,
 };
 use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
-use crate::text::{count, seconds};
+use crate::text::{count, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",
@@ -98,9 +99,17 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         Served::Undecided => undecided.push("writes".to_owned()),
     }
 
+    let extended = served
+        .values()
+        .filter(|&&at| at - healed_at > limit && matches!(deadline.judge(Some(at)), Served::InTime))
+        .count();
+    // The checker `crashes` judges such a death, but the node has not recovered.
+    let dead: Vec<NodeId> =
+        served.keys().copied().filter(|&node| stayed_dead(history, node, healed_at)).collect();
+    served.retain(|node, _| !dead.contains(node));
+
     let boot = history.phase_start(Phase::Drive).unwrap_or(0);
-    // The timers of the nodes are not extended, so fast clocks can keep an overloaded cluster from electing a leader.
-    let is_hurried = expected.speed > Some(1) && was_overloaded(history, healed_at);
+    let is_overloaded = was_severe(history, healed_at, expected.speed.unwrap_or(1));
     let finding = if !late.is_empty() && boot > SLOW_BOOT && boot > limit / BOOTS_PER_RECOVERY {
         let summary = format!(
             "the cluster did not recover within {}, but its boot alone took {}; increase --recovery-limit",
@@ -108,10 +117,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             seconds(boot)
         );
         Finding::unknown(UnknownReason::Overload, summary)
-    } else if !late.is_empty() && is_hurried {
+    } else if !late.is_empty() && is_overloaded {
         Finding::unknown(
             UnknownReason::Overload,
-            "the cluster did not recover, but its clocks were fast and the machine overloaded; lower --speed",
+            "the cluster did not recover, but the machine was too slow for its timeouts; reduce the load or --speed",
         )
     } else if late.is_empty() && !undecided.is_empty() {
         let summary = format!(
@@ -125,22 +134,39 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let valid = slowest.map_or_else(String::new, |(node, &at)| {
             format!(
                 "{} served requests again, {node} last, {} after the heal",
-                count(expected.nodes.len(), "node"),
+                count(served.len(), "node"),
                 seconds(at - healed_at)
             )
         });
-        Finding::new(Opportunities::new(expected.nodes.len(), "there are no nodes"), late, valid)
+        Finding::new(
+            Opportunities::new(expected.nodes.len() - dead.len(), "all nodes ended after the heal"),
+            late,
+            valid,
+        )
     };
-    let finding = match only_writer {
-        Some(node) => {
-            let missing = format!("before the first fault, only {node} accepted writes");
-            finding.without("every node accepts writes again", &missing)
-        }
-        None => finding,
-    };
+    let mut finding = finding.excusing(Exception::RecoveryUnderOverload, extended);
+    if let Some(node) = only_writer {
+        let missing = format!("before the first fault, only {node} accepted writes");
+        finding = finding
+            .without("every node accepts writes again", &missing)
+            .excusing(Exception::OnlyLeaderWrites, 1);
+    }
+    if !dead.is_empty() {
+        finding = finding.without("every node recovers", &format!("{} ended after the heal", names(&dead)));
+    }
     served.iter().fold(finding.with_checked("nodes", expected.nodes.len()), |finding, (node, at)| {
         finding.with_checked(&format!("{node} served after ms"), ((at - healed_at) / 1_000_000) as usize)
     })
+}
+
+/// Returns whether the node died after the heal, and served no later request.
+fn stayed_dead(history: &History, node: NodeId, healed_at: Time) -> bool {
+    let served = history
+        .operations()
+        .iter()
+        .rfind(|operation| operation.node == Some(node) && operation.reply().is_some());
+    let alive_at = served.map_or(0, |operation| operation.invoked_at).max(healed_at);
+    history.incidents().iter().any(|(_, event)| matches!(*event, Event::Death { time, node: dead, .. } if dead == node && time >= alive_at))
 }
 
 /// Returns the only node that accepted writes before the first fault, if other nodes refused them. The followers of such a
@@ -158,6 +184,13 @@ fn only_writer(evidence: &Evidence, healed_at: Time) -> Option<NodeId> {
         .collect();
     let accepted = updates.filter(|update| is_write(update));
     let writers: BTreeSet<NodeId> = accepted.filter_map(|update| update.node).collect();
+    // A few requests can fail for other reasons. A write through a node that has never led shows that followers do forward.
+    let leaders: BTreeSet<NodeId> =
+        leadership_intervals(evidence).iter().map(|interval| interval.node).collect();
+    let mut writes = evidence.history.operations().iter().filter(|operation| is_write(operation));
+    if !leaders.is_empty() && writes.any(|write| write.node.is_some_and(|node| !leaders.contains(&node))) {
+        return None;
+    }
     writers.first().copied().filter(|_| writers.len() == 1 && asked.len() > 1)
 }
 
@@ -209,7 +242,7 @@ impl Deadline<'_> {
             requests.partition(|request| matches!(request.op, Op::Read { .. }));
         let serves = |requests: &[&Operation]| requests.iter().any(|request| request.reply().is_some());
         let last = reads.last().filter(|_| !serves(&reads) && serves(&others))?;
-        (last.completed_at? - self.healed_at >= self.limit).then(|| {
+        (counted_between(self.history, self.healed_at, last.completed_at?) >= self.limit).then(|| {
             let (reads, healed) = (count(reads.len(), "read"), seconds(self.healed_at));
             let line = format!("{node} served 0 of {reads} after the heal at {healed}");
             let mut anomaly = self.anomaly(AnomalyKind::NodeDidNotRecover, line, Some(node));

@@ -1,9 +1,9 @@
 //! Service: whether the nodes that must serve clients did so, given the requests, the connectivity and the exemptions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::evidence::connectivity::{StablePeriod, stable_periods};
-use crate::evidence::disturbance::disturbances;
+use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::overload::{counted, counted_between};
 use crate::evidence::{Evidence, MajorityService, ServiceTimes};
 use crate::finding::{Anomaly, AnomalyKind};
@@ -32,8 +32,10 @@ pub(crate) struct Service<'a> {
     pub(crate) anomalies: Vec<Anomaly>,
     /// An outage that is within the limit only because the machine was overloaded.
     pub(crate) overloaded: Option<String>,
-    /// The longest outage above the limit for each exemption that applied.
-    pub(crate) exempted: BTreeMap<Exemption, Time>,
+    /// The lengths of the outages above the limit, for each exemption that applied.
+    pub(crate) exempted: BTreeMap<Exemption, Vec<Time>>,
+    /// The number of outages that were within the limit only because it was extended.
+    pub(crate) extended: usize,
 }
 
 impl<'a> Service<'a> {
@@ -48,7 +50,15 @@ impl<'a> Service<'a> {
         };
         let operations = evidence.history.operations().iter();
         let late = operations.filter(|operation| !times.is_served(operation)).collect();
-        Self { evidence, times, late, anomalies: Vec::new(), overloaded: None, exempted: BTreeMap::new() }
+        Self {
+            evidence,
+            times,
+            late,
+            anomalies: Vec::new(),
+            overloaded: None,
+            exempted: BTreeMap::new(),
+            extended: 0,
+        }
     }
 
     /// Returns the completion times of the successful operations that `counts` accepts, in order.
@@ -69,14 +79,10 @@ impl<'a> Service<'a> {
         let served = self.served(|operation| is_update(operation) && is_write(operation));
         let faults = disturbances(evidence);
         let has_faults = !faults.is_empty();
-        let restarts = faults.iter().filter_map(|fault| fault.effect.down.first().and(fault.ended));
         let driven =
             |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
         for period in stable_periods(evidence, limit).iter().filter(driven) {
-            // A node that has just restarted gets the time that the boot took.
-            let is_booting = restarts.clone().any(|at| (at..at + began).contains(&period.from));
-            let limit = limit + TIMERS * self.delay(period) + if is_booting { began } else { 0 };
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
                 period.serves(node)
@@ -87,15 +93,21 @@ impl<'a> Service<'a> {
                 |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
             let updates = self.late.iter().copied().filter(is_due);
             let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
+            let usual = limit;
+            let limit = limit.saturating_add(self.extension(period, majority.as_ref(), &faults, limit));
+            if majority.is_some() && gap.is_some_and(|gap| usual < gap.length() && gap.length() <= limit) {
+                self.extended += 1;
+            }
             let gap = gap.filter(|gap| gap.length() > limit);
             let mut requested = history.operations().iter().filter(is_due).map(|update| update.invoked_at);
             let is_requested = requested.any(|at| (period.from..period.until).contains(&at));
+            // If requests are rare, there may be neither a gap nor a success.
+            let is_served = served.iter().any(|at| (period.from..=period.until).contains(at));
             let (from, until) = gap.map_or((period.from, period.until), |known| (known.from, known.until));
             let outage = Outage { evidence, period, majority, from, until, election: self.times.answer };
             match (outage.exemption(), gap) {
                 (Some(exemption), Some(_)) => {
-                    let longest = self.exempted.entry(exemption).or_default();
-                    *longest = (until - from).max(*longest);
+                    self.exempted.entry(exemption).or_default().push(until - from);
                 }
                 (None, Some(gap)) => {
                     let majority = joined(&Vec::from_iter(outage.majority.iter().flatten()), ", ");
@@ -107,13 +119,46 @@ impl<'a> Service<'a> {
                     self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, outage.cause(), &gap, limit);
                 }
                 // Service between the faults shows nothing about service under faults.
-                (None, None) if is_requested && until - from > limit && period.disturbed == has_faults => {
+                (None, None)
+                    if is_requested
+                        && is_served
+                        && until - from > limit
+                        && period.disturbed == has_faults =>
+                {
                     judged += 1;
                 }
                 (_, None) => {}
             }
         }
         judged
+    }
+
+    /// Returns the time that the majority of this period gets in addition to `limit`.
+    fn extension(
+        &self,
+        period: &StablePeriod,
+        majority: Option<&BTreeSet<NodeId>>,
+        faults: &[Disturbance],
+        limit: Time,
+    ) -> Time {
+        let boot = self.evidence.history.phase_start(Phase::Drive).unwrap_or(0);
+        let mut booting = 0;
+        let mut in_flight = 0;
+        for fault in faults {
+            let Some(since) = fault.ended.and_then(|ended| period.from.checked_sub(ended)) else { continue };
+            // A node that has just restarted gets the rest of the time that the boot took.
+            if majority.is_some_and(|nodes| !nodes.is_disjoint(&fault.effect.down)) {
+                booting = booting.max(boot.saturating_sub(since));
+            }
+            // Delayed packets arrive after their heal, and TCP keeps its long timeouts for a while.
+            let delay = fault.effect.packet_delay_ms.unwrap_or(0).saturating_mul(MILLISECOND);
+            if since < limit.saturating_add(delay) {
+                in_flight = in_flight.max(delay);
+            }
+        }
+        // Each step of a failover needs a timer or a round trip.
+        let late = TIMERS.saturating_mul(self.delay(period).saturating_add(2 * period.slight_delay));
+        late.saturating_add(booting).saturating_add(in_flight)
     }
 
     /// Reports a gap that is longer than `limit`, with its causes and the faults in force.
@@ -188,6 +233,8 @@ impl StablePeriod {
         self.settled
             && self.serves(node)
             && !self.running.intersection(&self.faulty).any(disturbs)
+            && self.running.iter().all(|&other| !self.has_impaired_link(other) || !disturbs(&other))
+            && !self.outside.contains(&node)
             && self.could_lead().all(|leader| self.connected(node, leader))
             && self.connected_majority().is_some()
     }

@@ -3,9 +3,12 @@
 //! A leader counts the replies once per election timeout. The first count after the loss of the majority may still
 //! include replies, so the leader must step down at the second count.
 
+use std::collections::BTreeSet;
+
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind, Tenure};
 use super::{Anomalies, when, without_settings};
+use crate::evidence::connectivity::{Configurations, possible_voters};
 use crate::evidence::{Evidence, Exception};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::trace::TraceEvent;
@@ -85,10 +88,25 @@ pub(super) fn lacking_voters(
 ) -> Option<Vec<NodeId>> {
     let state = leader.before(period.from)?;
     let is_silent = |voter: NodeId| voter != leader.id && run.is_silenced(voter, leader.id, period);
-    let lacks = !state.voters.is_empty()
-        && period.until < run.steps().voters_until
-        && run.is_steady(leader.id, period)
-        && !state.has_majority(|voter| !is_silent(voter))
-        && leader.between(period.from, period.until).iter().all(|step| step.kind != StepKind::Members);
-    lacks.then(|| state.voters.iter().copied().filter(|&voter| is_silent(voter)).collect())
+    if !run.is_steady(leader.id, period)
+        || leader.between(period.from, period.until).iter().any(|step| step.kind == StepKind::Members)
+    {
+        return None;
+    }
+    let configurations = match run.steps().voters_until {
+        // The system changes its voters by itself.
+        0 => return None,
+        until if period.until < until => Configurations::from([state.voters.iter().copied().collect()]),
+        // A log does not show the voters, but the receipts of the faults do.
+        _ => possible_voters(&run.evidence.expectations.nodes, run.faults(period), period.from, period.until),
+    };
+    let mut lacking = BTreeSet::new();
+    for voters in configurations {
+        let silent: Vec<NodeId> = voters.iter().copied().filter(|&voter| is_silent(voter)).collect();
+        if voters.is_empty() || 2 * silent.len() < voters.len() {
+            return None;
+        }
+        lacking.extend(silent);
+    }
+    Some(lacking.into_iter().collect())
 }

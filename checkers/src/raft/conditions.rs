@@ -6,7 +6,7 @@
 use std::cell::OnceCell;
 
 use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
-use crate::evidence::connectivity::stable_periods;
+use crate::evidence::connectivity::{is_slight, stable_periods};
 use crate::evidence::disturbance::{Disturbance, disturbances};
 use crate::evidence::{Evidence, RaftSettings, gaps};
 use crate::history::trace::{Trace, TraceEvent, TraceLine};
@@ -18,7 +18,7 @@ pub(super) const SECOND: Time = 1000 * MILLISECOND;
 /// In a simulated run, nodes have reconnected and held messages have arrived this long after a heal or a boot.
 const RECONNECT: Time = SECOND;
 
-/// The longest time by which a fault delays a message or a sync. The history does not record the actual delay.
+/// The longest time by which a fault delays a message or a sync.
 const DELAY_MAX: Time = 10 * SECOND;
 
 /// The minimum slack of a run on real processes.
@@ -96,10 +96,12 @@ impl<'a> Conditions<'a> {
             let (from, until) = (period.from.saturating_sub(self.election), period.from);
             let led =
                 self.steps().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
-            let mut running = led
-                .map(Tenure::leader)
-                .filter(|leader| period.running.contains(leader) && !period.faulty.contains(leader));
-            running.any(|leader| period.could_lead().all(|node| node != leader))
+            let mut running = led.map(Tenure::leader).filter(|leader| {
+                period.running.contains(leader)
+                    && !period.faulty.contains(leader)
+                    && !period.has_impaired_link(*leader)
+            });
+            running.any(|leader| period.lacks_majority(leader))
         })
     }
 
@@ -178,8 +180,14 @@ impl<'a> Conditions<'a> {
         let restarts = |step: &NodeStep<'_>| matches!(step.kind, StepKind::Boot { .. } | StepKind::Exit);
         steps.before(from).is_some_and(|step| step.kind != StepKind::Exit)
             && !steps.between(from, period.until).iter().any(restarts)
-            && !self.faults(period).any(|fault| affects_node(fault, node))
+            && !self.faults(period).any(|fault| affects_node(fault, node) && !self.is_negligible(fault))
             && !self.may_have_stalled(period)
+    }
+
+    /// Returns whether the fault only causes a delay that the slack covers many times.
+    fn is_negligible(&self, fault: &Disturbance) -> bool {
+        self.slack > self.election
+            && fault.effect.delay().is_some_and(|delay| is_slight(delay, self.election))
     }
 
     /// Returns whether the whole machine may have stood still, because no client invoked an operation for a long time.
@@ -231,7 +239,9 @@ impl<'a> Conditions<'a> {
             fault.effect.cut.contains(&(from, to)) && self.certain_since(fault, period).is_some()
         };
         if self.faults(period).any(is_cut) {
-            return !self.faults(period).any(|fault| fault.effect.impaired.contains(&from));
+            return !self
+                .faults(period)
+                .any(|fault| fault.effect.impaired.contains(&from) && !self.is_negligible(fault));
         }
         self.is_halted(from, period) && !self.may_arrive_late(from, to, period)
     }

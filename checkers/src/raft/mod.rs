@@ -5,6 +5,7 @@
 //! two restarts.
 
 pub(crate) mod at_most_once;
+mod catch_up;
 pub(crate) mod check_quorum;
 mod conditions;
 pub(crate) mod durable_commit;

@@ -1,12 +1,12 @@
 //! Replication: a follower that is connected to its leader does not stay behind without progress (Raft paper, §5.3).
 //!
 //! The other nodes still serve clients, and the next election or snapshot often repairs such a follower. So the checkers
-//! `availability` and `recovery` rarely notice it. On real processes, load can explain any delay, so only simulated runs
-//! are judged.
+//! `availability` and `recovery` rarely notice it. A voter in a simulated run gets two election timeouts. Learners and
+//! real processes get the much longer limit of [`catch_up`].
 
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, Tenure};
-use super::{Anomalies, NOT_SIMULATED, without_settings};
+use super::{Anomalies, catch_up};
 use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 use crate::history::Time;
@@ -18,18 +18,24 @@ const STALL_TIMEOUTS: u64 = 2;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "replication",
-    about: "in a simulated run, a follower that lags behind a connected leader makes progress (Raft, section 5.3)",
+    about: "a follower or learner that lags behind a connected leader makes progress (Raft, section 5.3)",
     promise: Some("followers catch up"),
     logged: Some(super::logged::entries::CATCH_UP),
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if !run.settings.simulated || run.settings.approximate {
-        return Finding::skipped(NOT_SIMULATED);
-    }
-    let (mut anomalies, steps) = (Anomalies::new(evidence), run.steps());
+    let mut anomalies = Anomalies::new(evidence);
+    let periods = catch_up::judge(evidence, &mut anomalies);
+    let Some(run) =
+        &Conditions::new(evidence).filter(|run| run.settings.simulated && !run.settings.approximate)
+    else {
+        let limit = seconds(catch_up::limit(evidence));
+        let missing = format!("the cluster never committed for {limit} without a change of faults");
+        return anomalies
+            .finding(Opportunities::new(periods, &missing), format!("no member stalled for {limit}"));
+    };
+    let steps = run.steps();
     for tenure in &steps.tenures {
         for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
             let Some((period, index)) = stall(run, tenure, follower) else { continue };

@@ -53,9 +53,10 @@ stories! {
         newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
         round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
-    replication: logged_slow_voter, logged_stuck_voter, cut_off, stalled, stalled_snapshot;
-    check_quorum: silent_logs,
-        described_trace,
+    replication: stuck_learner, logged_removed_node, logged_stuck_learner, logged_slow_voter,
+        logged_stuck_voter, cut_off, stalled, stalled_snapshot;
+    check_quorum: silent_logs, described_trace,
+        logged_slight_delay, logged_smaller_majority, logged_leader_with_a_learner,
         logged_leader_stays, followers_halted, loaded_machine, slow_clock, stays, steps_down;
     stable_leader: leader_cut_off, minority_campaigns, needless_step_down, needless_timeout, term_jump,
         transfer;
@@ -91,10 +92,11 @@ stories! {
     membership: before_a_commit_of_the_term, forgotten_at_a_restart, kept_after_the_entry, latest_in_use,
         one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
     leader_completeness: logged_late_winner, logged_short_log, held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
-    recovery: empty_dequeues,
-        one_node_only_writes, after_a_slow_boot, all_serve, cut_short, no_recovery_phase,
-        one_node_silent, reads_only, slow_one_first, too_late, one_node_only_reads, followers_never_write,
-        late_on_an_overloaded_machine, never_on_an_overloaded_machine, never_with_fast_clocks_on_an_overloaded_machine;
+    recovery: node_serves_and_dies, followers_forward_after_all, reads_on_an_overloaded_machine,
+        never_after_a_short_overload, never_under_severe_overload, empty_dequeues, one_node_only_writes,
+        after_a_slow_boot, all_serve, cut_short, no_recovery_phase, one_node_silent, reads_only,
+        slow_one_first, too_late, one_node_only_reads, followers_never_write, late_on_an_overloaded_machine,
+        never_on_an_overloaded_machine, never_with_fast_clocks_on_an_overloaded_machine;
     bounds: not_reached, out_of_bounds, required, required_without_the_fault, two_leaders_at_once, within,
         overload_explains_no_term;
     crashes: a_slow_disk_is_no_reason_to_stop, a_death_is_judged_by_when_it_happened,
@@ -117,12 +119,14 @@ stories! {
         only_voters_count, snapshot_stands_for_entries;
     snapshot_matches_log: agrees, ahead_of_the_state, another_term, later_members, members_of_its_index,
         none_taken, snapshot_lost_data, two_encodings;
-    availability: star_with_a_late_centre,
-        constrained_election, faulty_follower_is_not_exempt, faulty_leader, late_machine,
-        leader_outside, longer_than_the_bound, lost_requests, no_connected_majority, no_majority,
-        nobody_asked, old_leader_blocks_a_majority, one_node_down_is_not_exempt, the_minority_side,
-        leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star, overloaded_outage,
-        short_faults, served_under_a_fault, removal_without_proof, removal_after_its_heal,
+    availability: outage_while_a_member_returns, doubt_about_a_member_ends, wiped_node_runs_again,
+        booting_node_is_not_needed, delay_healed_long_ago, delay_just_healed, slow_leader_without_a_majority,
+        slow_links_of_a_follower, slow_links_of_the_leader, slightly_slow_disk, slight_delay,
+        star_with_a_late_centre, constrained_election, faulty_follower_is_not_exempt, faulty_leader,
+        late_machine, leader_outside, longer_than_the_bound, lost_requests, no_connected_majority,
+        no_majority, nobody_asked, old_leader_blocks_a_majority, one_node_down_is_not_exempt,
+        the_minority_side, leader_disk_hangs, leader_disk_is_full, leader_disk_is_slow, known_limit, star,
+        overloaded_outage, short_faults, served_under_a_fault, removal_without_proof, removal_after_its_heal,
         member_may_not_have_returned, restarted_node_boots;
     sequential: keys_contradict, lost_update, nothing_shown, out_of_budget, own_write_missed,
         queue_out_of_order, read_goes_back, repeated_values, stale_read, swapped_value_returns,

@@ -120,7 +120,7 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
             .unavailable_max_ms
             .filter(|_| !is_check_quorum_drawn_off)
             .map(|limit_ms| limit_ms + config.idle_ms.unwrap_or(0)),
-        majority_service: majority_service(config, &schedule, system, workload, is_check_quorum_drawn_off),
+        majority_service: majority_service(config, system, workload, is_check_quorum_drawn_off),
         exceptions,
         bounds,
     };
@@ -201,7 +201,6 @@ fn random(config: &RunConfig, seed: u64, system: &dyn System) -> Result<Schedule
 /// judged if `--swarm` turned CheckQuorum off. If the user did, a violation shows the effect of the setting.
 fn majority_service(
     config: &RunConfig,
-    schedule: &Schedule,
     system: &dyn System,
     workload: &Workload,
     is_check_quorum_drawn_off: bool,
@@ -240,7 +239,7 @@ fn majority_service(
     MajorityService::Required(ServiceTimes {
         limit_ms: failover_ms
             .saturating_mul(attempts)
-            .saturating_add(schedule.packet_delay_ms() + unobserved_ms + config.idle_ms.unwrap_or(0)),
+            .saturating_add(unobserved_ms + config.idle_ms.unwrap_or(0)),
         answer_ms: config.settings.election_ms,
         operation_timeout_ms: config.operation_timeout_ms,
     })

@@ -20,11 +20,12 @@ use std::time::Duration;
 use checkers::history::NodeId;
 use checkers::model::Object;
 use checkers::text::count;
-use checkers::{Expectations, ExpectedFault, RaftSettings};
+use checkers::{Expectations, ExpectedFault, MajorityService, RaftSettings};
 pub(crate) use config::OPERATION_TIMEOUT_MS;
 pub use config::{RunConfig, Variety};
 pub use draw::plan;
 pub(crate) use draw::plan_with;
+use nemesis::actor::Failover;
 use nemesis::net::Tcp;
 use nemesis::schedule::trigger::{Condition, Otherwise, Trigger};
 use nemesis::schedule::{BASIC_FAULTS, Schedule, Step};
@@ -264,10 +265,28 @@ impl Plan {
         (self.expectations.ok_operations_min, self.schedule) = (self.ok_operations_min() / 4, schedule);
     }
 
-    /// The time by which all faults are healed. Without tactics, it is at most twice the time limit.
+    /// The time by which all faults are healed, apart from waits for failovers. Without tactics, it is at most twice the time limit.
     pub fn nemesis_limit(&self) -> Duration {
         let overtime_max_ms = if self.has_tactics() { OVERTIME_MAX_MS } else { self.time_limit_ms };
         Duration::from_millis(self.time_limit_ms + self.overtime_ms.unwrap_or(0).min(overtime_max_ms))
+    }
+
+    /// How long faults wait for a failover, in a plan in real time whose boot took `boot`. A scenario states its own times.
+    pub(crate) fn failover(&self, boot: Duration) -> Option<Failover> {
+        let MajorityService::Required(times) = self.expectations.majority_service else { return None };
+        // A client of the old leader may hold the lock that all others need.
+        if self.scenario.is_some() || matches!(self.client_options().object, Object::Lock | Object::Election)
+        {
+            return None;
+        }
+        // The checker extends its limit for delays and for a node that boots. The last request shows nothing until its timeout.
+        let limit_ms = self.expectations.unavailable_max_ms.unwrap_or(times.limit_ms);
+        let limit_ms =
+            limit_ms.saturating_mul(2).saturating_add(times.operation_timeout_ms).min(OVERTIME_MAX_MS);
+        Some(Failover {
+            election: Duration::from_millis(times.answer_ms),
+            limit: Duration::from_millis(limit_ms) + boot,
+        })
     }
 
     /// Returns the minimum time limit with which every step lasts as long as planned. The minimum is the end of the last

@@ -64,9 +64,10 @@ impl Driver {
     pub(super) async fn drive(self: Arc<Self>, progress: &ProgressView) -> Result<u64> {
         let Self { plan, recorder, stop, .. } = &*self;
         let end_of_clients = StopRequest::default();
-        let clients = self.start_clients(&end_of_clients);
+        let workers = self.ready(self.workers()).await;
 
         recorder.phase(Phase::Drive);
+        let clients = self.start_clients(workers, &end_of_clients);
         let monitor = super::overload::monitor(Arc::clone(recorder))?;
         let sent_before = self.packets_sent();
         tokio::select! {
@@ -77,8 +78,9 @@ impl Driver {
         if !stop.requested() {
             let healed = if plan.schedule.steps.is_empty() { "" } else { "all faults are healed; " };
             progress.phase("recover", &format!("{healed}waiting until every node serves"));
+            let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
-            self.probe_all_nodes().await;
+            self.probe_all_nodes(probes).await;
         }
         end_of_clients.request();
         clients.join_all().await;
@@ -122,6 +124,7 @@ impl Driver {
         let end = Arc::new(actor::NemesisStop::default());
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
         let limit = self.plan.nemesis_limit();
+        let failover = self.plan.failover(Duration::from_nanos(self.recorder.now()));
         let (driver, ended) = (Arc::clone(self), Arc::clone(&end));
         let mut thread = tokio::task::spawn_blocking(move || {
             let Self { plan, cluster, recorder, .. } = &*driver;
@@ -129,7 +132,15 @@ impl Driver {
                 if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
             let mut record = |record: actor::FaultRecord| recorder.fault(&record);
             let pace = actor::RealTime::new(&ended).at_speed(plan.speed());
-            actor::run(&pace, schedule, limit, &mut cluster.clone(), plan.streams.targets, &mut record)
+            actor::run(
+                &pace,
+                schedule,
+                limit,
+                failover,
+                &mut cluster.clone(),
+                plan.streams.targets,
+                &mut record,
+            )
         });
         let joined = tokio::select! {
             joined = &mut thread => {
@@ -154,12 +165,41 @@ impl Driver {
         Ok(())
     }
 
-    /// Starts the client processes of the drive and recovery phases. They run until `end` is requested.
-    fn start_clients(self: &Arc<Self>, end: &StopRequest) -> JoinSet<()> {
-        let (plan, nodes, mut tasks) = (&self.plan, self.cluster.node_ids(), JoinSet::new());
-        let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.operations);
+    /// Waits until the clients of these processes have started, or the run is stopped.
+    async fn ready(&self, processes: Vec<ClientProcess>) -> Vec<ClientProcess> {
+        let mut starts = JoinSet::new();
+        for mut process in processes {
+            starts.spawn(async move {
+                process.client.ready().await;
+                process
+            });
+        }
+        let mut ready = tokio::select! {
+            ready = starts.join_all() => ready,
+            () = self.stop.wait() => Vec::new(),
+        };
+        // The order determines the seed of each process.
+        ready.sort_by_key(|process| process.id);
+        ready
+    }
+
+    /// Lets the processes work until `end` is requested.
+    fn start_clients(&self, workers: Vec<ClientProcess>, end: &StopRequest) -> JoinSet<()> {
+        let mut seeds = Pcg64Mcg::seed_from_u64(self.plan.streams.operations);
         // `plan.rate` is the total rate of all processes.
-        let period = Duration::from_secs_f64(f64::from(plan.concurrency) / f64::from(plan.rate));
+        let period = Duration::from_secs_f64(f64::from(self.plan.concurrency) / f64::from(self.plan.rate));
+        let mut tasks = JoinSet::new();
+        for process in workers {
+            tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
+        }
+        tasks
+    }
+
+    /// The processes of the drive and recovery phases.
+    fn workers(self: &Arc<Self>) -> Vec<ClientProcess> {
+        let plan = &self.plan;
+        let nodes = self.cluster.node_ids();
+        let mut workers = Vec::new();
         for (number, &node) in (0..plan.concurrency).zip(nodes.iter().cycle()) {
             let patience = Patience::of(number, nodes.len());
             let short_ms = plan.short_timeout_ms.filter(|_| patience != Patience::Waits);
@@ -169,9 +209,9 @@ impl Driver {
                 short_ms.unwrap_or(plan.operation_timeout_ms),
             );
             process.leaves_after_ms = short_ms.filter(|_| patience == Patience::Leaves);
-            tasks.spawn(process.work(period, Pcg64Mcg::seed_from_u64(seeds.random()), end.clone()));
+            workers.push(process);
         }
-        tasks
+        workers
     }
 
     fn process(self: &Arc<Self>, node: NodeId, slot: ClientSlot, timeout_ms: u64) -> ClientProcess {
@@ -194,24 +234,33 @@ impl Driver {
         self.cluster.node_ids().into_iter().map(process).collect()
     }
 
-    /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed.
-    async fn probe_all_nodes(self: &Arc<Self>) {
-        let Self { plan, recorder, stop, .. } = &**self;
+    /// The processes that check whether each node has recovered.
+    fn probes(self: &Arc<Self>) -> Vec<ClientProcess> {
         // A request that was lost during the heal must not use up the recovery limit, and a short timeout must not make a
         // slow node look unavailable.
-        let longest_ms = (plan.recovery_limit_ms / 4).max(OPERATION_TIMEOUT_MS);
-        let processes = self.processes(plan.operation_timeout_ms.clamp(OPERATION_TIMEOUT_MS, longest_ms));
+        let longest_ms = (self.plan.recovery_limit_ms / 4).max(OPERATION_TIMEOUT_MS);
+        self.processes(self.plan.operation_timeout_ms.clamp(OPERATION_TIMEOUT_MS, longest_ms))
+    }
+
+    /// Returns a function that says whether the recovery limit has passed since this call. An overload extends the limit.
+    fn recovery_timer(&self) -> impl Fn() -> bool {
+        let began = Instant::now();
+        let overloaded = self.recorder.overloaded();
+        move || {
+            let waited =
+                overload::counted(began.elapsed().as_nanos() as u64, self.recorder.overloaded() - overloaded);
+            waited / 1_000_000 >= self.plan.recovery_limit_ms
+        }
+    }
+
+    /// Sends operations to each node until the node has completed a write, or until the recovery limit has passed. The checker
+    /// `recovery` then decides.
+    async fn probe_all_nodes(&self, processes: Vec<ClientProcess>) {
         let mut probes = processes.into_iter().map(ClientProcess::probe).collect::<JoinSet<_>>();
-        // Wait no longer than the recovery limit, which an overload extends. The checker decides from the history whether every
-        // node recovered within the limit.
-        let (began, overloaded) = (Instant::now(), recorder.overloaded());
-        let waited_ms = || {
-            overload::counted(began.elapsed().as_nanos() as u64, recorder.overloaded() - overloaded)
-                / 1_000_000
-        };
+        let is_late = self.recovery_timer();
         tokio::select! {
             () = async { while probes.join_next().await.is_some() {} } => (),
-            () = async { while waited_ms() < plan.recovery_limit_ms && stop.sleep(PROBE_PERIOD).await {} } => (),
+            () = async { while !is_late() && self.stop.sleep(PROBE_PERIOD).await {} } => (),
         }
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
         // is unknown.
@@ -225,16 +274,12 @@ impl Driver {
             return;
         }
         let (observer, nodes) = (self.cluster.observer(), self.cluster.node_ids());
-        let (began, overloaded) = (Instant::now().into_std(), self.recorder.overloaded());
+        let began = Instant::now().into_std();
         let target = nodes.iter().filter_map(|&node| Some(observer.reached(node)?.0)).max().unwrap_or(0);
         let has_reached =
             |&node: &NodeId| observer.reached(node).is_some_and(|(index, at)| index >= target && at > began);
-        let waited_ns =
-            || overload::counted(began.elapsed().as_nanos() as u64, self.recorder.overloaded() - overloaded);
-        while !nodes.iter().all(has_reached)
-            && waited_ns() / 1_000_000 < self.plan.recovery_limit_ms
-            && self.stop.sleep(PROBE_PERIOD).await
-        {}
+        let is_late = self.recovery_timer();
+        while !nodes.iter().all(has_reached) && !is_late() && self.stop.sleep(PROBE_PERIOD).await {}
     }
 
     /// Reads every key through every node. Returns the nodes that stopped responding.
@@ -340,7 +385,9 @@ impl ClientProcess {
     /// Performs the final reads. Returns the node if it stops responding. Its remaining reads are then skipped: a read
     /// without a response lasts until its timeout, so the remaining reads together could take hours.
     async fn read_all(mut self, reads: Vec<Op>) -> Option<NodeId> {
-        let (driver, mut answered) = (Arc::clone(&self.driver), Instant::now());
+        self.client.ready().await;
+        let driver = Arc::clone(&self.driver);
+        let mut is_late = driver.recovery_timer();
         let limit = Duration::from_millis(driver.plan.recovery_limit_ms);
         for (number, read) in reads.iter().enumerate() {
             // The first read shows whether the node answers reads at all, so it gets the whole recovery limit.
@@ -349,10 +396,10 @@ impl ClientProcess {
                     return None;
                 }
                 if matches!(self.perform(read).await, Completion::Ok(_)) {
-                    answered = Instant::now();
+                    is_late = driver.recovery_timer();
                     break;
                 }
-                if answered.elapsed() > limit {
+                if is_late() {
                     return Some(self.node);
                 }
                 sleep(RETRY_DELAY).await;
@@ -397,7 +444,8 @@ impl ClientProcess {
 
     async fn perform(&mut self, op: &Op) -> Completion {
         let Driver { cluster, recorder, generator, .. } = &*self.driver;
-        cluster.observer().invoked(self.node, op);
+        self.client.ready().await;
+        let request = cluster.observer().invoked(self.node, op);
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -409,7 +457,11 @@ impl ClientProcess {
         generator.lock().completed(self.slot, op, &completion);
         match completion {
             Completion::Ok(_) => {
-                cluster.observer().acknowledged(self.node, has_written(op, &completion).then_some(op));
+                cluster.observer().acknowledged(
+                    self.node,
+                    request,
+                    has_written(op, &completion).then_some(op),
+                );
             }
             Completion::Info { .. } => self.id = recorder.new_process(),
             Completion::Fail { .. } => (),

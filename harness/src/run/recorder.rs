@@ -120,6 +120,11 @@ impl Recorder {
         self.record(|time| record.clone().into_event(time));
     }
 
+    /// The time on the clock of the history.
+    pub(crate) fn now(&self) -> Time {
+        monotonic_ns() - self.origin_ns
+    }
+
     /// The total time for which the machine has been overloaded, in nanoseconds.
     pub(crate) fn overloaded(&self) -> Time {
         self.overloaded.load(Ordering::Relaxed)
@@ -160,7 +165,7 @@ impl Recorder {
         // history. Readers ignore a partly written line at the end of the history, but reject a history with a partly
         // written line in the middle.
         let Ok(file) = &mut writer.file else { return };
-        let now = monotonic_ns() - self.origin_ns;
+        let now = self.now();
         let event = event(if mutant::is("recorder-misdates-events") { now - now % 10_000_000 } else { now });
         if let Err(error) = file.write_all((write_line(&event) + "\n").as_bytes()) {
             writer.file = Err(error);

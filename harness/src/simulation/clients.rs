@@ -69,6 +69,8 @@ pub(super) struct SimClient {
     leaves_among: Option<u16>,
     /// The term of the node at the last acknowledged write.
     pub(super) written_term: u64,
+    /// The number of the current operation among those of all clients.
+    serial: u64,
     pub(super) alarm: Time,
     process: ProcessId,
     /// The client code. During an operation, `operation` owns it.
@@ -110,6 +112,7 @@ impl SimClient {
             access: ClientAccess::Open,
             leaves_among: short_ms.filter(|_| patience == Patience::Leaves).map(|_| plan.nodes),
             written_term: 0,
+            serial: 0,
             alarm: due,
             process: shared.new_process(),
 
@@ -181,7 +184,7 @@ impl SimClient {
             op: op.clone(),
         });
         self.due = shared.agenda.now;
-        shared.succession.invoked(self.node, &op);
+        self.serial = shared.succession.invoked(self.node, &op);
         let mut client = self.idle.take().expect("a client has one operation at a time");
         self.operation = Some(Box::pin(async move {
             let completion = client.invoke(&op).await;
@@ -237,7 +240,7 @@ impl SimClient {
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
         shared.acknowledged[index(self.node)] += u64::from(is_ok);
         if has_written(op, &completion) {
-            shared.succession.wrote(self.node, op);
+            shared.succession.wrote(self.node, op, self.serial);
         }
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {

@@ -62,7 +62,11 @@ impl Active {
         for (link, rule) in self.links() {
             match (link.from, link.to) {
                 (Endpoint::Node(from), Endpoint::Node(to)) if rule.block => effect.cut.extend([(from, to)]),
-                (Endpoint::Node(from), Endpoint::Node(to)) => effect.impaired.extend([from, to]),
+                (Endpoint::Node(from), Endpoint::Node(to)) => {
+                    effect.impaired.extend([from, to]);
+                    effect.impaired_links.insert((from, to));
+                    effect.packet_delay_ms = rule.delay_ms();
+                }
                 (Endpoint::Node(node), Endpoint::Harness) => effect.unreachable.extend([node]),
                 (Endpoint::Harness, _) => {}
             }
@@ -147,7 +151,10 @@ impl World {
             | FaultModel::Ramp(..)
             | FaultModel::CutInTurn(..)
             | FaultModel::Transfer { .. } => return,
-            FaultModel::Abandoned(model) if matches!(**model, FaultModel::Remove) => &mut effect.removed,
+            FaultModel::Abandoned(model) if matches!(**model, FaultModel::Remove) => {
+                effect.abandoned = true;
+                &mut effect.removed
+            }
             FaultModel::Abandoned(_) => return,
         };
         affected.insert(node);
@@ -235,6 +242,9 @@ impl World {
                         let seen = "the cluster has not applied the change";
                         return wait(Time::MAX, Outcome::Indeterminate, seen);
                     }
+                }
+                if matches!(active.model, FaultModel::Demote) {
+                    effect.learners.extend(targets.iter().copied());
                 }
                 for &node in targets.iter().filter(|_| matches!(active.model, FaultModel::Wipe)) {
                     let machine = &mut self.machines[index(node)];

@@ -130,9 +130,6 @@ impl SimPlanner {
                 schedule.cloned().unwrap_or_else(|| dense::draw(&plan, self.spec.skewed_clocks, rng));
         }
         plan.expectations.faults.clear();
-        if let MajorityService::Required(times) = &mut plan.expectations.majority_service {
-            times.limit_ms += plan.schedule.packet_delay_ms();
-        }
         // Faults may leave no quorum until the recovery phase.
         (plan.expectations.operation_kinds, plan.expectations.ok_operations_min) = (Vec::new(), 1);
         plan.expectations.successor = false;

@@ -134,9 +134,18 @@ pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
 fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
     let (simulated, limit) = (Simulated(&world), plan.nemesis_limit());
+    let failover = plan.failover(Duration::from_nanos(world.borrow().shared.agenda.now));
     let mut record = |record: FaultRecord| world.borrow_mut().shared.record(|time| record.into_event(time));
-    actor::run_with(simulated, &simulated, &plan.schedule, limit, plan.streams.targets, &mut record)
-        .map_err(Error::usage)?;
+    actor::run_with(
+        simulated,
+        &simulated,
+        &plan.schedule,
+        limit,
+        failover,
+        plan.streams.targets,
+        &mut record,
+    )
+    .map_err(Error::usage)?;
     Ok(world.into_inner())
 }
 

@@ -20,7 +20,7 @@ use systems::names;
 use super::RunSpec;
 use crate::error::{Error, Result};
 
-/// The default limits of a wait, in election timeouts. Earlier failovers shorten the wait for a successor.
+/// The default limits of a wait, in election timeouts.
 const WAIT_MAX: f64 = 8.0;
 const SUCCESSOR_MAX: f64 = 24.0;
 /// The time of a wait for an event that the system does not show.

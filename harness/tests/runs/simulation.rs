@@ -102,7 +102,8 @@ fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
 
 #[test]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
-    let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.packet_delay_ms() >= 5000);
+    let is_long = |step: &nemesis::schedule::Step| step.params.to_string().contains("delay_ms=5000");
+    let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.steps.iter().any(is_long));
     plans.take(3).for_each(|plan| assert_eq!(findings(&plan), []));
 }
 

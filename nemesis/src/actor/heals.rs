@@ -14,7 +14,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Heals the faults whose duration is over. A fault with an `until` condition is healed when this condition holds,
     /// or when the time limit of the condition is reached.
     pub(super) fn heal_due(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
+        let mut now = self.pace.now();
         let mut at = 0;
         while at < self.injections.len() {
             let injection = &self.injections[at];
@@ -22,28 +22,35 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
                 at += 1;
                 continue;
             }
-            let (step, due) = (injection.step, injection.due);
-            let Some(until) = &step.until else {
-                let waited = self.take_waited();
-                self.heal(at, waited)?;
-                if self.is_ordered {
-                    let signals = self.injector.signals();
-                    self.before = signals;
-                    self.shift_later_steps(step.end_ms());
+            let step = injection.step;
+            let waited = now.saturating_sub(injection.due);
+            let mut reason = None;
+            if let Some(until) = &step.until {
+                let signals = self.injector.signals();
+                let holds = self.holds(&until.when, &signals, &self.injections[at].began);
+                if !holds && waited < self.span(until.within_ms) {
+                    self.injections[at].recheck_at = Some(self.poll_at(now));
+                    at += 1;
+                    continue;
                 }
+                reason = Some(waited_for(&until.when, holds, waited, until.within_ms));
+            }
+            if self.await_failover(step.until.as_ref().is_some_and(|until| until.when.needs_successor()))? {
+                // Other injections and heals may have ended meanwhile.
+                now = self.pace.now();
+                at = 0;
                 continue;
-            };
-            let signals = self.injector.signals();
-            let holds = self.holds(&until.when, &signals, &self.injections[at].began);
-            let (duration, waited) = (self.span(step.duration_ms), now.saturating_sub(due));
-            if self.is_wait_over(&until.when, holds, duration + waited, duration + self.span(until.within_ms))
-            {
-                let waited = waited_for(&until.when, holds, waited, until.within_ms);
+            }
+            if reason.is_some() {
                 self.shift_later_steps(step.end_ms());
-                self.heal(at, Some(waited))?;
-            } else {
-                self.injections[at].recheck_at = Some(self.poll_at(now));
-                at += 1;
+                self.heal(at, reason)?;
+                continue;
+            }
+            let waited = self.take_waited();
+            self.heal(at, waited)?;
+            if self.is_ordered {
+                self.before = self.injector.signals();
+                self.shift_later_steps(step.end_ms());
             }
         }
         Ok(())
@@ -53,6 +60,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// the step ended.
     fn heal(&mut self, at: usize, reason: Option<String>) -> Result<(), NemesisError> {
         let mut injection = self.injections.remove(at);
+        self.note_heal();
         let heal = Heal { began: self.pace.now(), reason };
         let state = self.begin_heal(&mut injection);
         self.continue_heal(injection, heal, state)
@@ -98,6 +106,13 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let error = self.records.add(record, heal.began, result, None);
         let signals = self.injector.signals();
         self.progress[injection.index] = StepProgress::Healed(injection.nodes, Box::new(signals));
+        // The next removal has waited for this heal, and its trigger still needs its own time.
+        if let Some(&(next, fault)) = self.steps.get(self.next)
+            && fault.removes_members()
+            && injection.fault.removes_members()
+        {
+            self.shift_later_steps(next.at_ms);
+        }
         match error.filter(FaultError::is_fatal) {
             Some(source) => Err(NemesisError::Fault("heal", injection.fault.name, source)),
             None => Ok(()),

@@ -121,7 +121,8 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let effect = active.effect();
         self.removed.extend(&effect.removed);
         let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, &injection.nodes);
-        let error = self.records.add(FaultRecord { effect, ..record }, began, result, Some(step));
+        let error =
+            self.records.add(FaultRecord { effect: effect.clone(), ..record }, began, result, Some(step));
         self.progress[index] = StepProgress::Skipped;
         if !is_skipped || !active.is_empty() {
             self.progress[index] = StepProgress::InForce(injection.nodes.clone());
@@ -133,6 +134,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
                 fault.period(&attempt.params).map(|period| Pulse { period, next: now + period });
             injection.active = active;
             self.injections.push(injection);
+            self.note_leader_loss(&effect, attempt.signals.leader);
         }
         if attempt.blocks_later_steps {
             self.begun(step, attempt.signals);
@@ -153,20 +155,20 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     }
 
     /// Returns `nodes`, unless the fault changes the membership and must wait for other such faults: one is still being
-    /// healed on one of these nodes, or no member would be left. A heal can last much longer than the plan expects.
+    /// healed, or no member would be left.
     fn may_change(&mut self, fault: &Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
         if fault.needs != Needs::Membership {
             return Ok(nodes);
         }
         let mut left = self.injector.nodes();
-        for other in self.injections.iter().filter(|other| other.fault.needs == Needs::Membership) {
-            if other.is_healing() && other.nodes.iter().any(|node| nodes.contains(node)) {
+        for other in self.injections.iter().filter(|other| other.fault.removes_members()) {
+            let conflicts = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));
+            if other.is_healing() && conflicts {
                 return Err(format!("{} is still being healed", other.fault.name));
             }
-            left.retain(|node| other.fault.takes_links || !other.nodes.contains(node));
+            left.retain(|node| !other.nodes.contains(node));
         }
-        // A transfer of leadership, which takes links, removes no member.
-        let leaves_one = fault.takes_links || left.iter().any(|node| !nodes.contains(node));
+        let leaves_one = !fault.removes_members() || left.iter().any(|node| !nodes.contains(node));
         if leaves_one { Ok(nodes) } else { Err("no member would be left".to_owned()) }
     }
 }

@@ -11,7 +11,7 @@
 //! A schedule guarantees how long each fault and each fault-free interval lasts, but not when they begin. If a step
 //! begins or ends late, all later steps are delayed by the same time. The total delay never exceeds the slack, which is
 //! the time between the planned end of the schedule and the time limit. If a fault would be delayed by more than the
-//! slack, the nemesis shortens or skips the fault.
+//! slack, the nemesis shortens or skips the fault. Only the wait for a [`Failover`] moves the time limit itself.
 //!
 //! Overlapping faults may conflict. For instance, an earlier fault may have killed the target of a later fault. If an
 //! injection has no effect, the nemesis retries the injection until the duration of the step is over. If no attempt has
@@ -30,13 +30,16 @@ use crate::schedule::{Schedule, ScheduleError, Step, Wait};
 use crate::target::roles::Assigned;
 use crate::target::{Roles, StepProgress};
 
+use failover::LeaderLoss;
 use record::{Records, skipped, waited_for};
 use task::TaskRunner;
 
+pub use failover::Failover;
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
 pub use pace::{NemesisStop, RealTime, TimeSource, WaitEnd};
 pub use record::FaultRecord;
 
+mod failover;
 mod heals;
 mod injections;
 mod injector;
@@ -61,7 +64,7 @@ pub enum NemesisError {
 
 /// Executes the schedule, and then heals all faults. At `time_limit`, the schedule ends early. `targets_seed` is the
 /// seed for the choice of random targets. Returns one line of text for each step that the time limit shortened or
-/// prevented.
+/// prevented. With `failover`, faults that take the leader away wait for a write.
 ///
 /// If a fault cannot affect its targets, the nemesis records the fault as skipped or indeterminate, and continues the
 /// schedule.
@@ -74,13 +77,21 @@ pub fn run(
     pace: &(dyn TimeSource + Sync),
     schedule: &Schedule,
     time_limit: Duration,
-
+    failover: Option<Failover>,
     cluster: &mut (dyn Cluster + Send),
     targets_seed: u64,
     record: &mut dyn FnMut(FaultRecord),
 ) -> Result<Vec<String>, NemesisError> {
     thread::scope(|scope| {
-        run_with(TaskRunner::new(scope, pace, cluster), pace, schedule, time_limit, targets_seed, record)
+        run_with(
+            TaskRunner::new(scope, pace, cluster),
+            pace,
+            schedule,
+            time_limit,
+            failover,
+            targets_seed,
+            record,
+        )
     })
 }
 
@@ -94,6 +105,7 @@ pub fn run_with(
     pace: &dyn TimeSource,
     schedule: &Schedule,
     time_limit: Duration,
+    failover: Option<Failover>,
     targets_seed: u64,
     record: &mut dyn FnMut(FaultRecord),
 ) -> Result<Vec<String>, NemesisError> {
@@ -101,20 +113,27 @@ pub fn run_with(
     let steps = schedule.checked(injector.nodes().len())?;
     let start = injector.signals();
     let origin = pace.now();
+    // The times of a schedule with waits give only the order of its events.
+    let slack = if schedule.waits.is_empty() {
+        time_limit.saturating_sub(schedule.ends_at() / pace.speed())
+    } else {
+        time_limit
+    };
     let mut nemesis = Nemesis {
         injector,
         pace,
-        records: Records { pace, write: record, expired: Vec::new() },
+        records: Records { pace, write: record, waits: Vec::new(), changed_at: origin },
         targets_seed,
         origin,
         limit: origin.saturating_add(time_limit),
-        slack: time_limit
-            .saturating_sub(schedule.ends_at() / pace.speed() * schedule.waits.is_empty().into()),
+        slack,
         waits: &schedule.waits,
         is_ordered: !schedule.waits.is_empty(),
         waiting: None,
         waited: Vec::new(),
-        failover: None,
+        failover,
+        leader_loss: None,
+        expired_failovers: 0,
         progress: vec![StepProgress::Pending; steps.len()],
         steps,
         roles: &schedule.roles,
@@ -164,8 +183,11 @@ struct Nemesis<'a, 'e, I: Injector> {
     waiting: Option<(Duration, Duration)>,
     /// How the waits since the last step have ended.
     waited: Vec<String>,
-    /// The longest time that a successor has needed so far.
-    failover: Option<Duration>,
+    failover: Option<Failover>,
+    /// The last loss of a leader, until the nemesis has waited for its failover.
+    leader_loss: Option<LeaderLoss>,
+    /// The number of failovers for which the nemesis has waited in vain.
+    expired_failovers: u32,
     /// The time at which the schedule began.
     origin: Duration,
     /// The time at which the time limit is reached.
@@ -282,11 +304,12 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
             self.resume_tasks()?;
             self.heal_due()?;
             if self.pace.now() >= self.limit {
+                self.await_failover(false)?;
                 return Ok(());
             }
             self.pulse_due()?;
             self.retry()?;
-            if !self.continue_wait() {
+            if !self.continue_wait()? {
                 return Ok(());
             }
             // The heals above may have delayed the next step, so its start time is computed again.
@@ -299,19 +322,25 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
     /// Returns when to begin the next step or to evaluate its trigger. Returns `None` if no step is left, or if the
     /// next step waits for an earlier step.
     fn begins_at(&self) -> Option<Duration> {
-        let (step, _) = self.steps.get(self.next)?;
+        let (step, fault) = self.steps.get(self.next)?;
         let outlasts = |injection: &Injection<'_, I>| {
             (self.is_ordered || injection.step.until.is_some())
                 && step.at_ms >= injection.step.end_ms()
                 && !injection.is_healing()
         };
         if self.injections.iter().any(outlasts)
+            || (fault.removes_members() && self.is_adding_member())
             || self.waits.first().is_some_and(|wait| wait.at_ms <= step.at_ms)
             || self.attempts.iter().any(|attempt| attempt.blocks_later_steps)
         {
             return None;
         }
         Some(self.recheck_at.unwrap_or(self.planned(step.at_ms)))
+    }
+
+    /// Whether the heal of a removal is in progress. It can last much longer than the plan expects.
+    fn is_adding_member(&self) -> bool {
+        self.injections.iter().any(|injection| injection.fault.removes_members() && injection.is_healing())
     }
 
     /// Whether a condition holds `now`, for a step that began with the signals `step`.

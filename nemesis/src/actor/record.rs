@@ -52,8 +52,10 @@ impl FaultRecord {
 pub(crate) struct Records<'a> {
     pub(crate) pace: &'a dyn TimeSource,
     pub(crate) write: &'a mut dyn FnMut(FaultRecord),
-    /// The waits that have expired since the last record. They come first in its evidence: the last item explains the outcome.
-    pub(crate) expired: Vec<Observation>,
+    /// How waits have ended since the last record. They come first in its evidence: the last item explains the outcome.
+    pub(crate) waits: Vec<Observation>,
+    /// The time of the last record.
+    pub(crate) changed_at: Duration,
 }
 
 impl Records<'_> {
@@ -75,7 +77,8 @@ impl Records<'_> {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
-        receipt.evidence.splice(..0, self.expired.drain(..));
+        receipt.evidence.splice(..0, self.waits.drain(..));
+        self.changed_at = self.pace.now();
         if let Some(step) = step {
             let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
             receipt.evidence.insert(0, Source::Target.saw(seen).of(&step.target));

@@ -6,11 +6,7 @@ use checkers::history::Source;
 
 use super::injector::Injector;
 use super::record::waited_for;
-use super::{Nemesis, RunningTask};
-use crate::schedule::trigger::Condition;
-
-/// A wait for a successor ends after this multiple of the longest failover so far.
-const FAILOVERS_MAX: u32 = 4;
+use super::{Nemesis, NemesisError, RunningTask};
 
 impl<I: Injector> Nemesis<'_, '_, I> {
     /// The planned ends of the faults whose heal has not begun.
@@ -48,10 +44,10 @@ impl<I: Injector> Nemesis<'_, '_, I> {
     }
 
     /// Evaluates the next wait, if it is due. Returns `false` if the schedule must end.
-    pub(super) fn continue_wait(&mut self) -> bool {
+    pub(super) fn continue_wait(&mut self) -> Result<bool, NemesisError> {
         let now = self.pace.now();
         if self.wait_wakes_at().is_none_or(|at| at > now) {
-            return true;
+            return Ok(true);
         }
         let (wait, mut signals) = (&self.waits[0], self.injector.signals());
         let mut tasks = self.injections.iter().filter_map(|injection| injection.in_progress.as_ref());
@@ -61,36 +57,22 @@ impl<I: Injector> Nemesis<'_, '_, I> {
         let since = self.waiting.filter(|_| !is_healing).map_or(now, |(since, _)| since);
         let holds = !is_healing && self.holds(&wait.when, &signals, &self.before);
         self.waiting = Some((since, self.poll_at(now)));
-        if !self.is_wait_over(&wait.when, holds, now - since, self.span(wait.within_ms)) {
-            return true;
+        if !holds && now - since < self.span(wait.within_ms) {
+            return Ok(true);
         }
         if !holds && wait.tactic.is_some() {
-            return false;
+            return Ok(false);
         }
-        self.records.expired.extend((!holds).then(|| Source::Expired.saw(wait.when.to_string())));
+        if wait.when.needs_successor() {
+            self.await_failover(true)?;
+        }
+        self.records.waits.extend((!holds).then(|| Source::Expired.saw(wait.when.to_string())));
         let tactic = wait.tactic.as_ref().map(|name| format!("tactic {name}"));
         self.waited
             .push(tactic.unwrap_or_else(|| waited_for(&wait.when, holds, now - since, wait.within_ms)));
         (self.waits, self.waiting, self.before) = (&self.waits[1..], None, signals);
         self.shift_later_steps(wait.at_ms);
-        true
-    }
-
-    /// Whether a condition holds, or has had its time. The time for a successor depends on earlier failovers.
-    pub(super) fn is_wait_over(
-        &mut self,
-        when: &Condition,
-        holds: bool,
-        waited: Duration,
-        limit: Duration,
-    ) -> bool {
-        if *when != Condition::OldLeaderAsked {
-            return holds || waited >= limit;
-        }
-        self.failover = self.failover.max(holds.then_some(waited));
-        holds
-            || waited
-                >= self.failover.map_or(limit, |longest| (longest * FAILOVERS_MAX).clamp(limit / 4, limit))
+        Ok(true)
     }
 
     /// How the waits since the last step have ended, for the evidence of the next one.

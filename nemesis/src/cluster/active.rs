@@ -37,6 +37,10 @@ pub struct ActiveFault {
     pub(crate) armed: BTreeSet<NodeId>,
     /// Nodes that were removed from the cluster.
     pub removed: BTreeSet<NodeId>,
+    /// Those of them that a majority has reported as learners.
+    pub(crate) learners: BTreeSet<NodeId>,
+    /// Whether the removal is meant not to commit.
+    pub(crate) abandoned: bool,
     /// Nodes whose clients are paused.
     pub(crate) clients: BTreeSet<NodeId>,
     /// Links that are cut, each with its switch counters immediately after the cut.
@@ -171,6 +175,10 @@ impl ActiveFault {
             compacting: self.compacting.clone(),
             backup: self.backup,
             removed: self.removed.clone(),
+            learners: &self.learners & &self.removed,
+            abandoned: self.abandoned && !self.removed.is_empty(),
+            // One fault has the same rule on all of its links.
+            packet_delay_ms: self.impairment.values().flatten().next().and_then(Rule::delay_ms),
             impaired: self.storms.keys().chain(self.slowed.keys()).chain(&self.armed).copied().collect(),
             ..FaultEffect::default()
         };
@@ -183,6 +191,11 @@ impl ActiveFault {
                     effect.unreachable.insert(node);
                 }
                 (Endpoint::Harness, Endpoint::Harness) => (),
+            }
+        }
+        for link in self.impairment.keys() {
+            if let (Endpoint::Node(from), Endpoint::Node(to)) = (link.from, link.to) {
+                effect.impaired_links.insert((from, to));
             }
         }
         let ends = self.impairment.keys().chain(&self.reset).flat_map(|link| [link.from, link.to]);

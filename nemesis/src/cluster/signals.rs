@@ -36,6 +36,9 @@ pub struct Succession {
     /// The number of leaders so far, and this number at the last request of that kind.
     pub(crate) leaders: u64,
     pub(crate) asked: u64,
+    /// The number of requests so far, and the highest number of a request that has written.
+    pub(crate) requests: u64,
+    pub(crate) last_write: u64,
 }
 
 impl Succession {
@@ -45,18 +48,21 @@ impl Succession {
         self.written.clear();
     }
 
-    /// Notes an acknowledged write.
-    pub fn wrote(&mut self, node: NodeId, op: &Op) {
+    /// Notes an acknowledged write, with the number of its request.
+    pub fn wrote(&mut self, node: NodeId, op: &Op, request: u64) {
+        self.last_write = self.last_write.max(request);
         if self.nodes[0].is_some_and(|old| old != node) && self.asked < self.leaders {
             self.written.insert(op.key().unwrap_or_default().to_owned());
         }
     }
 
-    /// Notes a request.
-    pub fn invoked(&mut self, node: NodeId, op: &Op) {
+    /// Notes a request, and returns its number.
+    pub fn invoked(&mut self, node: NodeId, op: &Op) -> u64 {
         if self.nodes[0] == Some(node) && self.written.contains(op.key().unwrap_or_default()) {
             self.asked = self.leaders;
         }
+        self.requests += 1;
+        self.requests
     }
 }
 

@@ -93,6 +93,12 @@ impl Journal {
         self.recent.push_back(JournalEntry { at, operation, path: Arc::clone(path), offset, bytes, result });
     }
 
+    /// Whether a file of the node has been written. Probes write outside of its directory, and to few files.
+    pub(super) fn has_written_data(&self) -> bool {
+        self.others.writes > 0
+            || self.files.iter().any(|(path, counts)| path.starts_with("data/") && counts.writes > 0)
+    }
+
     pub(super) fn total(&self) -> Counts {
         self.total
     }

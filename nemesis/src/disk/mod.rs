@@ -60,6 +60,8 @@ pub trait FaultyDisk: Send + Sync {
     fn hits(&self, id: RuleId) -> u64;
     /// The operation counts, summed over all files.
     fn counts(&self) -> Counts;
+    /// Whether the directory `data` has ever contained a file with content.
+    fn is_used(&self) -> bool;
     /// The data that a power loss would discard now.
     fn unsynced(&self, mode: Mode) -> Losses;
     /// Simulates a power loss. Kill the node before this call. Otherwise the node could write the lost data again.

@@ -276,6 +276,12 @@ impl FaultyDisk for Disk {
         }
     }
 
+    fn is_used(&self) -> bool {
+        let has_written = self.shared.lock().journal.has_written_data();
+        // The disk does not see writes to a mapped file until the kernel flushes them.
+        has_written || self.files().iter().any(|(path, bytes)| path.starts_with("data/") && *bytes > 0)
+    }
+
     fn files(&self) -> BTreeMap<String, u64> {
         let state = self.shared.lock();
         let walked = state.tree.walk();

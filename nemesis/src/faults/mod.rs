@@ -191,6 +191,11 @@ impl Fault {
         (self.affected_nodes)(size, targets)
     }
 
+    /// Whether the fault removes its targets from the members.
+    pub(crate) fn removes_members(&self) -> bool {
+        [members::REMOVE_MEMBER.name, members::WIPE.name].contains(&self.name)
+    }
+
     /// Returns the value of a parameter that is closest to `wanted`.
     pub fn nearest_value(&self, name: &str, wanted: u64) -> u64 {
         match self.params.iter().find(|param| param.name == name).map(|param| param.range) {
@@ -262,6 +267,9 @@ impl Fault {
             Mechanism::CutPower(cut) => disk::power::inject(&mut cx, injection.targets, &cut(params), rng),
             Mechanism::Custom(inject, _) => inject(&mut cx, injection, rng),
         }?;
+        if self.needs == Needs::Disks {
+            disk::require_used(&mut cx, injection.targets)?;
+        }
         let has_acted = !cx.active.is_empty() || cx.active.acts_from.is_some();
         Ok(cx.proof.receipt(if has_acted { Outcome::Installed } else { Outcome::Skipped }))
     }

@@ -130,6 +130,19 @@ impl Rule {
         }
     }
 
+    /// The time within which nearly all packets arrive, in milliseconds; `None` if the rule may lose or damage packets.
+    pub fn delay_ms(&self) -> Option<u64> {
+        let loses = self.block || self.flap.is_some() || self.bandwidth.is_some();
+        if loses || self.loss + self.corrupt + self.alter > 0.0 {
+            return None;
+        }
+        let deviation = match self.spread {
+            Spread::Uniform => self.jitter,
+            Spread::Normal | Spread::Pareto => 3 * self.jitter,
+        };
+        Some((self.delay + deviation + self.reorder_gap_if_used().unwrap_or_default()).as_millis() as u64)
+    }
+
     /// This rule at the time `elapsed` of a ramp, during which its delay and jitter grow linearly from zero.
     #[must_use]
     pub fn ramped(self, elapsed: Duration, ramp: Duration) -> Self {

@@ -63,18 +63,6 @@ impl Schedule {
         self.steps.iter().map(|step| &step.target).chain(self.roles.values()).any(Target::needs_leader)
     }
 
-    /// The longest delay of packets that a step sets. Packets arrive for this long after the heal. The delays that are
-    /// drawn for unset parameters are short and not included.
-    #[must_use]
-    pub fn packet_delay_ms(&self) -> u64 {
-        let is_on_links =
-            |step: &&Step| faults::find(&step.fault).is_ok_and(|fault| fault.needs == Needs::Links);
-        let delay = |step: &Step| {
-            ["delay_ms", "jitter_ms", "gap_ms"].iter().filter_map(|name| step.params.unsigned(name)).sum()
-        };
-        self.steps.iter().filter(is_on_links).map(delay).max().unwrap_or(0)
-    }
-
     /// Whether any fault of the schedule changes this part of the cluster. Unknown faults are ignored here;
     /// [`check`](Self::check) rejects them.
     pub fn needs(&self, needs: Needs) -> bool {

@@ -206,6 +206,11 @@ impl Trigger {
 }
 
 impl Condition {
+    /// Whether the condition needs a write by a new leader.
+    pub(crate) fn needs_successor(&self) -> bool {
+        matches!(self, Self::SuccessorWrote | Self::OldLeaderAsked)
+    }
+
     /// Whether the condition holds now.
     pub(crate) fn holds(&self, view: &ConditionInput<'_>) -> bool {
         let now = view.now;

@@ -88,7 +88,7 @@ fn run_schedule(
         stop_at: Duration::from_millis(77_000 + stop_at_ms),
     };
     let (mut lines, mut records) = (Vec::new(), Vec::new());
-    let result = actor::run(&pace, schedule, time_limit, cluster, 7, &mut |record| {
+    let result = actor::run(&pace, schedule, time_limit, None, cluster, 7, &mut |record| {
         let at = pace.now().as_millis() - 77_000;
         let phase = match record.phase {
             FaultPhase::Inject => "inject",
@@ -381,6 +381,7 @@ fn a_stop_request_ends_a_long_wait_at_once() {
                 &actor::RealTime::new(&stop),
                 &steps,
                 Duration::MAX,
+                None,
                 &mut cluster,
                 7,
                 &mut |record| records.push(record),
@@ -443,12 +444,21 @@ fn a_slow_heal_delays_no_other_step() {
 }
 
 #[test]
-fn the_last_member_is_not_removed_before_a_slow_heal_has_ended() {
+fn a_removal_waits_for_the_slow_heal_of_the_previous_one() {
     let mut cluster = TestCluster::new(3);
     cluster.catches_up_after = 40;
     let steps = ["1000 500 remove-member n1", "1600 500 remove-member n2", "2200 500 remove-member n3"];
     let ran = run(&mut cluster, &steps, NEVER);
-    assert!(ran.lines.iter().any(|line| line.ends_with("inject remove-member  skipped")), "{:?}", ran.lines);
+    assert_eq!(
+        ran.lines[..5],
+        [
+            "1050 inject remove-member n1 installed",
+            "3600 heal remove-member n1 installed",
+            "3650 inject remove-member n2 installed",
+            "4200 heal remove-member n2 installed",
+            "4250 inject remove-member n3 installed"
+        ]
+    );
 }
 
 #[test]

@@ -67,6 +67,10 @@ impl FaultyDisk for TestDisk {
         u64::MAX
     }
 
+    fn is_used(&self) -> bool {
+        true
+    }
+
     fn counts(&self) -> Counts {
         Counts::default()
     }

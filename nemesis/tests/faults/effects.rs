@@ -34,6 +34,8 @@ fn shown(cluster: &TestCluster) -> FaultEffect {
                 }
                 if (Rule { block: false, refuse: false, ..rule }) != Rule::OPEN {
                     effect.impaired.extend([from, to]);
+                    effect.impaired_links.insert((from, to));
+                    effect.packet_delay_ms = rule.delay_ms();
                 }
             }
             (Endpoint::Node(node), Endpoint::Harness) | (Endpoint::Harness, Endpoint::Node(node)) => {

@@ -155,6 +155,12 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
     else {
         return Finding::skipped("the run ended early");
     };
+    let mut anomalies = Anomalies::new(evidence);
+    let periods = crate::raft::catch_up::judge(evidence, &mut anomalies);
+    // A learner that never catches up is not promoted, so its heal has no proof.
+    if anomalies.found > 0 {
+        return anomalies.finding(Opportunities::new(periods, "no member lagged"), String::new());
+    }
     if let Some(doubt) = history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
         return Finding::skipped(&doubt);
     }
@@ -168,7 +174,7 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
             "not checked: no node answered `actions.status`; see steps.log of the nodes",
         );
     };
-    let (mut anomalies, mut undecided) = (Anomalies::new(evidence), Vec::new());
+    let mut undecided = Vec::new();
     let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
     for &node in &expected.nodes {
         let own = || reports().filter(|(of, _)| *of == node).map(|(_, report)| report);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{booted_at, while_fixed};
+use super::{NOT_FIXED, booted_at, fixed_voters};
 use crate::evidence::disturbance::disturbances;
 use crate::evidence::{Evidence, Exception, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
@@ -116,7 +116,7 @@ fn steps_down(evidence: &Evidence, budget: Budget) -> Finding {
     if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
         return Finding::skipped("a leader without a term may refuse writes and keep its role");
     }
-    while_fixed(evidence, check_quorum::check(evidence, budget), "leaders without a quorum")
+    check_quorum::check(evidence, budget).skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)
 }
 
 /// A node that has lost contact with a working leader gets no support from those that still follow it (Raft thesis, §4.2.3

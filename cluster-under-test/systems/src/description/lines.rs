@@ -67,6 +67,8 @@ pub(crate) struct LinesClient {
     start: Start,
     options: ClientOptions,
     running: Option<Running>,
+    /// Why the last start failed, until an operation has reported it.
+    start_error: Option<String>,
     /// The instances that have not answered their last operation, beginning with the oldest.
     late: Vec<Running>,
     second_responses: Vec<SecondResponse>,
@@ -107,7 +109,14 @@ enum Notice {
 
 impl LinesClient {
     pub(crate) fn new(start: Start, options: ClientOptions) -> Self {
-        Self { start, options, running: None, late: Vec::new(), second_responses: Vec::new() }
+        Self {
+            start,
+            options,
+            running: None,
+            start_error: None,
+            late: Vec::new(),
+            second_responses: Vec::new(),
+        }
     }
 
     /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
@@ -156,16 +165,24 @@ impl LinesClient {
         None
     }
 
-    async fn perform(&mut self, op: &Op) -> Completion {
+    /// Returns an instance that waits for an operation.
+    async fn take_ready(&mut self) -> Result<Running, String> {
+        if let Some(reason) = self.start_error.take() {
+            return Err(reason);
+        }
         if self.running.is_none() {
             self.running = self.take_late().await;
         }
-        let mut running = match self.running.take().and_then(Running::if_alive) {
-            Some(running) => running,
-            None => match self.start_until_ready().await {
-                Ok(running) => running,
-                Err(reason) => return Completion::Fail { reason: reason.into() },
-            },
+        match self.running.take().and_then(Running::if_alive) {
+            Some(running) => Ok(running),
+            None => self.start_until_ready().await,
+        }
+    }
+
+    async fn perform(&mut self, op: &Op) -> Completion {
+        let mut running = match self.take_ready().await {
+            Ok(running) => running,
+            Err(reason) => return Completion::Fail { reason: reason.into() },
         };
         // A lock or a session that an unknown outcome may have left behind ends with its program.
         let may_continue = !matches!(self.options.object, Object::Lock | Object::Election);
@@ -252,6 +269,15 @@ fn uncertain(op: &Op, reason: FailureReason) -> Completion {
 }
 
 impl Client for LinesClient {
+    fn ready(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            match self.take_ready().await {
+                Ok(running) => self.running = Some(running),
+                Err(reason) => self.start_error = Some(reason),
+            }
+        })
+    }
+
     fn take_second_responses(&mut self) -> Vec<SecondResponse> {
         std::mem::take(&mut self.second_responses)
     }

@@ -33,6 +33,12 @@ pub trait Client: Send {
         Box::pin(async { Ok(()) })
     }
 
+    /// Waits until the client can send an operation at once, so that its own start does not count as latency of the system.
+    /// If the start fails, the next operation reports the reason.
+    fn ready(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Does the work of the client between two operations, such as keeping a lease alive. The caller drops the future
     /// of `idle` when the next operation is due. This future completes only if the process must react immediately, for
     /// example because the client has lost its lease.

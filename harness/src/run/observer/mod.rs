@@ -210,17 +210,17 @@ impl Observer {
         view.nodes.values_mut().for_each(|seen| seen.term = 0);
     }
 
-    /// Notes an operation that a client sends to this node.
-    pub fn invoked(&self, node: NodeId, op: &Op) {
-        self.traces.view.lock().succession.invoked(node, op);
+    /// Notes an operation that a client sends to this node, and returns the number of the request.
+    pub fn invoked(&self, node: NodeId, op: &Op) -> u64 {
+        self.traces.view.lock().succession.invoked(node, op)
     }
 
     /// Counts an operation that a client completed through this node. `write` is the operation, if it has written.
-    pub fn acknowledged(&self, node: NodeId, write: Option<&Op>) {
+    pub fn acknowledged(&self, node: NodeId, request: u64, write: Option<&Op>) {
         let mut view = self.traces.view.lock();
         if let Some(write) = write {
             view.written_term = view.newest.map_or(0, |(term, _)| term);
-            view.succession.wrote(node, write);
+            view.succession.wrote(node, write, request);
         }
         view.nodes.entry(node).or_default().signals.acknowledged += 1;
     }

@@ -10,6 +10,7 @@ use crate::common::{Scratch, shown};
 
 mod clocks;
 mod crashes;
+mod liveness;
 mod logs;
 mod nights;
 mod records;

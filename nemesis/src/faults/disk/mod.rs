@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use checkers::history::NodeId;
-use checkers::history::Source::{Nemesis, Processes};
+use checkers::history::Source::{Nemesis, Processes, UnusedDisk};
 
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};
@@ -72,6 +72,17 @@ fn operation(params: &Params) -> DiskOperation {
 
 fn disk(cluster: &mut dyn Cluster, node: NodeId) -> FaultResult<Arc<dyn FaultyDisk>> {
     Ok(cluster.disks().ok_or(Needs::Disks)?.disk(node))
+}
+
+/// Requires that the nodes use their disks. A probe shows that a disk fails, but not that the data of its node is there.
+pub(super) fn require_used(cx: &mut FaultContext<'_>, nodes: &[NodeId]) -> FaultResult {
+    for &node in nodes {
+        if !disk(cx.cluster, node)?.is_used() {
+            let seen = "the node has written nothing to {data}, and disk faults reach no other directory";
+            cx.proof.require(false, UnusedDisk.saw(seen).on(node));
+        }
+    }
+    Ok(())
 }
 
 /// Arms a rule on the disk of each node, and records it for the heal.

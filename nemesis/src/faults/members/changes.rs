@@ -149,6 +149,9 @@ pub(super) fn add_learner(cx: &mut FaultContext<'_>, node: NodeId) -> FaultResul
     let applied: Applied =
         |survey, node| survey.majority(|members| members.get(&node) == Some(&Suffrage::Learner));
     let (members, seen) = until(cx, node, APPLIED_WITHIN, applied, &|membership, _| membership.add(node))?;
+    if members.is_some() {
+        cx.active.learners.insert(node);
+    }
     cx.proof.require(members.is_some(), seen);
     members.map_or(Ok(()), |members| rejoin(membership(cx.cluster)?, node, &members).map_err(Into::into))
 }
@@ -163,7 +166,8 @@ pub(in crate::faults) fn make_voter(
     let limit = deadline.saturating_sub(cx.cluster.now());
     let request = |membership: &mut dyn Membership, members: &Members| match members.get(&node) {
         None => membership.add(node),
-        // The system refuses a promotion until the node has caught up. A needless one could repair a member that is wrong.
+        // The system refuses a promotion until the node has caught up. A voter is not promoted again, because that could
+        // hide a node that has missed the first promotion.
         Some(suffrage) => match rejoin(membership, node, members) {
             Ok(()) if *suffrage == Suffrage::Learner => membership.promote(node),
             rejoined => Answer::known(rejoined),
@@ -220,7 +224,13 @@ fn until(
             return Ok(Some((by, members.clone())));
         }
         match requested.as_mut().and_then(Answer::take) {
-            Some(Ok(())) => requested = None,
+            Some(Ok(())) => {
+                requested = None;
+                // The reports from before a slow request would cause it to be repeated, which delays the next change.
+                if cluster.now() > again_at {
+                    survey = MemberSurvey::default();
+                }
+            }
             Some(Err(error @ (ClusterError::Refused { .. } | ClusterError::Down(_)))) => {
                 (requested, refusal) = (None, Some(error.to_string()));
             }

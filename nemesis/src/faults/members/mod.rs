@@ -85,6 +85,7 @@ fn remove_all(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, _rng: 
         }
         cx.acts_now();
         cx.active.removed.insert(node);
+        cx.active.abandoned = is_abandoned(injection);
         remove(cx, node, is_abandoned(injection))?;
         if injection.params.has_word(STAY.name, "learner")
             && !is_abandoned(injection)

@@ -1,0 +1,158 @@
+//! Finds voters and learners that stay at one index for a long time, while the nodes around them commit.
+//!
+//! The end of a run does not show this, because a promotion, an election or a restart often repairs such a member. The
+//! limit is long enough for real processes, and the indexes come from a trace or from status responses.
+
+use super::Anomalies;
+use crate::evidence::connectivity::{StablePeriod, stable_periods};
+use crate::evidence::overload::counted_between;
+use crate::evidence::{Evidence, receipts};
+use crate::finding::AnomalyKind;
+use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
+use crate::history::{NodeId, Phase, Time};
+use crate::text::seconds;
+
+/// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the next one.
+const TIMEOUTS_MIN: u64 = 30;
+
+/// An index that a node had reached.
+#[derive(Clone, Copy)]
+struct Report<'a> {
+    at: Time,
+    index: LogIndex,
+    place: Place<'a>,
+}
+
+/// Returns the time within which a member that lags must advance.
+pub(super) fn limit(evidence: &Evidence) -> Time {
+    let expected = &evidence.expectations;
+    let election_ms = expected.raft.map_or(0, |raft| raft.election_ms);
+    let limit_ms = (expected.recovery_limit_ms / 2).max(election_ms.saturating_mul(TIMEOUTS_MIN));
+    limit_ms.saturating_mul(1_000_000)
+}
+
+/// Adds an anomaly for each member and period in which it did not advance. Returns how many of these pairs were judged.
+pub(super) fn judge<'a>(evidence: &'a Evidence, anomalies: &mut Anomalies<'a>) -> usize {
+    let history = &evidence.history;
+    // A history that ends earlier may lack a fault whose injection was in progress.
+    let (Some(began), Some(healed)) =
+        (history.phase_start(Phase::Drive), history.phase_start(Phase::Recovery))
+    else {
+        return 0;
+    };
+    // A link or a disk that is still faulty after its heal can keep any node behind.
+    if history.incidents().iter().any(|(_, event)| receipts::failed_heal(event).is_some()) {
+        return 0;
+    }
+    let limit = limit(evidence);
+    let mut periods = stable_periods(evidence, limit);
+    periods.retain(|period| period.settled && began <= period.from && period.until <= healed);
+    if periods.is_empty() {
+        return 0;
+    }
+    let all: Vec<Vec<Report<'_>>> = evidence.traces.iter().map(|trace| reports(evidence, trace)).collect();
+    let mut judged = 0;
+    for period in &periods {
+        for (trace, own) in evidence.traces.iter().zip(&all) {
+            if own.is_empty() || !must_follow(period, trace.node()) {
+                continue;
+            }
+            if committer(&all, period.from, period.until).is_some() {
+                judged += 1;
+            }
+            for (last, from, until) in standstills(evidence, own, period) {
+                if counted_between(history, from, until) <= limit {
+                    continue;
+                }
+                let Some(ahead) = committer(&all, until - limit, until) else { continue };
+                if ahead.index <= last.index {
+                    continue;
+                }
+                let role = if period.is_voter(trace.node()) { "voter" } else { "learner" };
+                let text = vec![
+                    format!(
+                        "the {role} {} stayed at index {} from {} to {}, although no fault separated it from the leader",
+                        trace.node(),
+                        last.index,
+                        seconds(from),
+                        seconds(until)
+                    ),
+                    format!(
+                        "{} had reached index {} at {}",
+                        ahead.place.node(),
+                        ahead.index,
+                        seconds(ahead.at)
+                    ),
+                ];
+                anomalies.add_text(
+                    AnomalyKind::FollowerDoesNotCatchUp,
+                    Some(until),
+                    &[last.place, ahead.place],
+                    text,
+                );
+                break;
+            }
+        }
+    }
+    judged
+}
+
+/// Returns whether the node is a member without a fault, and every possible leader can replicate to it.
+fn must_follow(period: &StablePeriod, node: NodeId) -> bool {
+    period.running.contains(&node)
+        && !period.faulty.contains(&node)
+        && !period.outside.contains(&node)
+        && period.connected_majority().is_some()
+        && period
+            .could_lead()
+            .all(|leader| period.well_connected(node, leader) && !period.faulty.contains(&leader))
+}
+
+fn reports<'a>(evidence: &Evidence, trace: &'a Trace) -> Vec<Report<'a>> {
+    let is_traced = evidence.expectations.trace_coverage.is_everything();
+    let mut reports = Vec::new();
+    for (place, event) in trace.events() {
+        let index = match *event {
+            TraceEvent::Progress(progress) if !is_traced => progress.reached(),
+            TraceEvent::Commit { index, .. } | TraceEvent::Boot { snapshot_index: index, .. }
+                if is_traced =>
+            {
+                Some(index)
+            }
+            _ => None,
+        };
+        reports.extend(index.map(|index| Report { at: evidence.time(place), index, place }));
+    }
+    reports
+}
+
+/// Returns the last report of each index, and the part of the period in which the node was certainly at this index.
+fn standstills<'a>(
+    evidence: &Evidence,
+    reports: &[Report<'a>],
+    period: &StablePeriod,
+) -> Vec<(Report<'a>, Time, Time)> {
+    let mut standstills = Vec::new();
+    let mut groups = reports.chunk_by(|one, next| one.index == next.index).peekable();
+    while let Some(same) = groups.next() {
+        let last = same[same.len() - 1];
+        // A trace has every commit. A status says nothing about the time after it.
+        let mut until = last.at;
+        if evidence.expectations.trace_coverage.is_everything() {
+            until = groups.peek().map_or(Time::MAX, |next| next[0].at);
+        }
+        if same[0].at < period.until && until > period.from {
+            standstills.push((last, same[0].at.max(period.from), until.min(period.until)));
+        }
+    }
+    standstills
+}
+
+/// Of the nodes that still advanced in the second half of this time, returns the highest report from before its start.
+fn committer<'a>(all: &[Vec<Report<'a>>], from: Time, until: Time) -> Option<Report<'a>> {
+    let advancing = all.iter().filter_map(|reports| {
+        let latest = |at: Time| reports[..reports.partition_point(|report| report.at <= at)].last().copied();
+        if latest(until)?.index > latest(from.midpoint(until))?.index { latest(from) } else { None }
+    });
+    advancing.max_by_key(|report| report.index)
+}

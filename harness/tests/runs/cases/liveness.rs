@@ -1,0 +1,121 @@
+//! Outages that a heal or an exception once hid, and faults or clients that were not what they seemed.
+
+use serde_json::Value as Json;
+
+use super::Checkout;
+
+fn time(event: &Json, field: &str) -> u64 {
+    event[field].as_u64().expect("a time")
+}
+
+/// Returns the injections and heals of one fault in the latest run.
+fn records(checkout: &Checkout, fault: &str) -> Vec<Json> {
+    checkout.events("fault").into_iter().filter(|event| event["fault"] == fault).collect()
+}
+
+#[track_caller]
+fn assert_outage(checkout: &Checkout) {
+    let finding = checkout.finding("availability");
+    assert_eq!(finding["anomalies"][0]["kind"], "no-service-by-a-connected-majority", "{finding}");
+}
+
+#[test]
+fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
+    let checkout = Checkout::new("no-failover");
+    let test = "test --seed 1 --system no-failover.toml --nodes 3 --rate 50 --tactics ./kill-then-cut.toml --time-limit 1";
+    let output = checkout.command(test).output().expect("the harness starts");
+    // An overload of the machine makes the same outage unknown.
+    if checkout.finding("availability")["doubts"][0]["reason"] != "overload" {
+        assert_eq!(output.status.code(), Some(1));
+        assert_outage(&checkout);
+    }
+    let partition = records(&checkout, "partition");
+    assert!(time(&partition[1], "began") - time(&partition[0], "time") > 3_600_000_000, "{partition:?}");
+}
+
+/// Without CheckQuorum, the heartbeats of a deaf leader prevent every election.
+#[test]
+fn random_faults_and_fixed_waits_last_until_the_failover_too() {
+    let checkout = Checkout::new("deaf-leader");
+    checkout.write("deaf.toml", "[deaf]\nsteps = \"partition-deaf leader\\nwait 2.1\"");
+    for faults in ["--faults partition-deaf:leader", "--tactics ./deaf.toml"] {
+        let test = format!("test --simulated --seed 1 --nodes 3 --rate 20 --time-limit 8 {faults}");
+        checkout.run(0, &test);
+        assert!(checkout.finding("availability")["checked"]["failovers"].as_u64() > Some(0));
+        checkout.run(1, &format!("{test} --bug no-check-quorum"));
+        assert_outage(&checkout);
+    }
+}
+
+#[test]
+fn a_slight_delay_excuses_no_outage() {
+    let checkout = Checkout::new("outage-under-delay");
+    let test = "test --simulated --seed 1 --rate 30 --scenario outage-under-delay.toml";
+    checkout.run(0, test);
+    checkout.run(1, &format!("{test} --check-quorum off"));
+    assert_outage(&checkout);
+    assert_eq!(records(&checkout, "delay")[0]["effect"]["packet_delay_ms"], 10);
+}
+
+#[test]
+fn a_leader_that_reaches_only_a_learner_must_step_down() {
+    let checkout = Checkout::new("leader-with-learner");
+    let test = "test --system black-box --simulated --seed 1 --nodes 4 --rate 10 --time-limit 1 \
+                --tactics ./leader-stays-with-a-learner.toml";
+    checkout.run(0, test);
+    assert!(checkout.finding("check-quorum")["opportunities"].as_u64() > Some(0));
+    checkout.run(1, &format!("{test} --bug no-check-quorum"));
+    assert_eq!(checkout.finding("check-quorum")["anomalies"][0]["kind"], "leader-without-a-quorum");
+}
+
+#[test]
+fn a_learner_must_catch_up() {
+    let checkout = Checkout::new("learner-stays");
+    let test = "test --system black-box --simulated --seed 1 --nodes 3 --rate 10 --time-limit 1 \
+                --snapshot-entries 2 --tactics ./learner-stays.toml";
+    checkout.run(0, test);
+    checkout.run(1, &format!("{test} --bug no-snapshot-for-laggard"));
+    let finding = checkout.finding("replication");
+    assert!(finding["summary"].to_string().contains("the learner"), "{finding}");
+}
+
+#[test]
+fn a_run_begins_when_its_clients_are_ready() {
+    let checkout = Checkout::new("slow-client");
+    checkout
+        .run(0, "test --seed 1 --system slow-client.toml --nodes 1 --faults none --time-limit 2 --rate 20");
+    // The program needs 3 s to start.
+    let began = time(&checkout.events("phase")[0], "time");
+    assert!(time(&checkout.events("ok")[0], "time") - began < 3_000_000_000);
+}
+
+#[test]
+fn a_removal_waits_for_the_heal_of_the_previous_one() {
+    let checkout = Checkout::new("slow-return");
+    checkout.write("slow-return.toml", &checkout.read("slow-return.toml").replace(r#""5""#, r#""2""#));
+    let removal = "remove-member follower\\nuntil injected\\nheal\\n";
+    checkout.write("twice.toml", &format!("[twice]\nsteps = \"{removal}{removal}\""));
+    checkout.run(
+        0,
+        "test --seed 1 --system slow-return.toml --nodes 3 --speed 1 --time-limit 1 --tactics ./twice.toml",
+    );
+    let records = records(&checkout, "remove-member");
+    assert_eq!(
+        Vec::from_iter(records.iter().map(|record| &record["phase"])),
+        ["inject", "heal", "inject", "heal"]
+    );
+    assert!(records.iter().all(|record| record["receipt"]["outcome"] == "installed"), "{records:?}");
+}
+
+#[test]
+fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
+    let checkout = Checkout::new("data-in-cwd");
+    let steps = "wait 0.3\\nuntil 30 answers\\npower-loss all\\nuntil injected";
+    checkout.write("power.toml", &format!("[power]\nnodes = [1]\nsteps = \"{steps}\""));
+    let test = "test --seed 1 --nodes 1 --speed 1 --time-limit 1 --rate 50 --tactics ./power.toml --system";
+    let text = checkout.run(2, &format!("{test} data-in-cwd.toml"));
+    assert!(text.contains("n1 stores nothing in {data}"), "{text}");
+    assert_eq!(records(&checkout, "power-loss")[0]["receipt"]["outcome"], "indeterminate");
+    checkout.run(1, &format!("{test} data-in-data.toml"));
+    assert_eq!(records(&checkout, "power-loss")[0]["receipt"]["outcome"], "installed");
+}
