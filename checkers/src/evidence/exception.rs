@@ -64,7 +64,7 @@ impl Exception {
                 "a node with `node.restart` exits without a crash before the cluster serves; its tenth exit ends the boot"
             }
             Self::ExitAfterRemoval => {
-                "a node that can return only with an empty disk exits without a panic or signal, between its removal and its next start"
+                "a node that can return only with an empty disk exits without a panic, a signal or an unrelated fatal error, between its removal and its next start"
             }
             Self::JoinRetry => {
                 "a node exits with the last line `node.retry`, at most 10 times between two steps of the nemesis"

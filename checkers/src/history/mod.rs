@@ -630,6 +630,8 @@ pub enum Event {
 pub enum ExitIntent {
     /// The cluster did not serve yet, so the node may have given up waiting for the others.
     Booting,
+    /// Its disk had just returned an error.
+    DiskError,
     /// The node had been removed from the cluster.
     Removed,
     /// The last line of its log matches `node.retry`.

@@ -123,9 +123,10 @@ fn excuse(evidence: &Evidence, faults: &[Disturbance], end: &NodeExit) -> Option
         Some(ExitIntent::Removed) => Some(Exception::ExitAfterRemoval),
         Some(ExitIntent::Retry) => (end.retries <= RETRIES_MAX).then_some(Exception::JoinRetry),
         // After a failed sync, a node cannot know what its disk contains.
-        None => effects
+        Some(ExitIntent::DiskError) => effects
             .any(|effect| effect.faulty_disk.contains(&end.node) && effect.sync_delay_ms.is_none())
             .then_some(Exception::StopAfterDiskError),
+        None => None,
     }
 }
 

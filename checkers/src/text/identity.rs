@@ -40,8 +40,10 @@ fn without_numbers(text: &str) -> String {
         let token = String::from_iter(token);
         let name = token.trim_end_matches(|character: char| character.is_ascii_digit());
         let is_hexadecimal = name.chars().all(|character| character.is_ascii_hexdigit());
+        // A group of a UUID may happen to have no digit.
+        let continues_number = after_number.is_some_and(|end| &result[end..] == "-");
         let is_number = token.contains(|character: char| character.is_ascii_digit())
-            || (is_hexadecimal && token.len() >= 8);
+            || (is_hexadecimal && (token.len() >= 8 || continues_number));
         if !is_number {
             result += &token;
         } else if name.len() > 3 && !is_hexadecimal && name.chars().all(char::is_alphabetic) {
@@ -67,6 +69,7 @@ mod tests {
     #[test]
     fn only_the_words_of_a_message_distinguish_it() {
         for (one, other) in [
+            ("id 0a1b2c3d-beef-4123", "id 0a1b2c3d-1234-4123"),
             ("member 8e9e05c52164694d is at -1", "member abcdefab is at 20"),
             ("node1 (10.0.0.1:2380) has voters [1, 2]", "node12 (10.0.0.12:2380) has voters [1, 2, 3]"),
             ("open \"/ci/run-7/n1/wal\" after 1.5s", "open \"/home/me/n2/wal\" after 20ms"),

@@ -53,6 +53,19 @@ impl RunConfig {
                 });
             }
         }
+        let reason = "not possible on both sides";
+        for config in all {
+            for choice in config.faults.iter().filter(|choice| !common.faults.contains(choice)) {
+                common.base.left_out.add(Omitted::Fault, &choice.fault, reason);
+            }
+            for tactic in config
+                .tactics
+                .iter()
+                .filter(|tactic| common.tactics.iter().all(|kept| kept.name != tactic.name))
+            {
+                common.base.left_out.add(Omitted::Tactic, &tactic.name, reason);
+            }
+        }
         Ok((common.tactics.is_empty() == all[0].tactics.is_empty()).then_some(common))
     }
 

@@ -116,6 +116,11 @@ pub(crate) fn localize(
             is_named = false;
             if other.package.is_none() {
                 *other = own(find_program(&other.path, record)?);
+                if plan.program.as_ref().is_some_and(|program| program.path == other.path) {
+                    let message =
+                        format!("both versions of the record would be {}", shell::quoted(&other.path));
+                    return Err(Error::usage(message).help("name them with --binary and --other-binary"));
+                }
             }
         }
         (None, None) => {}

@@ -56,9 +56,11 @@ pub(crate) fn problems(findings: &[Finding]) -> Vec<(Problem, String)> {
             );
         }
     }
-    if all.iter().any(|(problem, _)| problem.is_of_system()) {
-        all.retain(|(problem, _)| !problem.follows_from_failures());
-    }
+    let ended_early =
+        all.iter().any(|(problem, _)| problem.kind == ProblemKind::Unknown(UnknownReason::Incomplete));
+    let failures =
+        Vec::from_iter(all.iter().map(|(problem, _)| problem.clone()).filter(Problem::is_of_system));
+    all.retain(|(problem, _)| !failures.iter().any(|failure| failure.explains(problem, ended_early)));
     all
 }
 
@@ -88,18 +90,34 @@ impl Problem {
         matches!(self.kind, ProblemKind::Violation(_) | ProblemKind::Unknown(UnknownReason::Death))
     }
 
-    /// Whether it is to be expected beside a violation or a death. A broken cluster leaves requests unanswered, and the
-    /// search for an order of a wrong history is long.
-    fn follows_from_failures(&self) -> bool {
-        let ProblemKind::Unknown(reason) = self.kind else { return false };
+    /// Whether no other failure of the run can excuse it.
+    pub(crate) fn always_counts(&self) -> bool {
+        use UnknownReason::{CheckerFailed, Death, UnreadableResponse};
+        matches!(self.kind, ProblemKind::Unknown(Death | UnreadableResponse | CheckerFailed))
+    }
+
+    /// Whether this violation or death is the likely reason why the same run is also unknown. A run that `ended_early` has
+    /// been stopped at its violation.
+    fn explains(&self, other: &Self, ended_early: bool) -> bool {
+        let ProblemKind::Unknown(reason) = other.kind else { return false };
+        let leaves_node_down = matches!(
+            self.kind,
+            ProblemKind::Unknown(UnknownReason::Death)
+                | ProblemKind::Violation(
+                    AnomalyKind::NodeCrashed
+                        | AnomalyKind::NodeDidNotRecover
+                        | AnomalyKind::WritesDidNotRecover
+                        | AnomalyKind::FollowerDoesNotCatchUp
+                )
+        );
         match reason {
             UnknownReason::Death | UnknownReason::UnreadableResponse | UnknownReason::CheckerFailed => false,
-            UnknownReason::Undecided
-            | UnknownReason::UnprovenHeal
-            | UnknownReason::Overload
-            | UnknownReason::MissingEvidence
-            | UnknownReason::Incomplete
-            | UnknownReason::MissedAim => true,
+            UnknownReason::Undecided => ended_early,
+            // A node that is down answers no request, and cannot be healed.
+            UnknownReason::UnprovenHeal | UnknownReason::Overload | UnknownReason::MissingEvidence => {
+                ended_early || leaves_node_down
+            }
+            UnknownReason::Incomplete | UnknownReason::MissedAim => true,
         }
     }
 

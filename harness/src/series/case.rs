@@ -3,7 +3,6 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use nemesis::schedule::Schedule;
 use systems::program::sha256;
 
 use super::suite::{SuiteCase, SuiteEntry, cases};
@@ -125,15 +124,16 @@ impl Prepared {
         seed: u64,
         covered: &Covered,
     ) -> Result<Plan> {
+        let shared = self.shared_plan(entry, all, seed)?;
+        let schedule = shared.as_ref().map(|shared| &shared.schedule);
         let mut plan = match self.planner.as_ref().map_err(|error| Error::harness(&error.message))? {
             CasePlanner::Guided(planner) => planner.plan(seed, covered)?,
-            CasePlanner::Simulated(planner) => {
-                planner.plan_with(seed, self.shared_schedule(entry, all, seed)?.as_ref())?
-            }
-            CasePlanner::Random(config) => {
-                plan_with(config, seed, self.shared_schedule(entry, all, seed)?.as_ref())?
-            }
+            CasePlanner::Simulated(planner) => planner.plan_with(seed, schedule)?,
+            CasePlanner::Random(config) => plan_with(config, seed, schedule)?,
         };
+        if let Some(shared) = &shared {
+            plan.left_out.extend(&shared.left_out);
+        }
         if entry.faults_only {
             let (expected, reason) =
                 (&mut plan.expectations, "the entry uses only the faults of its scenario");
@@ -148,10 +148,14 @@ impl Prepared {
         Ok(plan)
     }
 
-    /// Draws one schedule for all cases of an entry, from the faults that each of them allows. So a difference between
+    /// Draws one schedule for all cases whose measures are set side by side, from the faults that each of them allows. So a difference between
     /// the cases comes from their settings, and not from what the settings made of the faults. Returns `None` if the
     /// options of the cases ask for different faults.
-    fn shared_schedule(&self, entry: &SuiteEntry, all: &[Self], seed: u64) -> Result<Option<Schedule>> {
+    fn shared_plan(&self, entry: &SuiteEntry, all: &[Self], seed: u64) -> Result<Option<Plan>> {
+        // Other cases keep all their faults.
+        if !entry.is_measured() {
+            return Ok(None);
+        }
         // Different systems get all their faults unless they are compared.
         let is_peer = |other: &&Self| {
             shares_schedule(&self.case.spec, &other.case.spec)
@@ -172,7 +176,7 @@ impl Prepared {
             CasePlanner::Simulated(planner) if common.tactics.is_empty() => planner.plan(seed)?,
             _ => plan(&common, seed)?,
         };
-        Ok(Some(drawn.schedule))
+        Ok(Some(drawn))
     }
 }
 

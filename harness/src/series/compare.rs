@@ -3,7 +3,6 @@
 //! One run cannot show whether a setting such as PreVote helps, because elections are random. The sign test over the pairs
 //! is sequential, so an entry can end as soon as it shows a difference.
 
-use checkers::Verdict;
 use checkers::text::count;
 use serde::Serialize;
 
@@ -43,7 +42,7 @@ const SPARE_PAIRS: u64 = 2;
 pub(super) struct PairCounts {
     /// Both runs are valid or invalid.
     pub used: u64,
-    /// A run is unknown, so the pair is not part of the statistics.
+    /// A run is unknown or has missed its aim, so the pair is not part of the statistics.
     pub replaced: u64,
     /// The runs had different faults, because the options of the sides allow no common schedule.
     pub unequal: u64,
@@ -79,7 +78,7 @@ fn samples(tallies: &[Tally], end: u64) -> Vec<(&Sample, &Sample)> {
 }
 
 fn is_judged((a, b): &(&Sample, &Sample)) -> bool {
-    a.verdict != Verdict::Unknown && b.verdict != Verdict::Unknown
+    a.is_usable && b.is_usable
 }
 
 /// The values of the pairs with a seed below `end` whose runs are both valid or invalid.
@@ -178,6 +177,7 @@ mod tests {
             let sample = |value| Sample {
                 verdict: checkers::Verdict::Valid,
                 run: None,
+                is_usable: true,
                 schedule: String::new(),
                 values: [("leader_changes".to_owned(), value)].into(),
             };

@@ -78,8 +78,9 @@ impl Expect {
         !self.violations.is_empty() || self.higher
     }
 
-    pub(super) fn allows(&self, problem: &Problem) -> bool {
-        problem.is_of_kind(&self.violations) || problem.is_of_kind(&self.allowed)
+    /// An expected kind is allowed only in a run that [`fits`](Self::fits): otherwise, it is another bug.
+    pub(super) fn allows(&self, problem: &Problem, fits: bool) -> bool {
+        (fits && problem.is_of_kind(&self.violations)) || problem.is_of_kind(&self.allowed)
     }
 
     /// Whether no violation is a failure, so that a run need not continue after its first one.

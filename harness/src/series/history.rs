@@ -108,6 +108,11 @@ pub(super) fn rows(nights: &[Night]) -> Vec<TrackedFailure> {
             let failures = group.cases.values().sum::<u64>();
             // The rate is measured from the first night on, not from the first failure.
             let runs_before = || nights[..nth].iter().map(|night| runs_of(night, group)).sum::<u64>();
+            // A known failure does not become new when a run happens to have the faults of a find too.
+            let plain = Signature { like: None, ..group.signature.clone() };
+            let was_present = [&group.signature, &plain]
+                .into_iter()
+                .any(|signature| rows.get(signature).is_some_and(|row| row.state != Recurrence::Gone));
             let row = rows.entry(group.signature.clone()).or_insert_with(|| TrackedFailure {
                 state: Recurrence::Gone,
                 is_news: true,
@@ -120,12 +125,14 @@ pub(super) fn rows(nights: &[Night]) -> Vec<TrackedFailure> {
             });
             let earlier = || nights[..nth].iter().flat_map(|night| &night.failures);
             let had = |case| {
-                earlier().any(|known| known.signature == group.signature && known.cases.contains_key(case))
+                earlier().any(|known| {
+                    [&group.signature, &plain].contains(&&known.signature) && known.cases.contains_key(case)
+                })
             };
             // If runs could not be judged, that says nothing about the system, however often it has happened.
             let problem = &group.signature.problem;
             let can_be_known = problem.is_of_system() || problem.is_missed_aim();
-            let is_known = can_be_known && row.state != Recurrence::Gone && group.cases.keys().all(had);
+            let is_known = can_be_known && was_present && group.cases.keys().all(had);
             row.state = if is_known { Recurrence::Known } else { Recurrence::New };
             row.failures += failures;
             row.runs += row.clean + runs_of(night, group);

@@ -179,13 +179,16 @@ impl SeriesJournal {
         let has_ended = matches!(lines.last(), Some(JournalLine::End(end)) if !end.is_interrupted);
         let was_shown = is_reported(replaced) && (has_ended || !is_night);
         let awaits_merge = is_night && self.header.shard != Shard::WHOLE;
+        if was_shown && !awaits_merge {
+            return Ok(());
+        }
         let mut groups = Vec::new();
         for line in lines {
             match line {
-                JournalLine::Work(record) if !was_shown || awaits_merge => {
+                JournalLine::Work(record) => {
                     record.tally.failures.into_iter().for_each(|group| add_group(&mut groups, group))
                 }
-                JournalLine::Carried(group) if !was_shown => add_group(&mut groups, *group),
+                JournalLine::Carried(group) => add_group(&mut groups, *group),
                 _ => {}
             }
         }

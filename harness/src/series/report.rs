@@ -430,8 +430,7 @@ fn draw(summary: &SeriesSummary) -> Option<String> {
     const MEASURE: &str = "leaderless_ms";
     let value = |sample: &Sample, measure: &str| sample.values.get(measure).copied();
     let typical = |case: &CaseResult| {
-        let samples =
-            case.tally.samples.iter().filter(|(_, sample)| sample.verdict != checkers::Verdict::Unknown);
+        let samples = case.tally.samples.iter().filter(|(_, sample)| sample.is_usable);
         let seeds = samples
             .filter_map(|(seed, sample)| Some((value(sample, MEASURE)? as u64, *seed)))
             .collect::<BTreeSet<_>>();

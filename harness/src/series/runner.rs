@@ -172,9 +172,13 @@ impl<'a> SeriesRunner<'a> {
             let mut state = self.state();
             state.has_changed |= has_changed;
             if is_interrupted() || has_changed {
-                // The unit will be repeated, but a violation on real processes may not recur.
+                // The unit will be repeated, but a failure on real processes may not recur.
                 let is_real = !self.cases[unit.case].case.spec.simulated;
-                for group in record.tally.failures.into_iter().filter(|group| is_real && group.is_violation())
+                for group in record
+                    .tally
+                    .failures
+                    .into_iter()
+                    .filter(|group| is_real && group.signature.problem.is_of_system())
                 {
                     state.error =
                         state.error.take().or(self.journal.append(&JournalLine::Carried(group.into())).err());

@@ -65,6 +65,8 @@ pub(super) struct Sample {
     pub values: BTreeMap<String, f64>,
     /// A digest of the planned faults.
     pub schedule: String,
+    /// Whether the run is valid or invalid, and has reached its aim.
+    pub is_usable: bool,
 }
 
 /// Findings with the same signature.
@@ -149,11 +151,13 @@ impl Covered {
 
 impl Tally {
     /// Counts one run, and sorts each of its problems into failures and tolerated ones. `sign` returns the signature of a
-    /// problem. Nothing is tolerated except the violations that the case names, and a missed aim.
+    /// problem. The run `fits` if it meets the conditions of the expected violation. `docs/exceptions.md` lists what
+    /// is tolerated.
     pub(super) fn of_run(
         case: &SuiteCase,
         seed: u64,
         found: &SavedFindings,
+        fits: bool,
         sign: &dyn Fn(Problem) -> Signature,
     ) -> Self {
         let verdict = checkers::verdict(&found.findings);
@@ -167,7 +171,10 @@ impl Tally {
             ..Self::default()
         };
         for (problem, summary) in problems {
-            let is_tolerated = case.expect.allows(&problem) || (problem.is_missed_aim() && case.may_miss_aim);
+            let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !problem.always_counts();
+            let is_tolerated = case.expect.allows(&problem, fits)
+                || is_moot
+                || (problem.is_missed_aim() && case.may_miss_aim);
             let group = FailureGroup {
                 verdict: problem.verdict(),
                 signature: sign(problem),

@@ -129,7 +129,7 @@ impl GreenSeries {
                 problems.push((added, ADDITION));
             }
             let found = findings(&problems);
-            let mut tally = Tally::of_run(case, seed, &found, &|problem| Signature {
+            let mut tally = Tally::of_run(case, seed, &found, true, &|problem| Signature {
                 system: "mykv".to_owned(),
                 problem,
                 like: None,
@@ -137,7 +137,13 @@ impl GreenSeries {
             tally.hits = found.shows(&case.expect.violations).into();
             tally.samples.insert(
                 seed,
-                Sample { verdict: found.verdict, run: None, values: [].into(), schedule: String::new() },
+                Sample {
+                    verdict: found.verdict,
+                    is_usable: seed > 0,
+                    run: None,
+                    values: [].into(),
+                    schedule: String::new(),
+                },
             );
             lines.push(JournalLine::Work(
                 Record { case: position, unit: Some(seed), seed, run: None, ended_s: 0.0, tally }.into(),
@@ -228,11 +234,9 @@ fn no_series_stays_green_after_one_more_violation_or_death() {
             identity: "added".to_owned(),
         };
         let series = draw(&added, rng);
-        // Other doubts are to be expected beside a failure, so they are added to the run that has none.
-        let always_counts = [UnknownReason::UnreadableResponse, UnknownReason::CheckerFailed]
-            .map(ProblemKind::Unknown)
-            .contains(&kind);
-        let seed = if added.is_of_system() || always_counts { rng.random_range(0..RUNS) } else { 0 };
+        // Other doubts can follow from a failure, so they are added to the run that has none.
+
+        let seed = if added.is_of_system() || added.always_counts() { rng.random_range(0..RUNS) } else { 0 };
         let context = format!("{added:?} in seed {seed} of {series:?}");
         let status = if added.to_kind().is_some() { 1 } else { 2 };
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Event, Phase};
 use checkers::measures::measure;
-use checkers::{Evidence, Expectations, Summary, TraceCoverage, Verdict, situations};
+use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict, situations};
 use nix::time::{ClockId, clock_gettime};
 
 use super::examples;
@@ -182,10 +182,14 @@ impl SeriesRunner<'_> {
             left_out: Some(plan.left_out.clone()),
             ..Tally::default()
         };
-        tally.add(Tally::of_run(known, plan.seed, &found, &sign));
+        tally.add(Tally::of_run(known, plan.seed, &found, is_hit, &sign));
         if entry.is_measured() {
+            let verdict = checkers::verdict(&found.findings);
+            let mut doubts = found.findings.iter().flat_map(|finding| &finding.doubts);
             let sample = Sample {
-                verdict: checkers::verdict(&found.findings),
+                verdict,
+                is_usable: verdict != Verdict::Unknown
+                    && doubts.all(|doubt| doubt.reason != UnknownReason::MissedAim),
                 run: None,
                 values,
                 schedule: super::digest(&plan.schedule.steps),

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Once};
 
-use checkers::history::{Event, Time};
+use checkers::history::{Event, ExitIntent, Time};
 use nemesis::clock::{self, ClockChange};
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
@@ -200,6 +200,8 @@ impl SimMachine {
             }
         };
         self.end(None, shared);
+        // A simulated node gets errors only from its disk.
+        let intent = (!crash).then_some(ExitIntent::DiskError);
         let cause = log.lines().next().unwrap_or_default().to_owned();
         let (node, log) = (self.devices.tracer.node, log.lines().map(str::to_owned).collect());
         shared.record(|time| Event::Death {
@@ -208,7 +210,7 @@ impl SimMachine {
             status: status.to_owned(),
             crash,
             cause,
-            intent: None,
+            intent,
             log,
         });
     }

@@ -361,7 +361,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
     let summary = object(&place.ends("suite mine.toml --json", 1, ""));
     assert_eq!(
         column(&summary, "outcome"),
-        json!(["as-expected", "violated", "as-expected", "missed", "missed", "untested"])
+        json!(["as-expected", "violated", "as-expected", "violated", "missed", "untested"])
     );
     place.ends("suite mine.toml calm found", 0, "1 of 1 expected flaw found");
     place.ends("suite mine.toml missed", 2, "MISSED");

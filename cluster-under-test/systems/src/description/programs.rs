@@ -209,6 +209,8 @@ impl Placeholders<'_> {
         // The nodes get only `PATH` and the environment variables in the description file. Other variables could be
         // missing when the run is replayed on another machine.
         command.env_clear().env("PATH", self.file.search_path(program));
+        // The backtrace distinguishes the panics of a Rust program. Those of ordinary errors would only slow it down.
+        command.env("RUST_BACKTRACE", "1").env("RUST_LIB_BACKTRACE", "0");
         command.envs(self.file.description.node.env.iter().map(|(name, text)| (name, self.fill(text))));
         Ok(command)
     }

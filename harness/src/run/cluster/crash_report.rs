@@ -9,7 +9,8 @@ use std::sync::LazyLock;
 use checkers::log_lines::{is_error, printable};
 use regex::{Regex, RegexSet};
 
-const MESSAGE_CHARS: usize = 300;
+/// A cut depends on the widths of the numbers before it, and would change the identity. So only dumps are this long.
+const MESSAGE_CHARS: usize = 2000;
 
 /// What a report says about the process that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,14 +37,31 @@ struct ReportForm {
     message: &'static str,
     /// Matches each frame. Empty if the message contains the place.
     frame: &'static str,
+    stack: StackKind,
+}
+
+/// How the place is found among the frames.
+#[derive(Clone, Copy)]
+enum StackKind {
+    /// The innermost frame comes first.
+    First,
+    /// The innermost frame comes last.
+    Python,
+    /// There are two stacks, in the order in which the accesses happened to occur.
+    Race,
+    /// The last cause of an exception is the original one.
+    Java,
+    /// The report names a file. If the message comes from the standard library, as for `unwrap`, many bugs in that file
+    /// have it, so the function from the backtrace is added.
+    Rust,
 }
 
 const GO_FRAME: &str = r"^\s*(\S+)\(.*\)\n\s+\S+\.(?:go|s):\d+";
 const SANITIZER_FRAME: &str = r"^\s+#\d+ (?:0x\w+ +)?(?:in )?(\S+)";
 const SANITIZER_MESSAGE: &str = r"(\w+Sanitizer: .+?)(?: on | \(|$)";
 const PYTHON_MESSAGE: &str = r"^  .*\n(\S.*)";
-/// Python prints the innermost frame last.
-const PYTHON_FRAME: &str = r#"^  File "(.*)", line \d+, (in .*)\n(?:    .*\n)*\S"#;
+
+const PYTHON_FRAME: &str = r#"^  File "(.*)", line \d+, (in .*)"#;
 
 /// The first form that matches a line applies.
 const FORMS: &[ReportForm] = &[
@@ -53,18 +71,21 @@ const FORMS: &[ReportForm] = &[
         start: r"thread '.*' panicked at '",
         message: r"panicked at '(.*?)(?:', \S+)?$",
         frame: r"', (\S+:\d+:\d+)$",
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::Panic,
         start: r"thread '.*' (\(\d+\) )?panicked at ",
         message: r"panicked at \S+:\s(.+)",
         frame: r"panicked at (\S+):\s",
+        stack: StackKind::Rust,
     },
     ReportForm {
         severity: Severity::Panic,
         start: "The application panicked",
         message: r"^Message: +(.+)",
         frame: r"^Location: (.+)",
+        stack: StackKind::First,
     },
     // Go.
     ReportForm {
@@ -72,18 +93,28 @@ const FORMS: &[ReportForm] = &[
         start: r"^(panic|fatal error): ",
         message: r"^(.+?)(?: \[recovered.*)?$",
         frame: GO_FRAME,
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::Survived,
         start: r"http2?: panic serving ",
         message: r"(panic serving .+)",
         frame: GO_FRAME,
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::Survived,
         start: r"^WARNING: DATA RACE",
         message: "(DATA RACE)",
         frame: GO_FRAME,
+        stack: StackKind::Race,
+    },
+    ReportForm {
+        severity: Severity::MemoryError,
+        start: r"^SIG(SEGV|ABRT|BUS|ILL|FPE): [a-z -]+$",
+        message: "(.+)",
+        frame: GO_FRAME,
+        stack: StackKind::First,
     },
     // Java and its virtual machine.
     ReportForm {
@@ -91,12 +122,14 @@ const FORMS: &[ReportForm] = &[
         start: r#"^Exception in thread ""#,
         message: r#"^Exception in thread ".*?" (.+)"#,
         frame: r"^\s+at (\S+)\(",
+        stack: StackKind::Java,
     },
     ReportForm {
         severity: Severity::MemoryError,
         start: r"^# A fatal error has been detected by the Java",
         message: r"^#  (\S.*?)(?: at pc=|, pid=)",
         frame: r"Problematic frame:\n# (.+)",
+        stack: StackKind::First,
     },
     // Python.
     ReportForm {
@@ -104,12 +137,14 @@ const FORMS: &[ReportForm] = &[
         start: r"^Exception in thread ",
         message: PYTHON_MESSAGE,
         frame: PYTHON_FRAME,
+        stack: StackKind::Python,
     },
     ReportForm {
         severity: Severity::Traceback,
         start: r"^Traceback \(most recent call last\)",
         message: PYTHON_MESSAGE,
         frame: PYTHON_FRAME,
+        stack: StackKind::Python,
     },
     // C with glibc or musl, and C++.
     ReportForm {
@@ -117,18 +152,21 @@ const FORMS: &[ReportForm] = &[
         start: r":\d+: .*Assertion .* failed\.$",
         message: r"(Assertion .* failed)",
         frame: r"(\S+:\d+.*?): Assertion ",
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::Panic,
         start: r"^Assertion failed: .*\d\)$",
         message: "(.+)",
         frame: "",
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::Panic,
         start: r"^terminate called after throwing",
         message: r"(terminate called .+)\n\s+what\(\): +(.+)",
         frame: "",
+        stack: StackKind::First,
     },
     // Sanitizers.
     ReportForm {
@@ -136,18 +174,21 @@ const FORMS: &[ReportForm] = &[
         start: r"WARNING: ThreadSanitizer: ",
         message: SANITIZER_MESSAGE,
         frame: SANITIZER_FRAME,
+        stack: StackKind::Race,
     },
     ReportForm {
         severity: Severity::MemoryError,
         start: r"== ?(ERROR|WARNING): [A-Za-z]+Sanitizer: ",
         message: SANITIZER_MESSAGE,
         frame: SANITIZER_FRAME,
+        stack: StackKind::First,
     },
     ReportForm {
         severity: Severity::MemoryError,
         start: r"^\S+:\d+:\d+: runtime error: ",
         message: r"(runtime error: .+)",
         frame: r"^(\S+): runtime error",
+        stack: StackKind::First,
     },
     // dash and bash.
     ReportForm {
@@ -155,6 +196,7 @@ const FORMS: &[ReportForm] = &[
         start: r"(^|: line \d+: +\d+ )(Segmentation fault|Aborted|Bus error|Illegal instruction|Floating point exception)($|  | ?\(core dumped\))",
         message: r"(Segmentation fault|Aborted|Bus error|Illegal instruction|Floating point exception)",
         frame: "",
+        stack: StackKind::First,
     },
     // The highest level of common loggers: as a word, as a field, and as the letter of glog.
     ReportForm {
@@ -162,11 +204,12 @@ const FORMS: &[ReportForm] = &[
         start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} "#,
         message: "",
         frame: "",
+        stack: StackKind::First,
     },
 ];
 
 /// Frames of runtimes, standard libraries and loggers. Many bugs share them.
-const FOREIGN_FRAME: &str = r"^(panic$|runtime[./]|internal/|sync[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__|operator|(mem|str)[a-z]{3,4}$|(m|c|re)alloc$|free$)|/zap|logrus|zerolog|klog|\.(Panic|Fatal)(f|ln)?$|Preconditions\.";
+const FOREIGN_FRAME: &str = r"^(panic$|runtime[./]|internal/|sync[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__|operator|(mem|str)[a-z]{3,4}$|(m|c|re)alloc$|free$)|/zap|logrus|zerolog|klog|\.(Panic|Fatal)(f|ln)?$|Preconditions\.|/lib/python3[.\d]*/(\w+/)*\w+\.py |^<?(core|std|alloc)::|^<.* as core::|^(rust_begin_unwind|<unknown>)";
 
 /// The patterns for the message and the frames of each form.
 static PARTS: LazyLock<Vec<[Regex; 2]>> =
@@ -234,28 +277,57 @@ impl CrashReport {
         if FORMS[form].frame.is_empty() {
             return (shown, true);
         }
-        // A race has two stacks, in the order in which the accesses happened to occur.
-        let stacks = if message.to_lowercase().ends_with("data race") { 2 } else { 1 };
-        let mut places =
-            Vec::from_iter(self.lines.splitn(stacks, "Previous ").filter_map(|stack| place(stack, frame)));
-        let is_complete = places.len() == stacks;
-        places.sort();
-        places.dedup();
-        if places.is_empty() {
-            (shown, false)
-        } else {
-            (format!("{shown} at {}", places.join(" and ")), is_complete)
+        let (place, is_complete) = self.place(FORMS[form].stack, &message, frame);
+        match place {
+            Some(place) => (format!("{shown} at {}", printable(&place, MESSAGE_CHARS)), is_complete),
+            None => (shown, false),
+        }
+    }
+
+    /// Returns the place as far as it is known, and whether no further line can change it.
+    fn place(&self, stack: StackKind, message: &str, frame: &Regex) -> (Option<String>, bool) {
+        static GENERIC: LazyLock<Regex> = LazyLock::new(|| {
+            pattern(
+                r"^(called `|assertion `|attempt to |index out of bounds|range |internal error|explicit panic|not )",
+            )
+        });
+        static FUNCTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^ +\d+: (?: *0x\w+ - )?(.+)"));
+        let first = |lines: &str| own_frames(lines, frame).into_iter().next();
+        match stack {
+            StackKind::Python => (own_frames(&self.lines, frame).pop(), true),
+            StackKind::Race => {
+                let mut places = Vec::from_iter(self.lines.splitn(2, "Previous ").filter_map(first));
+                let is_complete = places.len() == 2;
+                places.sort();
+                (places.into_iter().reduce(|one, other| format!("{one} and {other}")), is_complete)
+            }
+            StackKind::Java => {
+                let last = self.lines.lines().last().unwrap_or_default();
+                let has_ended = !last.starts_with([' ', '\t']) && !last.starts_with("Caused by: ");
+                let cause = self.lines.rsplit_once("\nCaused by: ").and_then(|(_, rest)| {
+                    Some(format!("{}, caused by {}", first(rest)?, rest.lines().next()?))
+                });
+                (cause.or_else(|| first(&self.lines)), has_ended)
+            }
+            StackKind::Rust if GENERIC.is_match(message) => {
+                match own_frames(&self.lines, &FUNCTION).first() {
+                    Some(function) => (first(&self.lines).map(|file| format!("{file} in {function}")), true),
+                    None => (first(&self.lines), self.lines.contains("\nnote: ")),
+                }
+            }
+            StackKind::First | StackKind::Rust => (first(&self.lines), true),
         }
     }
 }
 
-/// Returns the first frame of the program itself.
-fn place(stack: &str, frame: &Regex) -> Option<String> {
+/// Returns the frames of the program itself.
+fn own_frames(stack: &str, frame: &Regex) -> Vec<String> {
     static FOREIGN: LazyLock<Regex> = LazyLock::new(|| pattern(FOREIGN_FRAME));
-    // Rust, C and Python name a file, which may be called like a package of a runtime.
-    let is_own =
-        |frame: &String| frame.contains([':', ' ']) && !frame.contains("::") || !FOREIGN.is_match(frame);
-    groups(stack, frame).into_iter().find(is_own).map(|frame| printable(&frame, MESSAGE_CHARS))
+    // Rust and C name one file and line, and the file may be called like a package of a runtime.
+    static FILE: LazyLock<Regex> = LazyLock::new(|| pattern(r"\w:\d"));
+    let mut frames = groups(stack, frame);
+    frames.retain(|frame| FILE.is_match(frame) || !FOREIGN.is_match(frame));
+    frames
 }
 
 /// Returns a line of a log without its time. Of a JSON object, returns the message, the error and the place.
@@ -273,8 +345,9 @@ fn message_of(line: &str) -> String {
 /// Returns the message of a program that ended without a report: its last line that is neither routine, nor a frame of
 /// a stack, nor a farewell.
 pub(super) fn last_words<'a>(lines: impl DoubleEndedIterator<Item = &'a str>) -> Option<String> {
-    static ROUTINE: LazyLock<Regex> =
-        LazyLock::new(|| pattern(r#"\b(INFO?|DEBUG|TRACE)\b|level"?[=:]"?(info|debug)|^\s|^$"#));
+    static ROUTINE: LazyLock<Regex> = LazyLock::new(|| {
+        pattern(r#"\b(INFO?|DEBUG|TRACE)\b|level"?[=:]"?(info|debug)|^\s|^$|^(Caused by|Stack backtrace):$"#)
+    });
     static FAREWELL: LazyLock<Regex> =
         LazyLock::new(|| pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed).{0,20}$"));
     let mut messages = lines.rev().filter(|line| !ROUTINE.is_match(line)).map(message_of);

@@ -118,7 +118,8 @@ impl RunningCluster {
             Severity::Panic | Severity::Signal => !may_abort,
             // Many programs announce every exit like this, also one for which they have a good reason.
             Severity::Fatal | Severity::Traceback => {
-                intent.is_none() && !logged.after_disk_error && !was_stopped
+                intent.is_none()
+                    && !(was_stopped && (status.success() || signal(status) == Some(Signal::SIGTERM)))
             }
         });
         let crash = is_reported || is_crash(status, facts.panic_status, may_abort);
@@ -162,7 +163,18 @@ impl RunningCluster {
     fn intent(&self, node: NodeId, status: ExitStatus, logged: &LoggedEnd) -> Option<ExitIntent> {
         let facts = self.shared.system.facts();
         let is_orderly = signal(status).is_none() && status.code() != Some(facts.panic_status);
-        if is_orderly && self.states().removed.contains(&node) {
+        // The kernel sends SIGKILL when memory runs out.
+        if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {
+            return Some(ExitIntent::DiskError);
+        }
+        // A removed node may announce its exit as fatal, but a fatal error about anything else is a crash.
+        let is_about_removal = |text: &str| {
+            ["remov", "member", "evict", "expel"].iter().any(|word| text.to_lowercase().contains(word))
+        };
+        if is_orderly
+            && self.states().removed.contains(&node)
+            && logged.report.as_ref().is_none_or(|(_, text)| is_about_removal(text))
+        {
             return Some(ExitIntent::Removed);
         }
         let description = &facts.described?.description;

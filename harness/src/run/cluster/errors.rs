@@ -16,12 +16,13 @@ use systems::{Facts, NodeSpec};
 use super::crash_report::{CrashReport, Severity, last_words};
 use crate::run::observer::Tail;
 
-/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported. A report of
-/// a crash that is still incomplete after this time is taken as it is.
+/// The minimum time between two reported errors of a node. Of the errors in between, the last one is reported.
 const ERROR_PERIOD: Duration = Duration::from_secs(1);
 /// How often the same panic of a node is reported.
 const REPETITIONS_MAX: usize = 3;
 const STOP_LIMIT: Duration = Duration::from_nanos(STOP_LIMIT_NS);
+/// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace load slowly.
+const REPORT_LIMIT: Duration = Duration::from_secs(3);
 const LINE_CHARS: usize = 400;
 /// The number of lines in which the place of a crash, or the last words of a node, are searched.
 const LINES_MAX: usize = 100;
@@ -115,7 +116,7 @@ impl Errors {
                 self.unreported_error = Some(printable(error, LINE_CHARS));
             }
             if has_ended
-                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| at.elapsed() > ERROR_PERIOD)
+                || self.streams[stream].open.as_ref().is_some_and(|(_, at, _)| at.elapsed() > REPORT_LIMIT)
             {
                 self.close_report(stream);
             }
@@ -128,7 +129,9 @@ impl Errors {
             recent.pop_front();
         }
         recent.push_back((Instant::now(), line.to_owned()));
-        self.last_report.take_if(|(_, severity, _)| *severity == Severity::Traceback);
+        self.last_report.take_if(|(_, severity, _)| {
+            *severity == Severity::Traceback && last_words([line].into_iter()).is_some()
+        });
 
         let new = CrashReport::beginning_with(line, self.own_panic.as_ref());
         // The message of a panic may contain `FATAL`, and a traceback follows the exception of a thread.
@@ -178,8 +181,13 @@ impl Errors {
                 _ => {}
             }
         }
-        if severity != Severity::Survived {
-            self.last_report = Some((at, severity, text.clone()));
+        // Further fatal lines usually only announce the exit.
+        let follows_fatal = self
+            .last_report
+            .as_ref()
+            .is_some_and(|(earlier, was, _)| *was == Severity::Fatal && earlier.elapsed() < ERROR_PERIOD);
+        if severity != Severity::Survived && !(severity == Severity::Fatal && follows_fatal) {
+            self.last_report = Some((Instant::now(), severity, text.clone()));
         }
         match severity {
             Severity::Fatal | Severity::Traceback => {}
@@ -212,11 +220,11 @@ impl Errors {
         let words_since = |from: Option<Instant>| {
             last_words(recent.iter().filter(|(at, _)| Some(*at) > from).map(|(_, line)| line.as_str()))
         };
-        // A node that had more to say long after a report has survived it, and died of something else.
-        let report = self
-            .last_report
-            .take()
-            .filter(|(at, ..)| at.elapsed() < STOP_LIMIT && words_since(Some(*at + ERROR_PERIOD)).is_none());
+        // A node that had more to say long after a panic has survived it, and died of something else.
+        let report = self.last_report.take().filter(|(at, severity, _)| {
+            at.elapsed() < STOP_LIMIT
+                && (*severity == Severity::Fatal || words_since(Some(*at + ERROR_PERIOD)).is_none())
+        });
         LoggedEnd {
             report: report.map(|(_, severity, text)| (severity, text)),
             last_words: words_since(None),
