@@ -29,7 +29,7 @@
 //! fault lose-majority inject installed backup 1.5 1.7 n1 n2   (the period of the backup, in seconds)
 //! fault slow-fsync inject installed delay 800 n1   (in milliseconds)
 //! fault delay inject installed delay 10 n1 cut n1 n2   (delays these links)
-//! fault demote inject installed n3    (makes it a learner)
+//! fault demote inject installed n3    (makes it a learner; `remove-stale` leaves a request at a former leader)
 //! panic n1 assertion failed           (or: error n1 …, a line of its log)
 //! death n1 crash signal 6 (SIGABRT)   (or: death n1 machine …)
 //! overload 2.5 12                     (since this time in seconds, with this slowdown)
@@ -596,6 +596,7 @@ fn effect_of(fault: &str, nodes: &[NodeId]) -> FaultEffect {
         "wipe" => FaultEffect { down: nodes.clone(), wiped: nodes.clone(), removed: nodes, ..none },
         "pause" => FaultEffect { stopped: nodes, ..none },
         "demote" => FaultEffect { removed: nodes.clone(), learners: nodes, ..none },
+        "remove" if fault.ends_with("stale") => FaultEffect { removed: nodes, stale_request: true, ..none },
         "remove" => FaultEffect { removed: nodes, ..none },
         "delay" | "partition" => FaultEffect { impaired: nodes, ..none },
         "clock" => FaultEffect { skewed: nodes, ..none },

@@ -96,13 +96,14 @@ pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
             } => {
                 let mut returned = BTreeSet::new();
                 for healed in undone(&mut all, *injection, fault, nodes) {
-                    // A change of members without proof can still commit later, so it stays possible.
+                    // A change of members without proof, or a stale request for it, can still commit later, so it stays possible.
                     let keeps_members = healed.effect.removed.is_empty();
                     healed.shown &= keeps_members || receipt.outcome == Outcome::Installed;
-                    healed.ended = (keeps_members || healed.shown).then_some(*time);
+                    let is_over = keeps_members || (healed.shown && !healed.effect.stale_request);
+                    healed.ended = is_over.then_some(*time);
                     healed.heal = Some(index);
                     healed.healing = Some((*began, *time));
-                    if healed.shown && !healed.effect.abandoned {
+                    if is_over && !healed.effect.abandoned {
                         returned.extend(healed.effect.removed.iter().copied());
                     }
                 }

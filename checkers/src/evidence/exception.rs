@@ -76,7 +76,7 @@ impl Exception {
             Self::ExpiredWait => "a tactic continued although the event for which it waited did not occur",
 
             Self::PartialPartition => {
-                "an outage while two nodes are cut off from each other, and a third is connected with both"
+                "an outage while two nodes are cut off from each other, and a third is connected with both; outside of scenarios, turning PreVote or CheckQuorum off declares it"
             }
             Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
             Self::FaultyLeader => {

@@ -55,6 +55,9 @@ pub struct FaultEffect {
     /// Whether the removal was only requested, from a leader that could not commit it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub abandoned: bool,
+    /// Whether a former leader has a request for the removal, which it may still forward after the heal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stale_request: bool,
     /// Nodes that have too little processor time, are restarted repeatedly, or have links that delay, lose or alter
     /// packets.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

@@ -54,7 +54,7 @@ stories! {
         round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
     replication: stuck_learner, logged_removed_node, logged_stuck_learner, logged_slow_voter,
-        logged_stuck_voter, cut_off, stalled, stalled_snapshot;
+        logged_stale_removal, logged_stuck_voter, cut_off, stalled, stalled_snapshot;
     check_quorum: silent_logs, described_trace,
         logged_slight_delay, logged_smaller_majority, logged_leader_with_a_learner,
         logged_leader_stays, followers_halted, loaded_machine, slow_clock, stays, steps_down;

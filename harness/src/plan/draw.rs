@@ -93,7 +93,8 @@ pub(crate) fn plan_with(config: &RunConfig, seed: u64, schedule: Option<&Schedul
     let mut exceptions =
         BTreeMap::from_iter(declared.map(|(exception, why)| (*exception, why.reason().to_owned())));
     let switches = [config.settings.pre_vote, config.settings.check_quorum];
-    if !config.tactics.is_empty() && switches.contains(&Some(false)) {
+    // A scenario exists to show the effect of these settings. Other faults last until the failover, and meet it by chance.
+    if config.scenario.is_none() && switches.contains(&Some(false)) {
         let reason = "without PreVote or CheckQuorum, a partial partition may prevent every election";
         exceptions.entry(Exception::PartialPartition).or_insert(reason.to_owned());
     }
@@ -198,7 +199,7 @@ fn random(config: &RunConfig, seed: u64, system: &dyn System) -> Result<Schedule
 }
 
 /// Whether a connected majority must serve requests. Without CheckQuorum, even a correct system may not. So this is not
-/// judged if `--swarm` turned CheckQuorum off. If the user did, a violation shows the effect of the setting.
+/// judged if `--swarm` turned CheckQuorum off. If the user did, a scenario shows the effect of the setting.
 fn majority_service(
     config: &RunConfig,
     system: &dyn System,
@@ -232,8 +233,8 @@ fn majority_service(
             },
         );
     };
-    // Without PreVote, a candidate that cannot win delays the one that can, and tactics bring that about.
-    let attempts = if !config.tactics.is_empty() && config.settings.pre_vote == Some(false) { 2 } else { 1 };
+    // Without PreVote, a candidate that cannot win delays the one that can, and drawn faults bring that about.
+    let attempts = if config.scenario.is_none() && config.settings.pre_vote == Some(false) { 2 } else { 1 };
     let unobserved_ms =
         if config.operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS { config.operation_timeout_ms } else { 0 };
     MajorityService::Required(ServiceTimes {

@@ -41,6 +41,8 @@ pub struct ActiveFault {
     pub(crate) learners: BTreeSet<NodeId>,
     /// Whether the removal is meant not to commit.
     pub(crate) abandoned: bool,
+    /// Whether a change of members was requested from a leader that did not apply it.
+    pub(crate) stale_request: bool,
     /// Nodes whose clients are paused.
     pub(crate) clients: BTreeSet<NodeId>,
     /// Links that are cut, each with its switch counters immediately after the cut.
@@ -177,6 +179,7 @@ impl ActiveFault {
             removed: self.removed.clone(),
             learners: &self.learners & &self.removed,
             abandoned: self.abandoned && !self.removed.is_empty(),
+            stale_request: self.stale_request && !self.removed.is_empty(),
             // One fault has the same rule on all of its links.
             packet_delay_ms: self.impairment.values().flatten().next().and_then(Rule::delay_ms),
             impaired: self.storms.keys().chain(self.slowed.keys()).chain(&self.armed).copied().collect(),

@@ -217,6 +217,7 @@ fn until(
     let began = cx.cluster.now();
     let (mut survey, mut requested, mut refusal) = (MemberSurvey::default(), None::<Answer<()>>, None);
     let mut asked = None;
+    let mut all_asked = BTreeSet::new();
     let mut again_at = began;
     let seen = cx.wait_for(limit, POLL, |cluster| {
         survey.poll(cluster)?;
@@ -248,11 +249,14 @@ fn until(
             && let Some(members) = survey.in_force()
         {
             asked = leader;
+            all_asked.extend(leader);
             requested = Some(request(membership(cluster)?, members));
             again_at = cluster.now() + REQUEST_INTERVAL;
         }
         Ok(None)
     })?;
+    // At most one of the leaders has applied the change.
+    cx.active.stale_request |= all_asked.len() > usize::from(seen.is_some());
     Ok(match seen {
         Some((by, members)) => {
             let by = by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
