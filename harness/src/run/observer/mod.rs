@@ -371,7 +371,7 @@ mod tests {
         trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
         wait(Some((NodeId(2), 5)));
         assert_eq!(observer.leader_changes(), 1);
-        observer.acknowledged(NodeId(2), None);
+        observer.acknowledged(NodeId(2), 1, None);
         let lines = [
             r#"{"event":"append","term":5,"first_index":4,"entries":[[5,"a"],[5,"b"]]}"#,
             r#"{"event":"commit","term":5,"index":4,"entry_term":5}"#,

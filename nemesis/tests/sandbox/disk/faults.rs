@@ -68,6 +68,10 @@ struct FlawedDisk {
 }
 
 impl FaultyDisk for FlawedDisk {
+    fn is_used(&self) -> bool {
+        self.mounted.disk.is_used()
+    }
+
     fn arm(&self, rule: DiskRule) -> RuleId {
         let id = self.mounted.disk.arm(rule);
         if self.flaw == Flaw::ArmIgnored {
