@@ -108,16 +108,14 @@ impl LogsInPeriod<'_> {
         let raft = expected.raft?;
         let shows_rounds = expected.observables.contains(&Observable::PreCandidate);
         let shows_campaigns = expected.observables.contains(&Observable::Candidate) && !raft.pre_vote;
-        let limit = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
-            // A scenario counts on the timers of Raft. Even if the node is only slow, the bounds hold for no reason.
-            raft.election_ms.saturating_mul(2 * MILLISECOND)
-        } else if shows_rounds {
-            self.reaction_limit()?
-        } else {
-            return None;
-        };
         let StablePeriod { from, until, running, .. } = self.period;
-        if !self.exceeds(*from, *until, limit) {
+        let is_overdue = if !expected.bounds.is_empty() && (shows_rounds || shows_campaigns) {
+            // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the bounds hold for no reason.
+            (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
+        } else {
+            shows_rounds && self.exceeds(*from, *until, self.reaction_limit()?)
+        };
+        if !is_overdue {
             return None;
         }
         let node = running.iter().copied().find(|&node| {

@@ -52,7 +52,10 @@ fn an_incomplete_copy_keeps_its_violations() {
     for length in [history.len(), history.len() / 10] {
         checkout.write("results/latest/history.jsonl", &history[..length]);
         let text = checkout.run(1, "check results/latest --verbose");
-        assert!(text.contains("trace.jsonl is incomplete") && text.contains("were lost"), "{text}");
+        assert!(
+            text.contains("trace.jsonl is incomplete") && text.contains("term lost at a restart"),
+            "{text}"
+        );
         checkout.run(1, "explain results/latest");
         assert!(files() == before, "a file was changed");
     }
