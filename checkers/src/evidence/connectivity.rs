@@ -238,6 +238,11 @@ impl StablePeriod {
         })
     }
 
+    /// Like [`Self::could_lead`], but a majority in one of the configurations suffices.
+    pub(crate) fn possible_leaders(&self) -> impl Iterator<Item = NodeId> {
+        self.running.iter().copied().filter(|&node| !self.lacks_majority(node))
+    }
+
     /// Returns whether the node is not connected with a majority in any configuration in use.
     pub(crate) fn lacks_majority(&self, node: NodeId) -> bool {
         self.configurations.iter().all(|voters| {
@@ -418,5 +423,6 @@ mod tests {
         assert_eq!(majority(&changing), [1, 2, 3]);
         changing.configurations.insert([NodeId(3), NodeId(4)].into());
         assert_eq!(majority(&changing), Vec::<u16>::new());
+        assert_eq!(changing.possible_leaders().count(), 3);
     }
 }

@@ -82,7 +82,7 @@ impl LogsInPeriod<'_> {
     }
 
     fn missing_leader(&self) -> Option<String> {
-        let with_majority: Vec<NodeId> = self.period.could_lead().collect();
+        let with_majority: Vec<NodeId> = self.period.possible_leaders().collect();
         let (node, _, completed) = self.writes().find(|&(node, invoked, completed)| {
             !self.leaders.iter().any(|leader| {
                 leader.until.saturating_add(WRITTEN_WITHIN) >= invoked
@@ -120,7 +120,7 @@ impl LogsInPeriod<'_> {
         }
         let node = running.iter().copied().find(|&node| {
             let hears = |other: NodeId| self.period.receives_from(node, other);
-            let has_leader = self.period.could_lead().any(hears)
+            let has_leader = self.period.possible_leaders().any(hears)
                 || self.leaders.iter().any(|leader| leader.touches(*from, *until) && hears(leader.node));
             !has_leader && self.is_silent_since(node, *from)
         })?;

@@ -107,7 +107,7 @@ impl Outage<'_> {
         // Bad links do not keep a leader without a majority from stepping down.
         for &node in period.running.difference(majority) {
             if period.has_impaired_link(node) && received(node) {
-                let could_lead = period.could_lead().any(|other| other == node);
+                let could_lead = period.possible_leaders().any(|other| other == node);
                 if self.campaigned(node) || (could_lead && self.led_or_campaigned(node)) {
                     return Some(Exemption::FaultyLeader);
                 }

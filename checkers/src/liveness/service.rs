@@ -235,7 +235,7 @@ impl StablePeriod {
             && !self.running.intersection(&self.faulty).any(disturbs)
             && self.running.iter().all(|&other| !self.has_impaired_link(other) || !disturbs(&other))
             && !self.outside.contains(&node)
-            && self.could_lead().all(|leader| self.connected(node, leader))
+            && self.possible_leaders().all(|leader| self.connected(node, leader))
             && self.connected_majority().is_some()
     }
 }

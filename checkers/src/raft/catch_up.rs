@@ -104,7 +104,7 @@ fn must_follow(period: &StablePeriod, node: NodeId) -> bool {
         && !period.outside.contains(&node)
         && period.connected_majority().is_some()
         && period
-            .could_lead()
+            .possible_leaders()
             .all(|leader| period.well_connected(node, leader) && !period.faulty.contains(&leader))
 }
 
