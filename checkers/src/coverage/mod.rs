@@ -145,7 +145,12 @@ fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
     }
     let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
     let others = not_installed(summary);
-    if missing_items.is_empty() && installed < others && history.phase_start(Phase::Recovery).is_some() {
+    // A dense schedule expects no fault: it draws more steps than can apply, without regard to each other.
+    if missing_items.is_empty()
+        && !expected.faults.is_empty()
+        && installed < others
+        && history.phase_start(Phase::Recovery).is_some()
+    {
         missing_items.push(format!("only {installed} of {} injections were installed", installed + others));
         missing_items.extend(summary.faults.iter().find_map(|counts| not_injected(history, counts)));
     }

@@ -71,7 +71,7 @@ impl Exception {
             }
 
             Self::SkippedStep => {
-                "an injection was skipped or has no proof; at least half of all injections must be installed, and in a scenario every unconditional kill, pause and partition"
+                "an injection was skipped or has no proof; except in the dense schedules of the simulation, at least half of all injections must be installed, and in a scenario every unconditional kill, pause and partition"
             }
             Self::ExpiredWait => "a tactic continued although the event for which it waited did not occur",
 

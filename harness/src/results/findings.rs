@@ -47,6 +47,13 @@ pub(crate) fn sought_kinds(place: &Path) -> Result<Vec<String>> {
         .ok()
         .and_then(|text| serde_json::from_str::<Signature>(&text).ok());
     match signature {
+        // Whether a wrong read is known to be stale or lost depends on the reads after it.
+        Some(signature)
+            if signature.problem.checker == checkers::LINEARIZABLE.name
+                && signature.problem.is_of_system() =>
+        {
+            Ok(vec![signature.problem.checker])
+        }
         Some(signature) => Ok(Vec::from_iter(signature.problem.to_kind())),
         None => Ok(read_findings(place)?.kinds()),
     }

@@ -171,8 +171,11 @@ impl Tally {
             ..Self::default()
         };
         for (problem, summary) in problems {
+            let is_planted =
+                case.spec.cluster.bug.is_some() && case.expect.allows_all() && problem.is_of_system();
             let is_moot = verdict == Verdict::Invalid && case.expect.allows_all() && !problem.always_counts();
             let is_tolerated = case.expect.allows(&problem, fits)
+                || is_planted
                 || is_moot
                 || (problem.is_missed_aim() && case.may_miss_aim);
             let group = FailureGroup {

@@ -198,7 +198,13 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
     assert_eq!(rise.map(|row| (&row["pairs"], &row["differs"])), Some((&json!(4), &json!(false))));
     let plan = |side: usize| {
         let run = summary["cases"][side]["samples"]["3"]["run"].as_str().expect("a path");
-        fs::read_to_string(format!("{run}/plan.json")).expect("every run has a plan")
+        let mut plan: Json = serde_json::from_str(
+            &fs::read_to_string(format!("{run}/plan.json")).expect("every run has a plan"),
+        )
+        .expect("JSON");
+        // The limits of the checkers depend on PreVote.
+        plan["expectations"].take();
+        format!("{plan:#}")
     };
     assert_eq!(
         plan(0)

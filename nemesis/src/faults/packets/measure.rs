@@ -293,7 +293,11 @@ fn is_clear(own: &Rule, seen: &BurstResult) -> (bool, String) {
     let mut holds = seen.lost() == 0 && seen.copies() == 0 && seen.altered == 0;
     // The kernel may process two successive packets on different processors, which occasionally changes their order.
     holds &= own.reorder <= 0.0 || overtaken * 100 <= judged;
-    holds &= own.delay.is_zero() || median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
+    // A busy machine delays most packets, but the rule would delay all of them.
+    let is_too_fast = |arrival: &Arrival| 2 * arrival.travel() < own.delay.saturating_sub(tail(own));
+    holds &= own.delay.is_zero()
+        || seen.arrivals.iter().any(is_too_fast)
+        || median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
     holds &= own.bandwidth.is_none_or(|bits_per_s| rate_kbit * 1000.0 > bits_per_s as f64 * 2.0);
     let mut text = format!(
         "lost {} of {}, {} duplicated, {} altered, {overtaken} overtaken",
