@@ -52,7 +52,7 @@ fn without_numbers(text: &str) -> String {
         } else {
             match after_number {
                 Some(end) if result[end..].chars().all(|character| " ,.:-/".contains(character)) => {
-                    result.truncate(end)
+                    result.truncate(end);
                 }
                 _ => result = format!("{}N", result.trim_end_matches('-')),
             }

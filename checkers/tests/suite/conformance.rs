@@ -135,7 +135,7 @@ fn a_checker_that_panics_is_unknown_and_the_others_still_report() {
         story.budget,
     );
     assert_eq!(
-        findings.iter().map(|finding| finding.verdict()).collect::<Vec<_>>(),
+        findings.iter().map(history_checker::Finding::verdict).collect::<Vec<_>>(),
         [Verdict::Unknown, Verdict::Invalid]
     );
     assert!(findings[0].summary.contains("index 7 is out of range"), "{}", findings[0].summary);

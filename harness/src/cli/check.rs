@@ -299,7 +299,7 @@ fn watch(path: &Path, args: &Args) -> Result<Judged> {
                     // The end of a growing history is always missing.
                     let findings =
                         judged.judgement.findings.iter().filter(|finding| finding.checker != "coverage");
-                    let verdict = findings.map(|finding| finding.verdict()).max().unwrap_or(Verdict::Valid);
+                    let verdict = findings.map(checkers::Finding::verdict).max().unwrap_or(Verdict::Valid);
                     let operations = judged.judgement.summary.operations;
                     let count = operations.ok + operations.fail + operations.info;
                     eprintln!("  {count} operations: {verdict} so far");

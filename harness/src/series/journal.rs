@@ -186,7 +186,7 @@ impl SeriesJournal {
         for line in lines {
             match line {
                 JournalLine::Work(record) => {
-                    record.tally.failures.into_iter().for_each(|group| add_group(&mut groups, group))
+                    record.tally.failures.into_iter().for_each(|group| add_group(&mut groups, group));
                 }
                 JournalLine::Carried(group) => add_group(&mut groups, *group),
                 _ => {}

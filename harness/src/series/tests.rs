@@ -97,7 +97,7 @@ fn findings(problems: &[(&Problem, &str)]) -> SavedFindings {
                     anomalies.push(anomaly);
                 }
                 ProblemKind::Unknown(reason) => {
-                    doubts.push(Doubt { reason, identity, text: text.to_string() })
+                    doubts.push(Doubt { reason, identity, text: text.to_string() });
                 }
             }
         }

@@ -64,7 +64,7 @@ fn main() -> ExitCode {
         let rust = measure(|| porcupine_rs_models::is_linearizable(&history));
         let evidence = Evidence { history, traces: Vec::new(), expectations: Expectations::default() };
         let complete =
-            measure(|| Some(LINEARIZABLE.check(&evidence, Budget::default()).verdict == Verdict::Valid));
+            measure(|| Some(LINEARIZABLE.check(&evidence, Budget::default()).verdict() == Verdict::Valid));
         let go = by_go.get(&name).copied();
         for other in [Some(complete), Some(rust), go].into_iter().flatten() {
             let is_equal = other.is_linearizable.is_none_or(|verdict| Some(verdict) == ours.is_linearizable);

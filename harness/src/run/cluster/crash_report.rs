@@ -57,7 +57,8 @@ enum StackKind {
 }
 
 const GO_FRAME: &str = r"^\s*(\S+)\(.*\)\n\s+\S+\.(?:go|s):\d+";
-const SANITIZER_FRAME: &str = r"^\s+#\d+ (?:0x\w+ +)?(?:in )?(\S+)";
+/// A function of C++ may have a return type before its name, and spaces in its arguments.
+const SANITIZER_FRAME: &str = r"^\s+#\d+ (?:0x\w+ +)?(?:in )?(?:\(anonymous namespace\)::|void |bool |int |auto )*(operator \w+|\S[^\s(]*)";
 const SANITIZER_MESSAGE: &str = r"(\w+Sanitizer: .+?)(?: on | \(|$)";
 const PYTHON_MESSAGE: &str = r"^  .*\n(\S.*)";
 
@@ -209,7 +210,18 @@ const FORMS: &[ReportForm] = &[
 ];
 
 /// Frames of runtimes, standard libraries and loggers. Many bugs share them.
-const FOREIGN_FRAME: &str = r"^(panic$|runtime[./]|internal/|sync[./]|log\.|net/http\.|java\.|jdk\.|sun\.|__|operator|(mem|str)[a-z]{3,4}$|(m|c|re)alloc$|free$)|/zap|logrus|zerolog|klog|\.(Panic|Fatal)(f|ln)?$|Preconditions\.|/lib/python3[.\d]*/(\w+/)*\w+\.py |^<?(core|std|alloc)::|^<.* as core::|^(rust_begin_unwind|<unknown>)";
+const FOREIGN_FRAME: &str = concat!(
+    // Go.
+    r"^(panic$|runtime[./]|internal/|sync[./]|log\.|net/http\.)|/(zap|logrus|zerolog|[gk]log)[./]|\.(Panic|Fatal)(f|ln)?$",
+    // Java.
+    r"|^(java|jdk|sun)\.|Preconditions\.",
+    // C and C++.
+    r"|^(__|operator (new|delete))|^(mem(cpy|move|set|cmp|chr)|strn?(cpy|cat|cmp|len|dup)|(m|c|re)alloc|free)$",
+    // Python. The pattern does not match `site-packages`, where the program itself may be installed.
+    r"|/lib(64)?/python3[.\d]*/(\w+/)*\w+\.py |^<frozen ",
+    // Rust.
+    r"|^<?(core|std|alloc)::|^<.* as core::|^(rust_begin_unwind|<unknown>)",
+);
 
 /// The patterns for the message and the frames of each form.
 static PARTS: LazyLock<Vec<[Regex; 2]>> =
@@ -259,6 +271,10 @@ impl CrashReport {
     }
 
     pub(super) fn add(&mut self, line: &str) {
+        // Python first prints the exception that was being handled, which is not the one that ended the thread.
+        if line.starts_with("During handling of the above exception") {
+            return self.lines.truncate(self.lines.find('\n').map_or(0, |end| end + 1));
+        }
         self.lines += line;
         self.lines.push('\n');
     }
@@ -292,9 +308,15 @@ impl CrashReport {
             )
         });
         static FUNCTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^ +\d+: (?: *0x\w+ - )?(.+)"));
+        static AFTER_EXCEPTION: LazyLock<Regex> = LazyLock::new(|| pattern(r"^  .*\n\S.*\n+."));
         let first = |lines: &str| own_frames(lines, frame).into_iter().next();
         match stack {
-            StackKind::Python => (own_frames(&self.lines, frame).pop(), true),
+            StackKind::Python => {
+                // A later traceback replaces a plain one, but the exception of a thread is reported only once.
+                let has_ended =
+                    self.severity() == Severity::Traceback || AFTER_EXCEPTION.is_match(&self.lines);
+                (own_frames(&self.lines, frame).pop(), has_ended)
+            }
             StackKind::Race => {
                 let mut places = Vec::from_iter(self.lines.splitn(2, "Previous ").filter_map(first));
                 let is_complete = places.len() == 2;

@@ -3,7 +3,7 @@
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use checkers::Exception;
@@ -30,6 +30,16 @@ const SUPERVISION_PERIOD: Duration = Duration::from_millis(50);
 const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// Number of log lines that the report of a death contains. The reason often precedes a stack trace.
 const LOG_LINES: usize = 30;
+
+/// The ways in which a node says that it is no longer a member.
+static REMOVAL: LazyLock<Regex> = LazyLock::new(|| {
+    let ways = [
+        r"\b(node|member|server|peer|replica|self)\b.{0,30}\b(removed|evicted|expelled)\W*$",
+        r"(removed|evicted|expelled) from (\w+ ){0,2}(cluster|group|config|quorum|ensemble)",
+        r"(not|no longer) (\w+ ){0,2}member\b",
+    ];
+    Regex::new(&format!("(?i){}", ways.join("|"))).expect("a test compiles the pattern")
+});
 
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
@@ -116,6 +126,8 @@ impl RunningCluster {
         let is_reported = logged.report.as_ref().is_some_and(|(severity, _)| match severity {
             Severity::MemoryError | Severity::Survived => true,
             Severity::Panic | Severity::Signal => !may_abort,
+            // Python exits with a status after an exception that nothing handled.
+            Severity::Traceback if signal(status).is_some() => false,
             // Many programs announce every exit like this, also one for which they have a good reason.
             Severity::Fatal | Severity::Traceback => {
                 intent.is_none()
@@ -167,14 +179,9 @@ impl RunningCluster {
         if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {
             return Some(ExitIntent::DiskError);
         }
-        // A removed node may announce its exit as fatal, but a fatal error about anything else is a crash.
-        let is_about_removal = |text: &str| {
-            ["remov", "member", "evict", "expel"].iter().any(|word| text.to_lowercase().contains(word))
-        };
-        if is_orderly
-            && self.states().removed.contains(&node)
-            && logged.report.as_ref().is_none_or(|(_, text)| is_about_removal(text))
-        {
+        // A node may announce a deliberate exit as fatal, but a fatal error about anything else is a crash.
+        let is_about = |topic: &Regex| logged.report.as_ref().is_none_or(|(_, text)| topic.is_match(text));
+        if is_orderly && self.states().removed.contains(&node) && is_about(&REMOVAL) {
             return Some(ExitIntent::Removed);
         }
         let description = &facts.described?.description;
@@ -182,6 +189,7 @@ impl RunningCluster {
         if let Some(retry) = description.node.retry.as_deref().map(compiled)
             && is_orderly
             && logged.lines.iter().any(|line| retry.is_match(line))
+            && is_about(&retry)
         {
             return Some(ExitIntent::Retry);
         }
@@ -284,6 +292,22 @@ fn is_crash(status: ExitStatus, panic_status: i32, may_abort: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_its_own_removal_explains_the_exit_of_a_node() {
+        for text in [
+            "the member has been permanently removed from the cluster",
+            "FATAL: node 3 was removed",
+            "no longer a member",
+        ] {
+            assert!(REMOVAL.is_match(text), "{text}");
+        }
+        for text in
+            ["failed to remove a segment", "the table of members is corrupt", "a committed entry was removed"]
+        {
+            assert!(!REMOVAL.is_match(text), "{text}");
+        }
+    }
 
     #[test]
     fn only_panics_and_crash_signals_are_crashes() {

@@ -23,6 +23,8 @@ const REPETITIONS_MAX: usize = 3;
 const STOP_LIMIT: Duration = Duration::from_nanos(STOP_LIMIT_NS);
 /// A report of a crash that is still incomplete after this time is taken as it is. Symbols for a backtrace load slowly.
 const REPORT_LIMIT: Duration = Duration::from_secs(3);
+/// The position of the standard error in [`Errors::streams`].
+const STANDARD_ERROR: usize = 1;
 const LINE_CHARS: usize = 400;
 /// The number of lines in which the place of a crash, or the last words of a node, are searched.
 const LINES_MAX: usize = 100;
@@ -133,7 +135,10 @@ impl Errors {
             *severity == Severity::Traceback && last_words([line].into_iter()).is_some()
         });
 
-        let new = CrashReport::beginning_with(line, self.own_panic.as_ref());
+        // A shell reports a signal on the standard error. Elsewhere, `Aborted` is only a word.
+        let new = CrashReport::beginning_with(line, self.own_panic.as_ref()).filter(|new| {
+            new.severity() != Severity::Signal || stream == STANDARD_ERROR || line != "Aborted"
+        });
         // The message of a panic may contain `FATAL`, and a traceback follows the exception of a thread.
         let can_continue =
             |new: &CrashReport| matches!(new.severity(), Severity::Fatal | Severity::Traceback);
@@ -196,7 +201,7 @@ impl Errors {
                 self.unreported.push((false, text));
             }
             Severity::Panic | Severity::Signal | Severity::MemoryError | Severity::Survived => {
-                self.unreported.push((true, text))
+                self.unreported.push((true, text));
             }
         }
     }
