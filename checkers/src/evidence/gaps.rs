@@ -41,13 +41,18 @@ pub(crate) fn in_logs(evidence: &Evidence) -> Option<String> {
         return None;
     }
     let faults = disturbances(evidence);
+    let are_all_silent = faults.first().is_some_and(|first| {
+        !evidence
+            .events()
+            .any(|(place, event)| is_about_election(event) && evidence.time(place) > first.began)
+    });
     for period in &stable_periods(evidence, 0) {
         let is_uncertain =
             faults.iter().any(|fault| !fault.shown && fault.touches(period.from, period.until));
         if !period.settled || is_uncertain {
             continue;
         }
-        let logs = LogsInPeriod { evidence, leaders: &leaders, period };
+        let logs = LogsInPeriod { evidence, leaders: &leaders, period, are_all_silent };
         let gap =
             logs.missing_leader().or_else(|| logs.missing_campaign()).or_else(|| logs.missing_step_down());
         if gap.is_some() {
@@ -57,10 +62,16 @@ pub(crate) fn in_logs(evidence: &Evidence) -> Option<String> {
     None
 }
 
+fn is_about_election(event: &TraceEvent) -> bool {
+    event.entered_term().is_some() || matches!(event, TraceEvent::PreVote { .. })
+}
+
 struct LogsInPeriod<'a> {
     evidence: &'a Evidence,
     leaders: &'a [LeadershipInterval],
     period: &'a StablePeriod,
+    /// Whether no log has a role or a round after the first fault.
+    are_all_silent: bool,
 }
 
 impl LogsInPeriod<'_> {
@@ -113,7 +124,14 @@ impl LogsInPeriod<'_> {
             // A scenario counts on the timers of Raft. Even if the node is only slow or overloaded, the bounds hold for no reason.
             (until - from).saturating_sub(WRITTEN_WITHIN) > raft.election_ms.saturating_mul(2 * MILLISECOND)
         } else {
-            shows_rounds && self.exceeds(*from, *until, self.reaction_limit()?)
+            // If no log has reacted to any fault of the run, a slow timer is the less likely explanation.
+            let limit = self.reaction_limit()?;
+            shows_rounds
+                && self.exceeds(
+                    *from,
+                    *until,
+                    if self.are_all_silent { limit / REACTS_WITHIN_TIMEOUTS * 2 } else { limit },
+                )
         };
         if !is_overdue {
             return None;
@@ -171,8 +189,7 @@ impl LogsInPeriod<'_> {
         };
         self.period.is_voter(node)
             && !self.period.faulty.contains(&node)
-            && !of_process
-                .any(|event| event.entered_term().is_some() || matches!(event, TraceEvent::PreVote { .. }))
+            && !of_process.any(is_about_election)
             && self.evidence.history.operations().iter().any(has_served)
     }
 

@@ -44,6 +44,15 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         && counted_between(history, healed_at, history.last_time()) < limit;
     let deadline = Deadline { history, healed_at, limit, cut_short };
 
+    // An outage that a known death explains must not make a hang without a death look known.
+    let down = Vec::from_iter(expected.nodes.iter().copied().filter(|&node| stayed_dead(history, node, 0)));
+    let identify = |anomalies: &mut [Anomaly], is_explained: bool| {
+        if is_explained {
+            anomalies.iter_mut().for_each(|anomaly| "after a death".clone_into(&mut anomaly.identity));
+        }
+    };
+    let lacks_majority = 2 * down.len() >= expected.nodes.len();
+
     let only_writer = only_writer(evidence, healed_at);
     let (mut served, mut late, mut undecided) = (BTreeMap::new(), Vec::new(), Vec::new());
     for &node in &expected.nodes {
@@ -81,6 +90,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let mut anomaly = deadline.anomaly(kind, line, Some(node));
         let failed = requests.iter().rfind(|request| request.reply().is_none());
         anomaly.events.extend(failed.map(|request| history.locate(request.invoke_event)));
+        identify(std::slice::from_mut(&mut anomaly), down.contains(&node));
         late.push(anomaly);
     }
     let first_write = history.operations().iter().filter(|operation| is_write(operation));
@@ -98,6 +108,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         }
         Served::Undecided => undecided.push("writes".to_owned()),
     }
+
+    identify(&mut late, lacks_majority);
 
     let extended = served
         .values()

@@ -164,8 +164,11 @@ impl Runner {
         })?;
         let run = RunDir::open(Path::new(printed["run"].as_str().unwrap_or_default()))?;
         if children.is_cancelled() || is_interrupted() {
-            // A scheduler signals the nodes too, so this verdict says nothing about the system.
-            return run.remove().and(Err(Error::harness("interrupted")));
+            // A scheduler signals the nodes too, so only a violation says something about the system. The series collects it.
+            if children.is_cancelled() || output.status.code() != Some(1) {
+                run.remove()?;
+            }
+            return Err(Error::harness("interrupted"));
         }
         Ok(RunResult { found: read_findings(run.path())?, run, cpu_s })
     }

@@ -81,6 +81,8 @@ pub(super) struct SeriesEnd {
 pub(super) struct SeriesJournal {
     pub directory: PathBuf,
     pub header: SeriesHeader,
+    /// The directories of the earlier attempts whose failures this one has taken over.
+    pub replaced: Vec<PathBuf>,
     file: File,
 }
 
@@ -106,7 +108,7 @@ impl SeriesJournal {
             return Err(Error::usage(format!("{}: another process runs this series", directory.display()))
                 .help("wait for it, or choose another directory with --results"));
         }
-        let journal = Self { directory: directory.to_owned(), header, file };
+        let mut journal = Self { directory: directory.to_owned(), header, replaced: Vec::new(), file };
         if journal.file.metadata().map_err(failed)?.len() == 0 {
             journal.append(&JournalLine::Header(journal.header.clone()))?;
             for killed in journal.killed_nights() {
@@ -141,7 +143,7 @@ impl SeriesJournal {
             "{reason}, so the series starts anew; its earlier results are in {}",
             place.display()
         ));
-        let (journal, done) = Self::open(directory, journal.header.clone(), budget)?;
+        let (mut journal, done) = Self::open(directory, journal.header.clone(), budget)?;
         journal.take_over(&place)?;
         Ok((journal, done))
     }
@@ -169,7 +171,7 @@ impl SeriesJournal {
     /// Copies the violations and deaths of a replaced journal with their examples, unless they have been reported. A rare
     /// bug may not strike again, and another build does not make it less real. A night counts as reported only when it
     /// has ended, and a shard only by the merge.
-    fn take_over(&self, replaced: &Path) -> Result<()> {
+    fn take_over(&mut self, replaced: &Path) -> Result<()> {
         // The journal may be damaged, or come from another build.
         let bytes = fs::read(replaced.join(FILE)).unwrap_or_default();
         let lines = Vec::from_iter(
@@ -182,6 +184,7 @@ impl SeriesJournal {
         if was_shown && !awaits_merge {
             return Ok(());
         }
+        self.replaced.push(replaced.to_owned());
         let mut groups = Vec::new();
         for line in lines {
             match line {

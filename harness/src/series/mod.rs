@@ -98,10 +98,14 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
             cancel_on_signals()?;
         }
         let runner = SeriesRunner::new(&cases, &journal, done, earlier.last(), budget, options);
+        runner.collect_interrupted()?;
         let Some(mut end) = runner.run()? else {
             print_progress("a program under test has changed");
             continue;
         };
+        if end.is_interrupted {
+            runner.collect_interrupted()?;
+        }
         if let Some(saved) = &suite.saved {
             end.problems.extend(examples::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }

@@ -1,7 +1,7 @@
 //! Performs a unit of work, and compares each of its runs with the expectation.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use checkers::history::{Event, Phase};
@@ -11,15 +11,16 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::examples;
 use super::expect::known_find;
-use super::journal::Record;
+use super::journal::{JournalLine, Record};
 use super::runner::{SeriesRunner, Unit};
 use super::suite::PACKETS;
 use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally};
 use crate::error::{Error, ErrorOrigin, Result};
 use crate::plan::Plan;
+use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
-use crate::results::findings::SavedFindings;
+use crate::results::findings::{SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Signature, problems};
 use crate::run::child::{self, is_interrupted};
@@ -149,6 +150,57 @@ impl SeriesRunner<'_> {
             run.remove().unwrap_or_else(warn);
         }
         Ok((tally, kept))
+    }
+
+    /// Adds the violations of runs that a signal has ended, in this attempt or in an earlier one. No unit has counted them.
+    pub(super) fn collect_interrupted(&self) -> Result<()> {
+        let directory = &self.journal.directory;
+        let folders = |path: PathBuf| {
+            std::fs::read_dir(path)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+                .map(|entry| entry.path())
+        };
+        let attempts = self.journal.replaced.iter().chain([directory]);
+        for path in attempts.flat_map(|attempt| folders(attempt.join("runs"))).flat_map(folders) {
+            let Some((run, tally)) = self.judge_interrupted(&path) else { continue };
+            for group in tally.failures {
+                if group.is_violation() && !examples::exists(directory, &group.signature) {
+                    let signature = group.signature.clone();
+                    self.journal.append(&JournalLine::Carried(group.into()))?;
+                    examples::copy(&run, directory, &signature)
+                        .unwrap_or_else(|error| print_progress(&format!("warning  {}", error.message)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` for a run that is complete, or that was killed before it had a history.
+    fn judge_interrupted(&self, path: &Path) -> Option<(RunDir, Tally)> {
+        let run = RunDir::open(path).ok()?;
+        let found =
+            read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
+        found
+            .findings
+            .iter()
+            .flat_map(|finding| &finding.doubts)
+            .find(|doubt| doubt.reason == UnknownReason::Incomplete)?;
+        let (plan, (evidence, _)) = (run.read_plan().ok()?, read_evidence(&run).ok()?);
+        // The suite may have changed since, so take the most similar case.
+        let similarity = |case: &usize| {
+            self.cases[*case].config().map(|own| {
+                (own.system == plan.system, own.settings.bug == plan.settings.bug, own.spec == plan.spec)
+            })
+        };
+        let case = (0..self.cases.len()).max_by_key(similarity)?;
+        let tally = self.tally(
+            case,
+            FinishedRun { plan: &plan, evidence: &evidence, found, run: Some(&run), packets: None },
+        );
+        Some((run, tally))
     }
 
     fn tally(&self, case: usize, judged: FinishedRun<'_>) -> Tally {

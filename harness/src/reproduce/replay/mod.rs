@@ -160,8 +160,8 @@ impl Replayed {
         let mut text =
             format!("  original {original}\n  recurred {hits} of {times}, a rate of {rate}{speed}\n");
         let seen = self.runs.iter().flat_map(|run| &run.kinds);
-        let kinds = BTreeSet::from_iter(seen.clone().chain(&self.original_kinds));
-        for kind in kinds.iter().filter(|_| kinds.len() > 1) {
+        let kinds = BTreeSet::from_iter(seen.clone());
+        for kind in kinds.iter().filter(|kind| kinds.len() > 1 || ***kind != original) {
             let runs = seen.clone().filter(|other| other == kind).count();
             text += &format!("           {runs} of {times}: {}\n", one_line(kind));
         }

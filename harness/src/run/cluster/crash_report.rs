@@ -77,7 +77,8 @@ const FORMS: &[ReportForm] = &[
     ReportForm {
         severity: Severity::Panic,
         start: r"thread '.*' (\(\d+\) )?panicked at ",
-        message: r"panicked at \S+:\s(.+)",
+        // A first line that ends with a colon only announces the message.
+        message: r"panicked at \S+:\s(?:(.+:) *\n\s*(.+)|(.*[^:\s]) *$)",
         frame: r"panicked at (\S+):\s",
         stack: StackKind::Rust,
     },
@@ -135,7 +136,7 @@ const FORMS: &[ReportForm] = &[
     // Python.
     ReportForm {
         severity: Severity::Panic,
-        start: r"^Exception in thread ",
+        start: r"^Exception in thread |^Process \w*Process-[\d:]+$",
         message: PYTHON_MESSAGE,
         frame: PYTHON_FRAME,
         stack: StackKind::Python,
@@ -199,10 +200,10 @@ const FORMS: &[ReportForm] = &[
         frame: "",
         stack: StackKind::First,
     },
-    // The highest level of common loggers: as a word, as a field, and as the letter of glog.
+    // The highest level of common loggers: as a word, as a field, and as the letter of glog. And a panic of Go behind a prefix.
     ReportForm {
         severity: Severity::Fatal,
-        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} "#,
+        start: r#"(^|[\s\[|"=])(FATAL|FATA|FTL|PANIC|CRITICAL|EMER)([\s\[\]|":]|$)|(^|\t|\[)[Ff]atal[\s:\]]|(level|lvl)"?[=:] ?"?(fatal|panic|crit)|^F\d{4,8} |[\].|] ?panic: "#,
         message: "",
         frame: "",
         stack: StackKind::First,
@@ -366,14 +367,31 @@ fn message_of(line: &str) -> String {
 
 /// Returns the message of a program that ended without a report: its last line that is neither routine, nor a frame of
 /// a stack, nor a farewell.
-pub(super) fn last_words<'a>(lines: impl DoubleEndedIterator<Item = &'a str>) -> Option<String> {
+pub(super) fn last_words<'a>(lines: impl Iterator<Item = &'a str>) -> Option<String> {
+    // A level comes before the first word of the message.
     static ROUTINE: LazyLock<Regex> = LazyLock::new(|| {
-        pattern(r#"\b(INFO?|DEBUG|TRACE)\b|level"?[=:]"?(info|debug)|^\s|^$|^(Caused by|Stack backtrace):$"#)
+        pattern(
+            r#"^(\w{3} |\[.*?\]|\S*[\d:]\S*|\W)*(INFO?|DEBUG|TRACE|WARN(ING)?)\b|level"?[=:]"?(info|debug|warn)|^\s|^$|^(Caused by|Stack backtrace):$"#,
+        )
     });
-    static FAREWELL: LazyLock<Regex> =
-        LazyLock::new(|| pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed).{0,20}$"));
-    let mut messages = lines.rev().filter(|line| !ROUTINE.is_match(line)).map(message_of);
-    messages.find(|message| is_error(message) || !FAREWELL.is_match(message))
+    static FAREWELL: LazyLock<Regex> = LazyLock::new(|| {
+        pattern(r"(?i)^.{0,20}\b(exit|shut|stopp|bye|killed|terminated)[^:]{0,20}(: ?\d+)?$")
+    });
+    let lines = Vec::from_iter(lines);
+    let mut messages = lines
+        .iter()
+        .enumerate()
+        .rev()
+        .filter(|(_, line)| !ROUTINE.is_match(line))
+        .map(|(at, line)| (at, message_of(line)));
+    let (at, message) = messages.find(|(_, message)| is_error(message) || !FAREWELL.is_match(message))?;
+    // Rust's anyhow lists the causes of an error below it, and the original one last.
+    let causes = lines[at..]
+        .iter()
+        .skip_while(|line| **line != "Caused by:")
+        .skip(1)
+        .take_while(|line| line.starts_with(' '));
+    Some(causes.last().map_or(message.clone(), |cause| format!("{message}: {}", message_of(cause))))
 }
 
 #[cfg(test)]
@@ -412,5 +430,12 @@ mod tests {
     fn the_last_words_are_no_farewell() {
         let log = "[ERROR] no contact\n2026/12/01 10:00:00 entry 7 is missing\n[INFO] closing\nexit status 1";
         assert_eq!(last_words(log.lines()).as_deref(), Some("entry 7 is missing"));
+        for (log, words) in [
+            ("Error: a task failed\n\nCaused by:\n    no log", "Error: a task failed: no log"),
+            ("exiting: no log\nkv terminated with status 1\n10:00:00 WARN no TLS", "exiting: no log"),
+            ("the log lacks its INFO block", "the log lacks its INFO block"),
+        ] {
+            assert_eq!(last_words(log.lines()).as_deref(), Some(words));
+        }
     }
 }

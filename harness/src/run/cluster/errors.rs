@@ -231,7 +231,11 @@ impl Errors {
                 && (*severity == Severity::Fatal || words_since(Some(*at + ERROR_PERIOD)).is_none())
         });
         LoggedEnd {
-            report: report.map(|(_, severity, text)| (severity, text)),
+            // Later words after a fatal line may be the real reason, which a known fatal line must not hide.
+            report: report.map(|(at, severity, text)| match words_since(Some(at + ERROR_PERIOD)) {
+                Some(words) => (severity, format!("{text}; then {words}")),
+                None => (severity, text),
+            }),
             last_words: words_since(None),
             lines,
             after_disk_error,
