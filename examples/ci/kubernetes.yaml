@@ -1,7 +1,7 @@
 # Tests a system every night in eight pods, and merges their shards when all have ended. Needs Kubernetes 1.33 or later.
 # Containerfile describes the image, which has the system and nightly.toml in /srv/nightly. All pods share the volume for the results.
 #
-# Only the pods of the shards are privileged. They need:
+# Only the pods of the shards are privileged, for packet and disk faults (see docs/machines.md). They need:
 # - CAP_SYS_ADMIN, and no seccomp or AppArmor profile that forbids unshare(2) and mount(2): each run has its own pid, mount and
 #   network namespaces, and mounts /proc and the disks of its nodes.
 # - CAP_NET_ADMIN and /dev/net/tun: the harness is the network between the nodes.

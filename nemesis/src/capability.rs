@@ -20,8 +20,13 @@ type Trial = fn(&doctor::Report) -> Result<String, TrialError>;
 
 /// The test of each capability, in the order in which `harness doctor` shows the results. Capabilities that depend on
 /// the system under test are not included.
-const TRIALS: &[(Needs, Trial)] =
-    &[(Needs::Processes, processes), (Needs::Links, links), (Needs::Clocks, clocks), (Needs::Disks, disks)];
+const TRIALS: &[(Needs, Trial)] = &[
+    (Needs::Processes, processes),
+    (Needs::Links, links),
+    (Needs::Packets, packets),
+    (Needs::Clocks, clocks),
+    (Needs::Disks, disks),
+];
 
 /// The capabilities of this machine.
 #[derive(Clone, Debug)]
@@ -70,22 +75,22 @@ fn processes(_sandbox: &doctor::Report) -> Result<String, TrialError> {
     }
 }
 
-fn disks(_sandbox: &doctor::Report) -> Result<String, TrialError> {
+fn disks(sandbox: &doctor::Report) -> Result<String, TrialError> {
+    require_namespaces(sandbox)?;
     disk::self_test().map(|()| "a FUSE file system that can discard unsynced data".to_owned())
 }
 
 fn links(sandbox: &doctor::Report) -> Result<String, TrialError> {
-    match sandbox.privileges {
-        Some(privileges) => Ok(format!("a switch between namespaces, created {privileges}")),
-        None => {
-            let reason = sandbox
-                .reasons()
-                .into_iter()
-                .next()
-                .unwrap_or_else(|| "the sandbox does not work".to_owned());
-            Err(MissingCapability::new(&reason, "see the sandbox checks of `harness doctor`").into())
-        }
-    }
+    Ok(format!("a sandbox {}", sandbox.kind.clone()?))
+}
+
+fn packets(sandbox: &doctor::Report) -> Result<String, TrialError> {
+    require_namespaces(sandbox)?;
+    Ok("a switch between network namespaces".to_owned())
+}
+
+fn require_namespaces(sandbox: &doctor::Report) -> Result<(), MissingCapability> {
+    if sandbox.kind.clone()?.has_namespaces() { Ok(()) } else { Err(sandbox.refusals[0].1.clone()) }
 }
 
 /// Tests whether the clocks REALTIME and MONOTONIC can be skewed, together with the waits that depend on them. Both

@@ -36,6 +36,9 @@ const EXIT_DISK: u8 = 74;
 struct NodeCli {
     #[command(flatten)]
     node: NodeArgs,
+    /// The address at which to listen for peers, if a proxy forwards the one in --peers
+    #[arg(long, value_name = "ADDRESS")]
+    listen_peer: Option<SocketAddr>,
     /// The initial members of the cluster, if not all of --peers. Other nodes wait until they are added. Use the same
     /// value for all nodes
     #[arg(long, value_name = "N,…", value_delimiter = ',')]
@@ -138,7 +141,7 @@ pub fn main_from(args: impl Iterator<Item = OsString>) -> ExitCode {
         .with_target(false)
         .init();
     let paths = Paths { data_dir: cli.data_dir, trace: cli.node.trace, failpoints: cli.failpoints };
-    match run(settings, paths, cli.node.listen_client) {
+    match run(settings, paths, cli.node.listen_client, cli.listen_peer) {
         Ok(()) => ExitCode::SUCCESS,
         Err((cli_error, status)) => print_error(&cli_error, status),
     }
@@ -162,9 +165,14 @@ fn print_error(cli_error: &CliError, status: u8) -> ExitCode {
     ExitCode::from(status)
 }
 
-fn run(settings: RaftKvSettings, paths: Paths, listen_client: SocketAddr) -> Result<(), (CliError, u8)> {
+fn run(
+    settings: RaftKvSettings,
+    paths: Paths,
+    listen_client: SocketAddr,
+    listen_peer: Option<SocketAddr>,
+) -> Result<(), (CliError, u8)> {
     let id = settings.membership.id;
-    let listen_peers = settings.membership.peers[&id];
+    let listen_peers = listen_peer.unwrap_or(settings.membership.peers[&id]);
     let data_dir = paths.data_dir.display().to_string();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
         let what = format!("failed to start n{id}: start the runtime: {}", describe(&error));

@@ -108,6 +108,8 @@ pub struct Facts {
     pub has_unguarded_updates: bool,
     /// The port to which a user can send requests by hand. `None` if the adapter does not know such a port.
     pub client_endpoint: Option<ClientEndpoint>,
+    /// The ports of a node, if it can listen at another address than its own. Such a system needs no seccomp notifications.
+    pub proxied_ports: &'static [u16],
     /// The failpoints at which a node can be made to crash, if the system has failpoints.
     pub failpoints: Option<Points>,
     /// The description with the actions of an operator. A built-in system may have one only for this purpose.
@@ -151,6 +153,7 @@ impl Default for Facts {
             takes_large_values: true,
             has_unguarded_updates: true,
             client_endpoint: None,
+            proxied_ports: &[],
             failpoints: None,
             version_changes: VersionChanges::Upgrades,
             excluded_faults: &NO_FAULTS,

@@ -68,12 +68,12 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
         None => {
             for &kind in ListKind::value_variants().iter().filter(|kind| **kind != ListKind::Versions) {
                 let name = kind.to_possible_value().expect("no kind is skipped");
-                super::print(&format!("{}\n{}\n", name.get_name(), table(&items(kind, system))))?;
+                super::print_wrapped(&format!("{}\n{}\n", name.get_name(), table(&items(kind, system))))?;
             }
             Vec::new()
         }
     };
-    super::print(&table(&rows)).map(|()| ExitCode::SUCCESS)
+    super::print_wrapped(&table(&rows)).map(|()| ExitCode::SUCCESS)
 }
 
 const FAULTS_HELP: &str = "Select faults with --faults NAME[:TARGET][:SETTING=VALUE],…, for example --faults kill,delay:leader:delay_ms=100.\n\

@@ -29,6 +29,7 @@ impl Locations {
         purpose: Purpose,
         host_listeners: Vec<SocketAddr>,
     ) -> Result<(Sandbox, RunDir)> {
+        plan.check_machine(&self.tun)?;
         let sandbox = net::enter(&Request { tun: self.tun.clone(), host_listeners })
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         let run = RunDir::create(&self.results, plan, purpose)?;

@@ -12,6 +12,7 @@ use clap::{Parser, Subcommand};
 use systems::shell::quoted;
 
 use crate::error::{Error, Result};
+use crate::os::wrap;
 use crate::plan::Plan;
 use crate::report::NextSteps;
 use crate::results::judgement::Judgement;
@@ -97,6 +98,7 @@ pub fn main() -> ExitCode {
         Some(nemesis::clock::probe::ARGUMENT) => return nemesis::clock::probe::main(),
         Some(_) | None => (),
     }
+    crate::os::allow_more_files();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -138,7 +140,7 @@ fn run(command: &Command) -> Result<ExitCode> {
 
 /// Prints an error on standard error. Ignores a failure to print, because the exit status reports the error too.
 fn print_error(error: &Error) {
-    let _ = writeln!(io::stderr(), "{error}");
+    let _ = writeln!(io::stderr(), "{}", wrap::for_stream(&error.to_string(), io::stderr()));
 }
 
 /// Prints on standard output. Ignores a closed pipe: a reader such as `head` must not change the exit status.
@@ -155,10 +157,19 @@ fn print(text: &str) -> Result<()> {
     }
 }
 
+/// Prints sentences, which wrap at the width of the terminal. JSON, files and commands must not wrap.
+fn print_wrapped(text: &str) -> Result<()> {
+    print(&wrap::for_stream(text, io::stdout()))
+}
+
 /// Prints the report of repeated runs, as JSON or as text, with what the runs have left out.
 fn print_report(is_json: bool, mut object: serde_json::Value, text: &str, left_out: &LeftOut) -> Result<()> {
     object["left_out"] = serde_json::json!(left_out);
-    print(&if is_json { format!("{object}\n") } else { format!("{text}{}", left_out.to_text()) })
+    if is_json {
+        print(&format!("{object}\n"))
+    } else {
+        print_wrapped(&format!("{text}{}", left_out.to_text()))
+    }
 }
 
 /// What the user can do after the verdict.

@@ -70,6 +70,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
         plan.check(&args.run)?;
     }
     let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
+    plan.check_machine(&args.locations.tun)?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let mut object = replayed.to_json();

@@ -46,6 +46,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
         return simulated(&failed, &plan, args);
     }
     let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
+    plan.check_machine(&args.locations.tun)?;
     super::print(&local.to_text())?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let name =

@@ -7,7 +7,7 @@ use checkers::Consistency;
 use checkers::text::count;
 use systems::{Reads, Settings};
 
-use crate::error::{Error, ErrorOrigin, Result};
+use crate::error::{ErrorOrigin, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, plan};
@@ -134,8 +134,6 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             plan.check_system()?;
             if plan.simulation.is_some() {
                 return args.simulate(&plan);
-            } else if plan.schedule.needs(nemesis::faults::Needs::Disks) {
-                nemesis::disk::self_test().map_err(|error| Error::harness(&error).help(error.help()))?;
             }
             // The settings may have been edited, so derive the expectations that depend on them again.
             plan.admit(Plan::clone(&plan).in_environment(None))?
@@ -144,7 +142,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             return args.simulate(&simulation::SimPlanner::new(&args.spec)?.plan(seed)?);
         }
         None => {
-            let config = Admitted::spec(args.spec.clone(), true)?
+            let config = Admitted::spec(args.spec.clone().or_tour(), true)?
                 .resolve((!args.spec.simulated).then_some(&locations.tun))?;
             if let Some(spec) = config.spec.as_ref().filter(|_| series.print_spec) {
                 return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
@@ -181,13 +179,14 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     if args.spec.swarm {
         progress.phase("swarm", &describe_settings(&plan));
     }
-    progress.phase("sandbox", &sandbox.privileges().to_string());
+    progress.phase("sandbox", &sandbox.kind().to_string());
     for warning in &sandbox.warnings {
         progress.warn(warning);
     }
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    let options = RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going };
+    let options =
+        RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going, always_reports: !series.json };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     if series.json && judgement.as_ref().is_err_and(|error| error.origin == ErrorOrigin::SlowBoot) {
@@ -209,7 +208,7 @@ fn describe(plan: &Plan) -> String {
         other => format!(" · consistency {other}"),
     };
     format!(
-        "{} × {} · {}{reads}{consistency} · {} processes · {} s{speed} · {} · seed {}{bug}",
+        "{} × {} · {}{reads}{consistency} · {} clients · {} s{speed} · {} · seed {}{bug}",
         plan.nodes,
         plan.system_label(),
         plan.workload,

@@ -8,8 +8,11 @@ pub(crate) mod periodic;
 pub(crate) mod pool;
 pub(crate) mod sparse;
 pub mod stop;
+pub(crate) mod wrap;
 
 use std::path::Path;
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::error::{Error, Result};
 
@@ -21,6 +24,15 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .enable_all()
         .build()
         .map_err(|error| Error::harness(format!("failed to start the runtime: {error}")))
+}
+
+/// Raises the limit on open files, as far as the user may. The relay needs two for each connection.
+pub(crate) fn allow_more_files() {
+    /// Nodes inherit the limit, and some programs allocate memory in proportion to it.
+    const ENOUGH: u64 = 16_384;
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _is_forbidden = setrlimit(Resource::RLIMIT_NOFILE, ENOUGH.clamp(soft, hard), hard);
+    }
 }
 
 /// Replaces a file atomically, and without following a link. Creates its directory if necessary.

@@ -11,13 +11,15 @@ use systems::{Settings, System};
 
 use super::Plan;
 use crate::error::{Error, Result};
-use crate::spec::left_out::Omitted;
+use crate::spec::left_out::{LeftOut, Omitted};
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::tactics::{self, Tactic};
 use crate::spec::{ClusterSpec, OnOff, RunSpec, SYSTEM, Span, faults, refuse_unused};
 use crate::workload::{self, Load, Workload};
 
 const WORKLOAD: &str = "register";
+/// The scenario of plain `harness test`.
+const TOUR: &str = "tour";
 const FAULTS: &str = "kill,pause,partition";
 const MAX_CONCURRENT_FAULTS: usize = 2;
 const RATE: u32 = 300;
@@ -105,6 +107,18 @@ impl DerefMut for RunConfig {
 }
 
 impl RunSpec {
+    /// Selects the scenario `tour` for a run of raft-kv, unless an option shapes its faults, its clients or its timing.
+    pub(crate) fn or_tour(mut self) -> Self {
+        let mut rest = self.clone();
+        (rest.cluster.bug, rest.cluster.pre_vote, rest.cluster.check_quorum) = (None, None, None);
+        rest.cluster.system.take_if(|system| system == SYSTEM);
+        rest.cluster.nodes.take_if(|nodes| (3..=9).contains(nodes));
+        if rest.to_options().is_empty() {
+            self.scenario = Some(TOUR.to_owned());
+        }
+        self
+    }
+
     /// Sets all missing fields and checks the result.
     pub(crate) fn complete(
         &self,
@@ -118,7 +132,15 @@ impl RunSpec {
         if self.scenario.is_some() && (self.faults.is_some() || self.swarm) {
             return Err(Error::usage("--scenario cannot be used with --faults or --swarm"));
         }
-        let scenario = self.scenario.as_deref().map(scenario::find).transpose()?;
+        let mut scenario = self.scenario.as_deref().map(scenario::find).transpose()?;
+        let mut unsupported = LeftOut::default();
+        // The first command must work everywhere. The clock fault is its last step, so no other step refers to it.
+        if let Some(tun) = tun.filter(|_| self.scenario.as_deref() == Some(TOUR))
+            && let Some(missing) = faults::machine(tun)?.missing(Needs::Clocks)
+            && let Some(step) = scenario.as_mut().and_then(|tour| tour.steps.pop())
+        {
+            unsupported.add(Omitted::Fault, &step.fault, format!("{missing}; {}", missing.help));
+        }
         let defaults = facts.defaults();
         let workload = self.workload_on(system)?;
         let mut spec = self.clone();
@@ -163,7 +185,18 @@ impl RunSpec {
 
         let faults = match &scenario {
             Some(scenario) => scenario.faults(),
-            None if !tactics.is_empty() => [&["all".to_owned()], &defaults.tolerates[..]].concat().join(","),
+            None if !tactics.is_empty() => {
+                // A fault that the system tolerates is not requested, so a machine without it only leaves it out.
+                let machine = tun.map(faults::machine).transpose()?;
+                let is_missing = |name: &str| {
+                    machine
+                        .zip(nemesis::faults::find(name).ok())
+                        .is_some_and(|(machine, fault)| machine.missing(fault.needs).is_some())
+                };
+                let tolerated =
+                    defaults.tolerates.iter().map(String::as_str).filter(|name| !is_missing(name));
+                Vec::from_iter(["all"].into_iter().chain(tolerated)).join(",")
+            }
             None => spec.faults.get_or_insert_with(|| FAULTS.to_owned()).clone(),
         };
         let mut chosen = faults::choose(&faults, system, tun)?;
@@ -179,6 +212,7 @@ impl RunSpec {
             (false, false) => Variety::Every,
         };
         let (mut left_out, mut required_situations) = (chosen.left_out, Vec::new());
+        left_out.extend(&unsupported);
         for name in scenario.iter().flat_map(|known| known.situations(&settings)) {
             match checkers::situations::find(&name).and_then(|known| known.lacks(&facts.evidence())) {
                 None => required_situations.push(name),

@@ -9,6 +9,7 @@
 mod config;
 pub mod consent;
 mod draw;
+mod machine;
 mod maintenance;
 mod swarm;
 mod tactics;

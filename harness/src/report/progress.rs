@@ -133,5 +133,6 @@ impl ProgressView {
 
 /// Prints a line to standard error. Errors such as a closed pipe are ignored, because they must not end a run.
 pub fn print_progress(text: &str) {
-    let _ = writeln!(std::io::stderr(), "  {}", one_line(text));
+    let text = crate::os::wrap::for_stream(&format!("  {}", one_line(text)), std::io::stderr());
+    let _ = writeln!(std::io::stderr(), "{text}");
 }

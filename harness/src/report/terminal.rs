@@ -6,14 +6,23 @@ use checkers::plain::one_line;
 use checkers::text::count;
 use checkers::{Finding, NotChecked, Verdict};
 
+use crate::os::wrap;
 use crate::results::judgement::Judgement;
 use crate::results::signature::problems;
 use crate::spec::left_out::LeftOut;
 
 /// Width of the label at the beginning of a line, in columns.
 const LABEL_COLUMNS: usize = 9;
-/// Maximum length of a line that lists checkers or situations, in columns.
-const LINE_COLUMNS_MAX: usize = 100;
+/// The checkers with which a valid verdict begins, each with its promise and the unit of its opportunities.
+const MAIN_PROMISES: [(&str, &str, &str); 5] = [
+    ("election-safety", "one leader per term", "term"),
+    ("linearizable", "linearizable", "successful operation"),
+    ("lost-writes", "no lost write", "acknowledged write"),
+    ("durable-commit", "no lost write", "durable commit"),
+    ("recovery", "recovery after the heal", "node"),
+];
+/// If more promises than this were not checked, the verdict only counts them.
+const NOT_CHECKED_SHOWN: usize = 2;
 
 /// The data for the commands and files that the outcome suggests to the user after the verdict.
 #[derive(Debug, Default)]
@@ -70,6 +79,8 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
     }
     text.push('\n');
     verdict(&mut text, judgement, next);
+    let mut text = wrap::for_stream(&text, std::io::stdout());
+    commands(&mut text, judgement, next);
     text
 }
 
@@ -101,20 +112,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
             reasons.for_each(|reason| line(text, "", &reason));
         }
         (Verdict::Valid, _) => {
-            let held = match (run, judgement.findings.as_slice()) {
-                // For a history, the summary shows what was checked.
-                (None, [finding]) => finding.summary.clone(),
-                (_, findings) => format!("{} found no violation", count(findings.len(), "checker")),
-            };
-            match &not_checked(&judgement.findings)[..] {
-                [] => line(text, "VALID", &held),
-                groups => {
-                    let words = format!("{held}. Not checked: {}.", groups.join("; "));
-                    for (at, part) in wrapped(words.split(' ').map(str::to_owned), " ").iter().enumerate() {
-                        line(text, if at == 0 { "VALID" } else { "" }, part);
-                    }
-                }
-            }
+            held(text, &judgement.findings);
             if let Some(bug) = next.bug.as_deref().and_then(raft_kv::bugs::find) {
                 let shown_by =
                     format!("this command searches for it: {} suite bugs {}", next.program, bug.name);
@@ -129,6 +127,10 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     if let Some(levels) = &judgement.levels {
         line(text, "levels", &levels.to_string());
     }
+}
+
+/// Appends what the user can open or copy. These lines are never wrapped.
+fn commands(text: &mut String, judgement: &Judgement, next: &NextSteps) {
     if let Some(report) = &next.report {
         line(text, "report", report);
     }
@@ -138,7 +140,7 @@ fn verdict(text: &mut String, judgement: &Judgement, next: &NextSteps) {
         Verdict::Valid => &[],
     };
     for command in commands {
-        if let Some(run) = run {
+        if let Some(run) = &next.run {
             line(text, command, &format!("{} {command} {run}", next.program));
         }
     }
@@ -152,16 +154,37 @@ pub(super) fn excused(findings: &[Finding]) -> Option<String> {
     counts.reduce(|all, next| format!("{all} · {next}"))
 }
 
-/// Returns the promises that were not checked, grouped by the missing evidence: `logs match, … (the system writes no trace)`.
-fn not_checked(findings: &[Finding]) -> Vec<String> {
-    let mut groups: Vec<(Vec<&str>, &str)> = Vec::new();
-    for NotChecked { promise, missing, .. } in checkers::finding::not_checked(findings) {
-        match groups.iter_mut().find(|(_, known)| known == missing) {
-            Some((promises, _)) => promises.push(promise),
-            None => groups.push((vec![promise], missing)),
-        }
+/// Appends a valid verdict: what held, with its evidence, and what was not checked.
+fn held(text: &mut String, findings: &[Finding]) {
+    let checked = Vec::from_iter(findings.iter().filter(|finding| finding.opportunities > 0));
+    let with_evidence = |(checker, promise, unit)| {
+        checked
+            .iter()
+            .find(|finding| finding.checker == checker)
+            .map(|finding| format!("{promise} ({})", count(finding.opportunities, unit)))
+    };
+    let mut lines = match findings {
+        [only] => vec![only.summary.clone()],
+        _ => MAIN_PROMISES.into_iter().filter_map(with_evidence).collect(),
+    };
+    if checked.len() > lines.len() {
+        let noun = if lines.is_empty() { "checker" } else { "more checker" };
+        lines.push(format!("{} found no violation", count(checked.len() - lines.len(), noun)));
     }
-    groups.into_iter().map(|(promises, missing)| format!("{} ({missing})", promises.join(", "))).collect()
+    let promises = Vec::from_iter(
+        checkers::finding::not_checked(findings).into_iter().map(|lack| lack.promise.as_str()),
+    );
+    if !promises.is_empty() {
+        let what = if promises.len() > NOT_CHECKED_SHOWN {
+            count(promises.len(), "promise")
+        } else {
+            promises.join(", ")
+        };
+        lines.push(format!("Not checked: {what}; --verbose says why"));
+    }
+    for (at, rest) in lines.iter().enumerate() {
+        line(text, if at == 0 { "VALID" } else { "" }, rest);
+    }
 }
 
 /// Appends the operations that prove the violation, and the reasons.
@@ -178,14 +201,11 @@ fn proof(text: &mut String, judgement: &Judgement) {
 fn details(text: &mut String, judgement: &Judgement) {
     // Show how often the run reached each situation, because readers look for rare situations.
     let reached = judgement.situations.iter().filter(|situation| situation.reached());
-    for situations in
-        wrapped(reached.map(|situation| format!("{} {}", situation.name, situation.times)), "   ")
-    {
-        line(text, "reached", &situations);
+    let reached = Vec::from_iter(reached.map(|situation| format!("{} {}", situation.name, situation.times)));
+    if !reached.is_empty() {
+        line(text, "reached", &reached.join(" · "));
     }
-    for checks in wrapped(judgement.findings.iter().map(mark), "   ") {
-        line(text, "checked", &checks);
-    }
+    line(text, "checked", &Vec::from_iter(judgement.findings.iter().map(mark)).join(" · "));
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
         line(text, "no data", &format!("{checker}: {promise} ({missing})"));
     }
@@ -244,18 +264,4 @@ fn mark(finding: &Finding) -> String {
         Verdict::Invalid => '✗',
     };
     format!("{} {mark}", finding.checker)
-}
-
-fn wrapped(marks: impl Iterator<Item = String>, separator: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for mark in marks {
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + mark.chars().count() < LINE_COLUMNS_MAX => {
-                line.push_str(separator);
-                line.push_str(&mark);
-            }
-            _ => lines.push(mark),
-        }
-    }
-    lines
 }

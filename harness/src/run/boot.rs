@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_error, printable};
-use nemesis::net::Network;
-use systems::{Action, Client, NodeSpec};
+use nemesis::net::{Endpoint, Network};
+use systems::{Action, Client, ClientEndpoint, NodeSpec};
+use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, ErrorOrigin, Result};
@@ -45,6 +46,7 @@ pub async fn boot(
     stop: &StopRequest,
 ) -> Result<RunningCluster> {
     let cluster = RunningCluster::new(plan, run, network)?;
+    refuse_foreign_server(&cluster).await?;
     let workload = workload::find(&plan.workload)?;
     let began = Instant::now();
     let in_order = cluster.system().facts().starts_in_order;
@@ -77,6 +79,20 @@ pub async fn boot(
         &format!("{0}/{0} nodes serve after {1:.1} s, {leader}", plan.nodes, began.elapsed().as_secs_f64()),
     );
     Ok(cluster)
+}
+
+/// Without namespaces, a server of this machine that listens on all addresses would get the writes of the clients.
+async fn refuse_foreign_server(cluster: &RunningCluster) -> Result<()> {
+    let address = cluster.network().address(Endpoint::Harness);
+    if let Some(port) = cluster.system().facts().client_endpoint.map(ClientEndpoint::port)
+        && TcpStream::connect((address, port)).await.is_ok()
+    {
+        return Err(Error::harness(format!(
+            "the nodes need port {port}, on which another program listens at all addresses"
+        ))
+        .help("stop that program, or let it listen only on 127.0.0.1"));
+    }
+    Ok(())
 }
 
 async fn wait_until_serving(

@@ -31,6 +31,7 @@ use crate::results::run_dir::RunDir;
 use crate::run::boot::boot;
 use crate::run::recorder::Recorder;
 use crate::run::self_check::{Ledger, defect};
+use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +41,8 @@ pub struct RunOptions {
     /// Whether the run continues until its time limit even if a violation has been found. Otherwise, the violation ends
     /// the run.
     pub keep_going: bool,
+    /// Whether a valid run gets a report page too.
+    pub always_reports: bool,
 }
 
 /// Runs a plan in a sandbox and judges the run. After Ctrl-C, the events recorded so far are judged.
@@ -108,6 +111,7 @@ pub async fn run(
     cluster.stop_all();
     let mut completed = Plan::clone(planned);
     completed.left_out.set_features(&cluster.unsupported());
+    completed.left_out.extend(&lacking(sandbox));
     if completed.left_out != plan.left_out {
         completed.write(&run.plan()).unwrap_or_else(|error| progress.warn(&error.message));
     }
@@ -136,7 +140,7 @@ pub async fn run(
     }
     if !switch_is_running {
         return Err(Error::harness(
-            "the network switch ended unexpectedly, which cut all links; the run cannot be judged",
+            "the switch or the relay ended unexpectedly, which cut all links; the run cannot be judged",
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
@@ -145,7 +149,7 @@ pub async fn run(
     let ledger = recorder.finish().map_err(warn).is_ok().then_some(&recorder.ledger);
 
     progress.phase("check", "reading and judging the run");
-    let judgement = judge_new_run(run, ledger)?;
+    let judgement = judge_new_run(run, ledger, options.always_reports)?;
     match driven.and(observed) {
         // A warning is enough, because the recorded events already prove a violation.
         Err(error) if judgement.verdict == Verdict::Invalid => warn(error),
@@ -155,6 +159,16 @@ pub async fn run(
         remove_unneeded_files(run, plan, options.keep_pcap).unwrap_or_else(warn);
     }
     Ok(judgement)
+}
+
+/// What a sandbox without namespaces lacks, and how to get it.
+fn lacking(sandbox: &Sandbox) -> LeftOut {
+    let mut lacking = LeftOut::default();
+    if let Some((_, missing)) = sandbox.refusals.first().filter(|_| !sandbox.kind().has_namespaces()) {
+        let features = "packet and disk faults, packet capture, a host name and /tmp per node";
+        lacking.add(Omitted::Feature, features, format!("{missing}; {}", missing.help));
+    }
+    lacking
 }
 
 /// Creates the network of a plan.
@@ -193,9 +207,9 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
 
 /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
 /// ledger of the clients, the harness is at fault, and the run is not judged.
-fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>) -> Result<Judgement> {
+fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>, always_reports: bool) -> Result<Judgement> {
     let wrong = |what: String| defect(format!("the harness recorded a wrong history: {what}"));
     let (plan, history, warnings) = read_plan_and_history(run).map_err(|error| wrong(error.message))?;
     ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
-    report(run, with_traces(run, plan, history, warnings)?, false)
+    report(run, with_traces(run, plan, history, warnings)?, always_reports)
 }

@@ -73,6 +73,9 @@ impl Prepared {
                 planner => planner,
             };
             let mut prepared = Self { case, planner, files: Vec::new() };
+            if let Some(Err(error)) = prepared.config().map(|config| config.check_machine(&options.tun)) {
+                prepared.planner = Err(error);
+            }
             prepared.files = prepared.config().map(|config| files(config)).unwrap_or_default();
             all.push(prepared);
         }

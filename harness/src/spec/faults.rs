@@ -108,7 +108,12 @@ pub(crate) fn choose(text: &str, system: &dyn System, tun: Option<&Path>) -> Res
             }
             Some((reason, help)) => {
                 let error = Error::harness(format!("{} cannot be injected: {reason}", fault.name));
-                return Err(error.help(help));
+                let can_simulate = fault.is_simulated() && system.name() == super::SYSTEM;
+                return Err(error.help(if can_simulate {
+                    format!("{help}\nor add --simulated, which needs nothing from the machine")
+                } else {
+                    help
+                }));
             }
         }
     }
@@ -178,12 +183,13 @@ mod tests {
 
     /// A probe would fail, because tests have several threads.
     fn choose(text: &str, system: &dyn System) -> Result<SelectedFaults> {
-        super::choose(text, system, Some("/dev/net/tun".as_ref()))
+        super::choose(text, system, None)
     }
 
     #[test]
     fn faults_of_processes_and_links_are_selected_without_probing_the_machine() {
-        let selected = choose("kill,partition:minority", &RaftKv).expect("they exist");
+        let selected = super::choose("kill,partition:minority", &RaftKv, Some("/dev/net/tun".as_ref()))
+            .expect("they exist");
         let names = selected.faults.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!((names.join(" ").as_str(), selected.is_all), ("kill partition:minority", false));
     }

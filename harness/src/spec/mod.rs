@@ -108,7 +108,8 @@ pub struct RunSpec {
     pub cluster: ClusterSpec,
     /// Faults or groups, at random times, instead of tactics
     ///
-    /// The default for raft-kv is `kill,pause,partition`. For example `kill,pause:leader` or `all`; see `harness list faults`
+    /// The default for raft-kv is `kill,pause,partition`; plain `harness test` runs the scenario `tour`.
+    /// For example `kill,pause:leader` or `all`; see `harness list faults`
     /// and `harness list groups`
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,

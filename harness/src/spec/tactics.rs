@@ -245,6 +245,7 @@ impl Stage<'_> {
                         fault.needs,
                         Needs::Processes
                             | Needs::Links
+                            | Needs::Packets
                             | Needs::Clocks
                             | Needs::Disks
                             | Needs::Compaction

@@ -3,7 +3,7 @@
 
 use crate::common::{Scratch, harness, object, shown};
 
-#[test]
+#[apply(case)]
 fn bully_is_valid_while_nodes_only_crash() {
     let scratch = Scratch::new("bully-kill");
     let args = ["test", "--system", "bully", "--faults", "kill:leader", "--time-limit", "10", "--json"];
@@ -21,7 +21,7 @@ fn bully_is_valid_while_nodes_only_crash() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn both_sides_of_a_partition_elect_a_coordinator() {
     let scratch = Scratch::new("bully-partition");
     let args = ["test", "--system", "bully", "--scenario", "returning-leader", "--keep-going", "--json"];

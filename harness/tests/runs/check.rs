@@ -35,7 +35,7 @@ fn expect(output: &Output, status: i32, texts: &[&str]) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_store_directory_is_judged_beside_its_own_results() {
     let scratch = Scratch::new("store");
     let run = scratch.path().join("20260101T000000Z");
@@ -55,7 +55,7 @@ fn a_store_directory_is_judged_beside_its_own_results() {
     expect(&check(&[&run.display().to_string()], b""), 0, &["history.txt was judged instead", "VALID"]);
 }
 
-#[test]
+#[apply(case)]
 fn an_incomplete_compressed_history_is_not_valid() {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::none());
     let valid = STALE.split("{:process 1").next().expect("the history begins with writes");
@@ -65,7 +65,7 @@ fn an_incomplete_compressed_history_is_not_valid() {
     expect(&check(&["-"], &compressed[..compressed.len() - 4]), 2, &["the end of the history is missing"]);
 }
 
-#[test]
+#[apply(case)]
 fn standard_input_and_unreadable_files_do_not_stop_the_others() {
     expect(&check(&["-"], STALE.as_bytes()), 1, &["stale read"]);
     expect(&check(&["-"], b""), 254, &["the file is empty"]);
@@ -77,7 +77,7 @@ fn standard_input_and_unreadable_files_do_not_stop_the_others() {
     assert!(!shown(&output).contains("delete"), "{}", shown(&output));
 }
 
-#[test]
+#[apply(case)]
 fn a_limit_is_named_if_it_ends_a_check() {
     // No selection of the even amounts adds up to the odd result, and the search would try nearly all selections.
     let mut text = String::new();
@@ -91,7 +91,7 @@ fn a_limit_is_named_if_it_ends_a_check() {
     expect(&check(&["-", "--max-time", "soon"], b""), 254, &["such as 500ms, 30s"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_growing_history_is_watched_until_it_is_invalid() {
     let scratch = Scratch::new("watch");
     let path = scratch.path().join("history.edn");
@@ -110,7 +110,7 @@ fn a_growing_history_is_watched_until_it_is_invalid() {
     expect(&child.wait_with_output().expect("the harness ends"), 1, &["stale read"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_consistency_level_decides_about_a_write_skew() {
     let transaction = |process: usize, read: &str, write: &str| {
         let value = format!("[[:r {read} nil] [:w {write} {process}]]");
@@ -131,7 +131,7 @@ fn the_consistency_level_decides_about_a_write_skew() {
 }
 
 /// Runs the cases of `check_cases.txt`, whose first lines describe the notation.
-#[test]
+#[apply(case)]
 fn nothing_is_guessed_skipped_or_rejected() {
     let event = |words: &str| {
         let mut words = words.trim().splitn(4, ' ');
@@ -168,7 +168,7 @@ fn nothing_is_guessed_skipped_or_rejected() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-#[test]
+#[apply(case)]
 fn a_limit_ends_a_check_that_still_reads_its_history() {
     let scratch = Scratch::new("limit");
     let stale = scratch.path().join("stale.edn");

@@ -20,12 +20,12 @@ fn assert_error(output: &Output, status: i32, expected: &[&str]) {
     assert!(output.stdout.is_empty(), "{}", shown(output));
 }
 
-#[test]
+#[apply(case)]
 fn a_mistyped_fault_is_corrected() {
     assert_error(&run(&["test", "--faults", "kil"]), 254, &["no fault `kil`", "`kill`"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_mistyped_bug_is_corrected() {
     assert_error(
         &run(&["test", "--bug", "stale-raed"]),
@@ -34,7 +34,7 @@ fn a_mistyped_bug_is_corrected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_mistyped_system_is_corrected() {
     assert_error(
         &run(&["test", "--system", "raftkv"]),
@@ -43,12 +43,12 @@ fn a_mistyped_system_is_corrected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_mistyped_workload_is_corrected() {
     assert_error(&run(&["test", "--workload", "registers"]), 254, &["did you mean `register`?"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_mistyped_situation_is_corrected() {
     assert_error(
         &run(&["test", "--require-situation", "pre-vote-refused,two-leader"]),
@@ -57,7 +57,7 @@ fn a_mistyped_situation_is_corrected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn every_situation_is_listed_with_its_source() {
     let output = run(&["list", "situations"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -67,12 +67,12 @@ fn every_situation_is_listed_with_its_source() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn an_unknown_option_is_a_usage_error() {
     assert_error(&run(&["test", "--fault", "kill"]), 254, &["--faults"]);
 }
 
-#[test]
+#[apply(case)]
 fn invalid_settings_are_rejected_before_any_process_starts() {
     assert_error(&run(&["test", "--nodes", "0"]), 254, &["choose 1 to 99 nodes"]);
     assert_error(&run(&["test", "--election-timeout", "100ms"]), 254, &["too short for --heartbeat"]);
@@ -81,13 +81,13 @@ fn invalid_settings_are_rejected_before_any_process_starts() {
     assert_error(&run(&["test", "--nodes", "1"]), 254, &["partition", "at least 2 nodes", "--faults"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_error_for_a_missing_tun_device_names_the_option() {
     let output = run(&["test", "--tun", "/nonexistent/tun"]);
     assert_error(&output, 255, &["/nonexistent/tun", "--tun"]);
 }
 
-#[test]
+#[apply(case)]
 fn an_unwritable_results_directory_is_an_error() {
     let scratch = Scratch::new("unwritable");
     let file = scratch.path().join("file");
@@ -97,7 +97,7 @@ fn an_unwritable_results_directory_is_an_error() {
     assert!(String::from_utf8_lossy(&output.stderr).contains("failed to create"), "{}", shown(&output));
 }
 
-#[test]
+#[apply(case)]
 fn list_without_an_argument_prints_all_kinds() {
     let output = run(&["list"]);
     let text = String::from_utf8_lossy(&output.stdout);
@@ -106,7 +106,7 @@ fn list_without_an_argument_prints_all_kinds() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn faults_that_a_system_is_known_not_to_survive_are_opt_in() {
     let left_out = |system: &str| {
         let list = run(&["list", "faults", "--system", system]);
@@ -116,7 +116,7 @@ fn faults_that_a_system_is_known_not_to_survive_are_opt_in() {
     assert_eq!(left_out("etcd"), left_out("raft-kv") + 1, "a failed fsync is left out");
 }
 
-#[test]
+#[apply(case)]
 fn list_and_doctor_agree_on_the_supported_faults() {
     let list = run(&["list", "faults"]);
     let list = String::from_utf8_lossy(&list.stdout).into_owned();
@@ -139,7 +139,7 @@ fn list_and_doctor_agree_on_the_supported_faults() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_missing_run_is_a_usage_error() {
     assert_error(&run(&["check", "/nonexistent/run"]), 254, &["/nonexistent/run", "results/latest"]);
 }
@@ -163,7 +163,7 @@ fn assert_unchanged(scratch: &Scratch, text: &str) {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_history_without_a_run_directory_is_judged() {
     let text = [
         HEADER,
@@ -177,7 +177,7 @@ fn a_history_without_a_run_directory_is_judged() {
     assert!(String::from_utf8_lossy(&output.stdout).contains("INVALID"), "{}", shown(&output));
 }
 
-#[test]
+#[apply(case)]
 fn a_damaged_line_is_reported_and_the_file_is_not_changed() {
     let text =
         [HEADER, r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"x"}"#, HEADER].join("\n") + "\n";
@@ -186,7 +186,7 @@ fn a_damaged_line_is_reported_and_the_file_is_not_changed() {
     assert_unchanged(&scratch, &text);
 }
 
-#[test]
+#[apply(case)]
 fn an_incomplete_last_line_makes_the_verdict_unknown() {
     let text = [
         HEADER,
@@ -201,7 +201,7 @@ fn an_incomplete_last_line_makes_the_verdict_unknown() {
     assert_unchanged(&scratch, &text);
 }
 
-#[test]
+#[apply(case)]
 fn workspace_members_have_only_allowed_dependencies() {
     let members = [
         ("checkers", "checkers", &[][..]),
@@ -230,7 +230,7 @@ fn workspace_members_have_only_allowed_dependencies() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn test_suite_and_compare_print_the_same_specification() {
     let printed = |args: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_harness"))
@@ -251,7 +251,7 @@ fn test_suite_and_compare_print_the_same_specification() {
     assert!(sides.starts_with(&format!("# compare, nodes=4\n{scenario}\n# compare, nodes=5\n")), "{sides}");
 }
 
-#[test]
+#[apply(case)]
 fn there_are_thirteen_commands_and_the_help_of_test_fits_on_one_screen() {
     let help = |args: &[&str]| String::from_utf8(run(args).stdout).expect("text");
     let commands = help(&["--help"]);
@@ -267,7 +267,7 @@ fn there_are_thirteen_commands_and_the_help_of_test_fits_on_one_screen() {
     assert!(short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80), "{short}");
 }
 
-#[test]
+#[apply(case)]
 fn a_closed_output_pipe_is_not_an_error() {
     let mut child = Command::new(env!("CARGO_BIN_EXE_harness"))
         .arg("list")

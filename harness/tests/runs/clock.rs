@@ -4,11 +4,13 @@
 use std::path::Path;
 
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, object, shown};
 
-#[test]
+#[apply(case)]
 fn correct_raft_is_valid_under_clock_faults() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("clock");
     let faults = "clock-step:clock=both,clock-rate:clock=both,clock-freeze:clock=both,clock-strobe";
     // Each fault is due in the first half, because the last step of a run is skipped if earlier ones were late.
@@ -25,8 +27,9 @@ fn correct_raft_is_valid_under_clock_faults() {
 /// If the clock of a follower runs fifteen times too fast, the election timeout of one second expires between two
 /// heartbeats. Without PreVote, the follower then starts an election. The operation rate is low, because replicated
 /// entries reset the timeout too.
-#[test]
+#[apply(case)]
 fn followers_with_fast_clocks_campaign_against_a_working_leader() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("campaign");
     let faults = "clock-rate:followers:clock=monotonic:rate_percent=1500";
     let mut args = vec!["test", "--seed", "3", "--nodes", "3", "--time-limit", "8", "--faults", faults];
@@ -88,8 +91,9 @@ trigger = { when = "leader-known", within_ms = 9000 }
 /// clock, a follower campaigns later than with a correct clock. A busy machine delays all nodes, so the follower with
 /// the fast clock may campaign later than expected. The test still passes if this follower waits less than half as long
 /// as a follower with a correct clock. The random choice of the election timeouts cannot cause such a large difference.
-#[test]
+#[apply(case)]
 fn election_timeouts_follow_the_clock_of_the_node() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("patience");
     let scenario = scratch.path().join("killed.toml");
     std::fs::write(&scenario, SKEWED_CLOCKS_SCENARIO).expect("a temporary file");

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Output;
 
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, object, shown};
 
@@ -21,8 +22,9 @@ fn faults(results: &Path) -> Vec<Json> {
     events.filter(|event| event["type"] == "fault").collect()
 }
 
-#[test]
+#[apply(case)]
 fn correct_raft_survives_all_disk_faults() {
+    require(Needs::Disks);
     let scratch = Scratch::new("disk-valid");
     let all = "power-loss,torn-write,disk-crash,disk-eio,fsync-error,disk-full,slow-fsync";
     let output = run(scratch.path(), all, &["--time-limit", "30"]);
@@ -34,8 +36,9 @@ fn correct_raft_survives_all_disk_faults() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_missing_fsync_survives_kills_but_not_a_power_loss() {
+    require(Needs::Disks);
     let scratch = Scratch::new("disk-no-fsync");
     let bug = ["--bug", "no-fsync", "--nodes", "3", "--time-limit", "12"];
     let output = run(scratch.path(), "kill:majority", &bug);

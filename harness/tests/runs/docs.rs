@@ -161,12 +161,12 @@ fn require_generated(page: &str, generated: &str) {
     );
 }
 
-#[test]
+#[apply(case)]
 fn the_reference_matches_the_code() {
     require_generated("docs/reference.md", &reference());
 }
 
-#[test]
+#[apply(case)]
 fn the_book_lists_every_exception() {
     const PAGE: &str = "docs/exceptions.md";
     const TITLE: &str = "What the checkers excuse";

@@ -44,12 +44,9 @@ fn versions(place: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect()
 }
 
-#[test]
+#[apply(case)]
 fn an_archive_is_unpacked_only_with_its_checksum() {
-    if !systems::fetch::is_installed("curl") {
-        eprintln!("skipped: this machine has no curl");
-        return;
-    }
+    test_runner::require_program("curl");
     let scratch = Scratch::new("archive");
     let place = scratch.path();
     script(&place.join("mine-1.0/server"), "");
@@ -82,7 +79,7 @@ fn an_archive_is_unpacked_only_with_its_checksum() {
     expect(&mut fetch(place, &source(&hash)), true, "root/mine-1.0/server");
 }
 
-#[test]
+#[apply(case)]
 fn pins_refuse_changed_and_additional_files() {
     let scratch = Scratch::new("pins");
     let (place, source) = (scratch.path(), "program = 'lib/a.jar'\nmaven = ['g:a:1']");
@@ -103,7 +100,7 @@ fn pins_refuse_changed_and_additional_files() {
     expect(&mut maven("touch a.jar"), false, "as HASH  mine-1.0/FILE");
 }
 
-#[test]
+#[apply(case)]
 fn a_killed_download_leaves_neither_files_nor_processes() {
     let scratch = Scratch::new("killed-download");
     let (place, pid) = (scratch.path(), scratch.path().join("pid"));

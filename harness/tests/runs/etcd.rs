@@ -3,7 +3,7 @@
 
 use crate::common::{Scratch, fetch, harness, object, shown};
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn etcd_survives_the_death_of_its_leader() {
     fetch("etcd");
@@ -25,7 +25,7 @@ fn etcd_survives_the_death_of_its_leader() {
     assert!(object["leader_changes"].as_u64() >= Some(1), "{object}");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
     fetch("etcd@3.4.23");
@@ -41,7 +41,7 @@ fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
     assert!(rejection(&["--require-situation", "tail-truncated"]).contains("does not record"));
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn etcd_survives_compactions_changes_of_version_and_a_restoration() {
     fetch("etcd@3.5.16");

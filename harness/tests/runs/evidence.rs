@@ -94,7 +94,7 @@ fn held_and_failed(evidence: &Evidence, budget: Budget) -> (BTreeSet<String>, BT
     (with(&|_| Verdict::Valid), with(&failure))
 }
 
-#[test]
+#[apply(case)]
 fn every_checker_that_can_hold_can_fail_on_the_same_kind_of_evidence() {
     let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checkers/testdata");
     let files = CHECKERS.iter().flat_map(|checker| testdata.join(checker.name).read_dir().expect("stories"));
@@ -153,7 +153,7 @@ fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted_violation() {
     let scratch = Scratch::new("evidence-run");
     let scenario = scratch.path().join("long.toml");

@@ -197,7 +197,7 @@ const PLANS: &[(&str, &str, &str)] = &[
     ("/program", r#"{"version": "1", "path": "/bin/true", "sha256": ""}"#, "built into harness"),
 ];
 
-#[test]
+#[apply(case)]
 fn invalid_and_malicious_calls_end_with_the_correct_status() {
     let scratch = Scratch::new("calls");
     prepare(&scratch.0);
@@ -399,7 +399,7 @@ impl Drop for Scratch {
 
 /// A closed output pipe does not change the exit status. If the output for a valid run cannot be written because the
 /// disk is full, the exit status reports an error. The exit status for an invalid run always reports the violation.
-#[test]
+#[apply(case)]
 fn write_errors_of_the_output_do_not_hide_a_violation() {
     let scratch = Scratch::new("output");
     prepare(&scratch.0);
@@ -431,7 +431,7 @@ fn write_errors_of_the_output_do_not_hide_a_violation() {
 
 /// A plan from another source may start its own program only after the user has allowed this program. The harness
 /// remembers the user's consent.
-#[test]
+#[apply(case)]
 fn programs_of_foreign_plans_need_consent() {
     let scratch = Scratch::new("consent");
     prepare(&scratch.0);

@@ -29,7 +29,7 @@ fn add_run(results: &Path, saved: &str, date: &str) -> PathBuf {
     run
 }
 
-#[test]
+#[apply(case)]
 fn the_index_lists_the_newest_runs_first() {
     let scratch = Scratch::new("index");
     add_run(scratch.path(), "forget-vote", "20261201T080000");
@@ -43,7 +43,7 @@ fn the_index_lists_the_newest_runs_first() {
     assert!(page.contains("stale read") && page.contains("vote lost at a restart"), "{page}");
 }
 
-#[test]
+#[apply(case)]
 fn clean_keeps_the_newest_runs_and_those_without_a_verdict() {
     let scratch = Scratch::new("clean");
     let old = add_run(scratch.path(), "forget-vote", "20261201T080000");
@@ -71,7 +71,7 @@ fn request(port: &str, request: &str) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-#[test]
+#[apply(case)]
 fn the_server_serves_the_directory_and_nothing_else() {
     let scratch = Scratch::new("serve");
     let results = scratch.path().join("results");
@@ -109,7 +109,7 @@ fn the_server_serves_the_directory_and_nothing_else() {
 }
 
 /// Keys and log lines come from the tested system. They must appear as text in the report, the picture and the terminal.
-#[test]
+#[apply(case)]
 fn hostile_text_is_never_markup() {
     let scratch = Scratch::new("markup");
     let run = add_run(scratch.path(), "stale-read-of-a-cut-off-leader", "20261201T080000");

@@ -1,5 +1,7 @@
 //! Tests that a node behaves like a machine of its own. The nodes are shell scripts beside raft-kv.
 
+use test_runner::{Needs, require};
+
 use crate::common::{Scratch, harness, object, shown};
 
 /// `FIRST` runs at the first start of a node, in its data directory, and `AGAIN` after a restart. Both write to standard output.
@@ -32,8 +34,9 @@ fn run(name: &str, (first, again): (&str, &str), fault: &str, options: &str) -> 
     [read("nodes/n1/stdout.log"), read("history.jsonl"), object(&output)["left_out"].to_string()]
 }
 
-#[test]
+#[apply(case)]
 fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
+    require(Needs::Disks);
     let first = "echo a > file; ln file hard; ln -s file soft; mkfifo fifo; mknod device c 0 0 2>&- || true; \
                  [ ! -e /tmp/mine ]; touch /tmp/mine /dev/shm/mine; uname -n; getent hosts n2 | tr -s ' '";
     let again = "cat hard soft; stat -c '%h %F' file fifo; ls /tmp/mine /dev/shm/mine 2>&- || echo gone";
@@ -43,8 +46,9 @@ fn links_and_special_files_survive_a_power_loss_but_temporary_files_do_not() {
     assert!(left_out.contains("mknod of a device"), "{left_out}");
 }
 
-#[test]
+#[apply(case)]
 fn sync_and_syncfs_reach_the_disk() {
+    require(Needs::Disks);
     // The harness syncs the disks after the boot. So the power loss waits for a second start, at which the script writes.
     for (command, expected) in [("sync", "kept\n"), ("sync -f .", "kept\n"), ("true", "")] {
         let scratch = Scratch::new("machine-sync");
@@ -67,7 +71,7 @@ fn sync_and_syncfs_reach_the_disk() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_stop_sends_sigterm_to_all_processes() {
     let first = "(trap 'echo terminated; exit' TERM; sleep 600 & wait) & true";
     let [output, history, _] = run("machine-stop", (first, "true"), "stop", "");
@@ -77,8 +81,9 @@ fn a_stop_sends_sigterm_to_all_processes() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_disk_hangs_until_the_heal_under_large_values_and_idle_clients() {
+    require(Needs::Disks);
     let [_, history, _] =
         run("machine-hang", ("true", "true"), "disk-hang", "--value-bytes 20000 --idle 200ms");
     assert_eq!(history.matches("has not returned from its fsync").count(), 2, "{history}");

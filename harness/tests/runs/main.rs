@@ -4,6 +4,9 @@
 //! waits most of the time. Tests that download a system are marked as ignored. The ignored tests run every night, with
 //! `cargo test --workspace --test runs -- --ignored`.
 
+#[macro_use]
+extern crate test_runner;
+
 mod bully;
 mod cases;
 mod check;
@@ -37,3 +40,8 @@ mod tactics;
 mod verdicts;
 mod workloads;
 mod zookeeper;
+
+fn main() -> std::process::ExitCode {
+    // The longest test downloads and boots every released system.
+    test_runner::main(std::time::Duration::from_secs(7200), |role, _| panic!("there is no role {role}"))
+}

@@ -15,6 +15,7 @@ use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use harness::workload::has_written;
 use serde_json::{Value as Json, json};
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, object, shown};
 
@@ -121,8 +122,9 @@ name = "all"
 run = { faults = "all", swarm = true, time-limit = 15, rate = 40 }
 "#;
 
-#[test]
+#[apply(case)]
 fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("real-night");
     let file = scratch.path().join("nightly.toml");
     fs::write(&file, NIGHT).expect("the directory is ours");
@@ -178,9 +180,12 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     let of_single = scratch.path().join("single/latest/plan.json");
     crate::common::wait_for("the plan of a single run", || of_single.exists());
     single.kill().and_then(|()| single.wait()).expect("it is our child");
+    // At its end, a run adds what its sandbox has lacked.
+    let mut drawn = plan.clone();
+    drawn.left_out.set_features(&Default::default());
     assert_eq!(
         harness::plan::Plan::read(&of_single).expect("a plan"),
-        plan,
+        drawn,
         "a seed has the same plan in a night"
     );
     let print = |args: &[&str]| {
@@ -231,7 +236,7 @@ fn has_truncated(record: &Record) -> bool {
     record.events().iter().any(|(.., event)| matches!(event, TraceEvent::Truncate { .. }))
 }
 
-#[test]
+#[apply(case)]
 fn the_old_leader_returns_after_a_partition() {
     let record = old_leader_returns("returning-leader", "partition");
     assert!(has_truncated(&record), "its uncommitted entries were removed");
@@ -241,7 +246,7 @@ fn the_old_leader_returns_after_a_partition() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn the_old_leader_returns_after_a_kill() {
     assert!(
         has_truncated(&old_leader_returns("killed-leader-returns", "kill")),
@@ -249,12 +254,12 @@ fn the_old_leader_returns_after_a_kill() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn the_old_leader_returns_after_a_pause() {
     old_leader_returns("paused-leader-returns", "pause");
 }
 
-#[test]
+#[apply(case)]
 fn only_without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader() {
     let scratch = Scratch::new("pre-vote");
     let runs = ["off", "on"].map(|pre_vote| {
@@ -308,7 +313,7 @@ target = "leader"
 trigger = { when = "leader-known", within_ms = 2000 }
 "#;
 
-#[test]
+#[apply(case)]
 fn the_replay_of_a_failure_injects_its_fault_again_and_finds_the_same_violation() {
     let scratch = Scratch::new("replay");
     let file = scratch.path().join("kill.toml");

@@ -1,6 +1,7 @@
 //! Tests a correct cluster with a harness that has a deliberate defect. Each run must blame the harness.
 
 use checkers::CHECKERS;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, shown};
 
@@ -31,31 +32,31 @@ fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
     assert!(status != ERROR || text.contains("a defect of the harness"), "{mutant}: {text}");
 }
 
-#[test]
+#[apply(case)]
 fn any_checker_that_accepts_everything_is_detected() {
     for name in CHECKERS.iter().map(|checker| checker.name) {
         assert_detected(name, "none", ERROR, &format!("the checker {name} of the harness"));
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_recorder_that_drops_completions_is_detected() {
     assert_detected("recorder-drops-completions", "none", ERROR, "the harness recorded a wrong history");
 }
 
-#[test]
+#[apply(case)]
 fn a_recorder_that_misdates_events_is_detected() {
     assert_detected("recorder-misdates-completions", "none", ERROR, "the harness recorded a wrong history");
     // This history is well-formed.
     assert_detected("recorder-misdates-events", "none", ERROR, "ns too early");
 }
 
-#[test]
+#[apply(case)]
 fn a_nemesis_that_does_nothing_is_detected() {
     assert_detected("nemesis-does-nothing", "kill:n1", UNKNOWN, "the harness never tried to inject kill");
 }
 
-#[test]
+#[apply(case)]
 fn a_nemesis_that_only_reports_success_is_detected() {
     assert_detected(
         "nemesis-only-reports-success",
@@ -65,7 +66,7 @@ fn a_nemesis_that_only_reports_success_is_detected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_switch_that_does_nothing_is_detected() {
     assert_detected(
         "switch-does-nothing",
@@ -75,8 +76,9 @@ fn a_switch_that_does_nothing_is_detected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_clock_that_does_nothing_is_detected() {
+    require(Needs::Clocks);
     assert_detected(
         "clock-does-nothing",
         "clock-step:n1:offset_ms=60000",
@@ -85,8 +87,9 @@ fn a_clock_that_does_nothing_is_detected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_disk_that_does_nothing_is_detected() {
+    require(Needs::Disks);
     assert_detected(
         "disk-does-nothing",
         "disk-full:n1",
@@ -95,7 +98,7 @@ fn a_disk_that_does_nothing_is_detected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_heal_that_misses_one_link_is_detected() {
     assert_detected(
         "heal-misses-a-link",
@@ -105,8 +108,9 @@ fn a_heal_that_misses_one_link_is_detected() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_power_loss_that_keeps_the_tail_is_detected() {
+    require(Needs::Disks);
     for faults in ["power-loss", "all"] {
         assert_detected("power-loss-keeps-tail", faults, ERROR, "keeps the unsynced tail");
     }

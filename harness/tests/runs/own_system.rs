@@ -37,7 +37,7 @@ fn names<'a>(list: &'a Json, field: Option<&str>) -> Vec<&'a str> {
     items.map(|item| field.map_or(item, |field| &item[field]).as_str().expect("a name")).collect()
 }
 
-#[test]
+#[apply(case)]
 fn a_system_without_traces_is_judged_by_the_responses_to_its_clients() {
     let scratch = Scratch::new("described");
     let file = scratch.path().join("mine.toml");
@@ -71,7 +71,7 @@ fn a_system_without_traces_is_judged_by_the_responses_to_its_clients() {
 }
 
 /// The nodes only sleep. The client acknowledges each write, reports a second response, and logs the write twice.
-#[test]
+#[apply(case)]
 fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
     let description = r#"
         name = "twice"
@@ -105,12 +105,9 @@ fn prepared_data_second_responses_and_the_log_reach_the_checkers() {
 
 /// Tests the example `lines.toml`. This system description finds leaders with patterns for log lines, and its client is
 /// a Python program.
-#[test]
+#[apply(case)]
 fn a_system_with_log_patterns_and_its_own_client_program_is_tested() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("skipped: this machine has no python3");
-        return;
-    }
+    test_runner::require_program("python3");
     let scratch = Scratch::new("described-lines");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/lines.toml");
     let (status, object) = run(&scratch, &file, &["--faults", "kill:leader"]);
@@ -157,12 +154,9 @@ for line in sys.stdin:
     print(json.dumps(end), flush=True)
 "#;
 
-#[test]
+#[apply(case)]
 fn a_system_whose_clients_support_only_queues_is_tested() {
-    if Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("skipped: this machine has no python3");
-        return;
-    }
+    test_runner::require_program("python3");
     let scratch = Scratch::new("described-queues");
     let (file, client) = (scratch.path().join("queues.toml"), scratch.path().join("client.py"));
     std::fs::write(client, QUEUES).expect("our own file");
@@ -210,7 +204,7 @@ const FILES: &str = r#"
     values.written = [{ if = "honest == 1", then = '{"type":"ok","reply":"write"}' }, '{"type":"fail","reason":"503 try again"}']
     parameters.honest = { about = "", values.range = [0, 1], default = 1 }"#;
 
-#[test]
+#[apply(case)]
 fn steps_and_named_processes_follow_the_life_cycle() {
     let description = format!(
         r#"name = "parts"
@@ -243,7 +237,7 @@ fn steps_and_named_processes_follow_the_life_cycle() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
     let scratch = Scratch::new("no-boot");
     let base = "name = 'broken'\nabout = ''\nclient.http-kv.port = 1\n";
@@ -259,7 +253,7 @@ fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
     assert!(output.contains("step 1") && output.contains("steps.log"), "{output}");
 }
 
-#[test]
+#[apply(case)]
 fn a_voter_that_forwards_requests_but_never_catches_up_is_invalid() {
     let description = format!(
         r#"name = "stuck"
@@ -280,7 +274,7 @@ fn a_voter_that_forwards_requests_but_never_catches_up_is_invalid() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_violation_shows_the_response_that_counted_as_a_refusal() {
     let lying =
         FILES.replace(r#"echo "$1" ;;"#, r#"case $key in boot*) echo "$2" ;; *) echo "$1" ;; esac ;;"#);
@@ -298,7 +292,7 @@ fn a_violation_shows_the_response_that_counted_as_a_refusal() {
     assert!(text.contains("because of the response `503 try again`"), "{text}");
 }
 
-#[test]
+#[apply(case)]
 fn the_actions_of_a_description_work_under_other_faults() {
     let actions = include_str!("../../../cluster-under-test/systems/src/adapters/raft_kv.toml");
     let actions = &actions[actions.find("[actions]").expect("it has actions")..];
@@ -355,7 +349,7 @@ fn the_actions_of_a_description_work_under_other_faults() {
     assert!(receipts[position("transfer-leadership", "inject")].contains("expect=abandoned"));
 }
 
-#[test]
+#[apply(case)]
 fn init_writes_a_description_and_a_suite_and_doctor_names_what_is_missing() {
     let scratch = Scratch::new("init");
     let run = |args: &str| {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, shown};
 
@@ -61,8 +62,9 @@ fn times(history: &[Json], fault: &str) -> Vec<(u64, u64)> {
     events.map(|event| (time(event, "began"), time(event, "time"))).collect()
 }
 
-#[test]
+#[apply(case)]
 fn all_processes_of_a_node_are_killed_or_paused() {
+    require(Needs::Disks);
     let faults = [
         "fault = \"pause\"",
         "fault = \"kill\"",
@@ -73,18 +75,23 @@ fn all_processes_of_a_node_are_killed_or_paused() {
     assert_eq!(times(&history, "slow").len(), 2);
     for fault in ["pause", "kill", "power-loss"] {
         let [(_, injected), (healed, _)] = times(&history, fault)[..] else { panic!("{fault} is healed") };
-        let served = history.iter().filter(|event| event["type"] == "ok");
-        let served =
-            served.filter(|event| event["time"].as_u64().is_some_and(|at| injected < at && at < healed));
-        // Responses that were in flight when the fault began arrive within 100 ms.
-        let late =
-            served.filter(|event| event["time"].as_u64().is_some_and(|at| at > injected + 100_000_000));
-        assert_eq!(late.count(), 0, "operations were served during {fault}");
+        // A response that was in flight may be recorded at any later time, so only new requests count.
+        let mut is_new = std::collections::BTreeMap::new();
+        let mut served = 0;
+        for event in history.iter().filter(|event| event["time"].as_u64() < Some(healed)) {
+            let process = event["process"].as_u64();
+            if event["type"] == "invoke" {
+                is_new.insert(process, event["time"].as_u64() > Some(injected));
+            }
+            served += u32::from(event["type"] == "ok" && is_new[&process]);
+        }
+        assert_eq!(served, 0, "operations were served during {fault}");
     }
 }
 
-#[test]
+#[apply(case)]
 fn clock_faults_affect_all_processes_of_a_node() {
+    require(Needs::Clocks);
     let faults = [
         "fault = \"clock-step\"\nparams = { clock = \"realtime\", offset_ms = 3600000 }",
         "fault = \"clock-rate\"\nparams = { clock = \"monotonic\", rate_percent = 150 }",

@@ -21,7 +21,7 @@ fn finding<'a>(object: &'a Json, checker: &str) -> &'a Json {
     finding.unwrap_or_else(|| panic!("no finding of {checker} in {object}"))
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn redis_is_valid_without_faults() {
     fetch(REDIS);
@@ -34,7 +34,7 @@ fn redis_is_valid_without_faults() {
 
 /// The master is isolated together with its sentinel and a third of the clients. The isolated master remains master
 /// while another master is elected.
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn redis_loses_acknowledged_writes_of_an_isolated_master() {
     fetch(REDIS);
@@ -54,7 +54,7 @@ fn redis_loses_acknowledged_writes_of_an_isolated_master() {
     assert_eq!(finding(&object, "election-safety")["verdict"], "valid", "{object}");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn options_that_redis_does_not_support_are_rejected_before_any_process_starts() {
     fetch(REDIS);

@@ -15,7 +15,7 @@ fn failure(scratch: &Scratch, system: &str) -> Option<String> {
     (!output.status.success()).then(|| format!("{system}: {}\n", shown(&output)))
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads systems; runs every night"]
 fn every_version_and_every_example_is_valid_without_faults() {
     let mut names = Vec::new();
@@ -36,7 +36,7 @@ fn every_version_and_every_example_is_valid_without_faults() {
     assert!(failures.is_empty(), "{failures}");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn a_bundled_description_needs_no_consent_on_another_machine_unless_it_was_changed() {
     let scratch = Scratch::new("bundled");

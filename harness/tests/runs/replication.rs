@@ -27,12 +27,9 @@ fn check_losses(lossy: &str, safe: &str) {
     );
 }
 
-#[test]
+#[apply(case)]
 fn overlapping_quorums_with_read_repair_are_linearizable() {
-    if std::process::Command::new("python3").arg("--version").output().is_err() {
-        eprintln!("skipped: this machine has no python3");
-        return;
-    }
+    test_runner::require_program("python3");
     run(
         "quorum",
         "test --system quorum --nodes 3 --param w=all,r=1 --faults none --time-limit 2 --rate 50",
@@ -40,7 +37,7 @@ fn overlapping_quorums_with_read_repair_are_linearizable() {
     );
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "takes up to 20 s"]
 fn quorums_that_do_not_overlap_are_not_linearizable() {
     let run =
@@ -49,13 +46,13 @@ fn quorums_that_do_not_overlap_are_not_linearizable() {
     assert!(findings.iter().any(|f| f["checker"] == "linearizable" && f["verdict"] == "invalid"), "{run}");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads MySQL"]
 fn semi_synchronous_replication_loses_rows_after_its_timeout() {
     check_losses("mysql-semi-sync-1s", "mysql-semi-sync");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads Kafka"]
 fn an_unclean_election_loses_committed_records() {
     check_losses("kafka-two-unclean", "kafka-two-clean");

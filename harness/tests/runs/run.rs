@@ -61,7 +61,7 @@ fn signal(child: &Child, signal: Signal) {
     kill(Pid::from_raw(child.id().cast_signed()), signal).expect("our child is there");
 }
 
-#[test]
+#[apply(case)]
 fn correct_raft_is_valid_under_faults_and_check_finds_the_same_again() {
     let scratch = Scratch::new("valid");
     let args = ["test", "--seed", "7", "--time-limit", "16", "--rate", "100", "--json"];
@@ -109,7 +109,7 @@ fn correct_raft_is_valid_under_faults_and_check_finds_the_same_again() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_run_without_a_required_situation_is_unknown_and_reports_it() {
     let scratch = Scratch::new("aim");
     let args = [
@@ -138,7 +138,7 @@ fn a_run_without_a_required_situation_is_unknown_and_reports_it() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn after_sigkill_no_process_remains_and_the_history_is_readable() {
     let scratch = Scratch::new("sigkill");
     let mut child = start_long_run(scratch.path());
@@ -155,7 +155,7 @@ fn after_sigkill_no_process_remains_and_the_history_is_readable() {
     assert_eq!(check.status.code(), Some(2), "an interrupted run is unknown: {}", shown(&check));
 }
 
-#[test]
+#[apply(case)]
 fn ctrl_c_ends_the_run_cleanly_and_the_recorded_events_are_judged() {
     let scratch = Scratch::new("ctrl-c");
     let child = start_long_run(scratch.path());
@@ -173,7 +173,7 @@ fn ctrl_c_ends_the_run_cleanly_and_the_recorded_events_are_judged() {
     assert!(processes_of(scratch.path()).is_empty());
 }
 
-#[test]
+#[apply(case)]
 fn a_node_that_crashes_is_reported_with_its_last_log_lines() {
     let scratch = Scratch::new("death");
     let child = start_long_run(scratch.path());
@@ -205,7 +205,7 @@ fn post(address: &str, path: &str, body: &str) -> String {
     answer.split_once("\r\n\r\n").expect("a head and a body").1.to_owned()
 }
 
-#[test]
+#[apply(case)]
 fn nodes_of_harness_up_are_reachable_from_outside_the_sandbox() {
     let scratch = Scratch::new("up");
     // Find three consecutive free ports below the range from which the kernel assigns ports automatically.
@@ -239,7 +239,7 @@ fn nodes_of_harness_up_are_reachable_from_outside_the_sandbox() {
     assert!(processes_of(scratch.path()).is_empty());
 }
 
-#[test]
+#[apply(case)]
 fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     use std::os::unix::fs::{PermissionsExt, chown};
     use std::os::unix::process::CommandExt;
@@ -248,8 +248,7 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
 
     const NOBODY: u32 = 65_534;
     if !nix::unistd::geteuid().is_root() {
-        println!("skipped: the other tests already run as an unprivileged user");
-        return;
+        test_runner::ignore("the other tests already run as an unprivileged user");
     }
     // The user `nobody` needs a program that it may execute, a TUN device that it may open, and a directory for the
     // results.
@@ -261,8 +260,7 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     fs::create_dir(&results).expect("a directory for results");
     chown(&results, Some(NOBODY), Some(NOBODY)).expect("root may change the owner");
     if let Err(error) = mknod(&tun, SFlag::S_IFCHR, Mode::from_bits_truncate(0o666), makedev(10, 200)) {
-        println!("skipped: root may not create a device here: {error}");
-        return;
+        test_runner::ignore(&format!("root may not create a device here: {error}"));
     }
     fs::set_permissions(&tun, fs::Permissions::from_mode(0o666)).expect("it is ours");
     let as_nobody = |arguments: &[&str]| {
@@ -272,8 +270,7 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     };
     let doctor = as_nobody(&["doctor"]).output().expect("the harness starts");
     if !doctor.status.success() {
-        println!("skipped: unprivileged users cannot create namespaces on this machine: {}", shown(&doctor));
-        return;
+        test_runner::ignore("unprivileged users cannot create namespaces on this machine");
     }
     let args = ["test", "--nodes=3", "--faults=kill,partition", "--time-limit=10", "--rate=50", "--json"];
     let output = as_nobody(&args).arg("--results").arg(&results).output().expect("the harness starts");

@@ -32,7 +32,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
     let places = saved::all(&results().join(saved::DIRECTORY)).expect("the saved failures can be read");
     assert!(!places.is_empty(), "without saved failures, this test checks nothing");
@@ -52,7 +52,7 @@ fn saved_failures_have_the_same_findings_as_when_they_were_saved() {
 }
 
 /// The explanation must contain the active faults, the leaders, the values that were read, and the violated rule.
-#[test]
+#[apply(case)]
 fn a_saved_stale_read_is_explained() {
     let place = results().join(saved::DIRECTORY).join("stale-read-of-a-cut-off-leader");
     let found = read_findings(&place).expect("findings are saved with the failure");
@@ -81,7 +81,7 @@ fn a_saved_stale_read_is_explained() {
 
 /// In the saved run, the leader was killed and its successor was isolated. Then a stale read ended the run before the
 /// last two planned faults.
-#[test]
+#[apply(case)]
 fn injected_faults_are_anchored_to_events_and_later_steps_are_kept() {
     let place = results().join(saved::DIRECTORY).join("stale-read-of-a-cut-off-leader");
     let run = RunDir::open(&place).expect("it has a history");

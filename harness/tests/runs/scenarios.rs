@@ -9,7 +9,7 @@ use harness::spec::scenario::{self, SCENARIOS};
 
 use crate::common::{Scratch, harness, object, shown};
 
-#[test]
+#[apply(case)]
 fn a_scenario_that_misses_its_situations_is_unknown() {
     let scratch = Scratch::new("nothing");
     let file = scratch.path().join("calm.toml");
@@ -63,7 +63,7 @@ fn is_simulated(spec: &RunSpec) -> bool {
     spec.cluster.system.is_none()
 }
 
-#[test]
+#[apply(case)]
 fn every_scenario_fails_on_its_bug_and_not_without_it() {
     let problems = sweep(0..SCENARIOS.len() as u64, |number| {
         let name = SCENARIOS[number as usize].0;
@@ -87,7 +87,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
     assert_eq!(problems.into_values().flatten().collect::<Vec<_>>(), Vec::<String>::new());
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads systems; runs every night"]
 fn every_scenario_for_another_system_fails_on_it() {
     let scratch = Scratch::new("scenarios-fail");
@@ -117,7 +117,7 @@ fn every_scenario_for_another_system_fails_on_it() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_misspelled_name_in_a_scenario_is_refused() {
     let scratch = Scratch::new("misspelled");
     let file = scratch.path().join("misspelled.toml");
@@ -139,7 +139,7 @@ fn a_misspelled_name_in_a_scenario_is_refused() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_scenario_whose_situations_the_system_cannot_show_is_not_valid() {
     let scratch = Scratch::new("unseen");
     let file = scratch.path().join("unseen.toml");

@@ -165,7 +165,7 @@ fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) 
     summary
 }
 
-#[test]
+#[apply(case)]
 fn a_night_is_interrupted_resumed_sharded_and_merged() {
     let place = Place::new("night");
     place.write("nightly.toml", &format!("[[entries]]\nname = 'real'\nvary = ['{CALM}']\n[[entries]]\nname = 'simulated'\nrun = {{ {KILLS} }}"));
@@ -173,7 +173,7 @@ fn a_night_is_interrupted_resumed_sharded_and_merged() {
     assert!(place.path("merged/nightly/history/2026-12-05.json").exists());
 }
 
-#[test]
+#[apply(case)]
 fn a_built_in_suite_is_interrupted_resumed_sharded_and_merged() {
     interrupt_resume_shard_and_merge(
         &Place::new("built-in"),
@@ -182,7 +182,7 @@ fn a_built_in_suite_is_interrupted_resumed_sharded_and_merged() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_cleaned() {
     let place = Place::new("comparison");
     let summary = interrupt_resume_shard_and_merge(
@@ -220,13 +220,13 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
     place.ends("clean --keep 1", 0, "7 runs deleted");
 }
 
-#[test]
+#[apply(case)]
 fn a_comparison_ends_when_it_has_its_answer() {
     let command = "compare --simulated --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --rate 10 --jobs 1";
     Place::new("answer").ends(command, 0, "in 9 of 9 pairs");
 }
 
-#[test]
+#[apply(case)]
 fn each_side_of_a_comparison_runs_its_own_scenario() {
     let place = Place::new("sides");
     for (name, node) in [("a", "n1"), ("b", "n3")] {
@@ -247,7 +247,7 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
     assert_eq!(Vec::from_iter(targets), [r#""./a.toml" "n1""#, r#""./b.toml" "n3""#]);
 }
 
-#[test]
+#[apply(case)]
 fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failures() {
     let place = Place::new("whole");
     place.entry(LEASES);
@@ -281,7 +281,7 @@ fn shards_have_the_result_of_the_whole_night_and_the_next_night_knows_its_failur
     place.ends("nightly --night 2026-12-07 --runs 1", 2, "1 known");
 }
 
-#[test]
+#[apply(case)]
 fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
     let place = Place::new("shards");
     place.entry(KILLS);
@@ -318,7 +318,7 @@ fn a_missing_repeated_foreign_or_killed_shard_is_never_green() {
     place.ends(&format!("report {second}"), 255, "contains no journal");
 }
 
-#[test]
+#[apply(case)]
 fn a_night_with_other_entries_starts_anew() {
     let place = Place::new("anew");
     place.entry(&LEASES.replace("'lease'", "'read-index'"));
@@ -328,7 +328,7 @@ fn a_night_with_other_entries_starts_anew() {
     assert!(place.path("results/nightly/replaced/2026-12-05-1of1/summary.md").exists());
 }
 
-#[test]
+#[apply(case)]
 fn an_entry_without_a_run_is_not_green() {
     let place = Place::new("no-run");
     place.write("nightly.toml", &format!("[[entries]]\nname = 'long'\nrun = {{ time-limit = '10m' }}\n[[entries]]\nname = 'b'\nruns = 1\nrun = {{ {KILLS} }}"));
@@ -338,7 +338,7 @@ fn an_entry_without_a_run_is_not_green() {
     place.ends("nightly --runs 1 --tun /nonexistent/tun", 255, "ended without a verdict");
 }
 
-#[test]
+#[apply(case)]
 fn a_mistake_in_the_file_ends_the_night_at_once() {
     let place = Place::new("mistake");
     place.entry("faults = 'kil'");
@@ -346,7 +346,7 @@ fn a_mistake_in_the_file_ends_the_night_at_once() {
     assert!(!place.path("results").exists());
 }
 
-#[test]
+#[apply(case)]
 fn agreements_false_alarms_and_misses_are_distinguished() {
     let place = Place::new("expect");
     let entries = [
@@ -374,7 +374,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
 }
 
 /// An isolated follower of Raft has no majority. With the Bully algorithm, it considers all others dead and becomes leader.
-#[test]
+#[apply(case)]
 fn only_bully_has_two_leaders_at_once() {
     let place = Place::new("elections");
     let command =
@@ -399,7 +399,7 @@ fn write_marker(place: &Place, comment: &str) {
     place.write("foreign.toml", FOREIGN);
 }
 
-#[test]
+#[apply(case)]
 fn a_suite_starts_no_program_without_consent() {
     let place = Place::new("consent");
     write_marker(&place, "");
@@ -429,7 +429,7 @@ fn a_suite_starts_no_program_without_consent() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn the_state_of_a_search_starts_no_other_program() {
     let place = Place::new("shrink");
     write_marker(&place, "");
@@ -453,7 +453,7 @@ fn the_state_of_a_search_starts_no_other_program() {
     assert!(!place.path("ran").exists());
 }
 
-#[test]
+#[apply(case)]
 fn a_series_survives_a_rebuild_of_the_harness() {
     let place = Place::new("rebuilt");
     // A copy by this process could still be open for writing in a child that another test forks.
@@ -466,7 +466,7 @@ fn a_series_survives_a_rebuild_of_the_harness() {
     ends(series, 0, "no failure in 2 runs");
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "takes two minutes"]
 fn an_entry_without_faults_gets_the_guided_search_which_finds_a_planted_bug() {
     let place = Place::new("guided");

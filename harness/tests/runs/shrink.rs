@@ -29,7 +29,7 @@ fault = "kill"
 target = "leader"
 "#;
 
-#[test]
+#[apply(case)]
 fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
     let scratch = Scratch::new("shrink");
     let early_kill = scratch.path().join("early-kill.toml");

@@ -29,7 +29,7 @@ fn findings(plan: &Plan) -> Vec<Finding> {
 
 /// Valid runs are meaningful only if they reach difficult situations. Each situation in this test normally occurs with
 /// at least one seed in twenty.
-#[test]
+#[apply(case)]
 fn correct_raft_is_valid_and_reaches_the_usual_situations() {
     let reached = sweep(0..500, |seed| {
         let recording = simulate(&plan("", seed)).expect("the plan is valid");
@@ -59,7 +59,7 @@ const USUAL_SITUATIONS: &[&str] = &[
 ];
 
 /// The checker `coverage` fails if the fault was not installed or not healed.
-#[test]
+#[apply(case)]
 fn every_fault_can_be_simulated() {
     for fault in FAULTS.iter().filter(|fault| fault.is_simulated()) {
         let findings = findings(&plan(&format!("--faults {} --time-limit 12 --rate 40", fault.name), 1));
@@ -69,7 +69,7 @@ fn every_fault_can_be_simulated() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
     let elections = |ramp_ms| {
         let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
@@ -88,7 +88,7 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
 }
 
 /// A follower used to start again with each new snapshot of its leader.
-#[test]
+#[apply(case)]
 fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
     let options = "--faults kill:follower --workload set --rate 50 --time-limit 10 --snapshot-entries 2 --param snapshot_chunk_bytes=8";
     assert_eq!(
@@ -100,7 +100,7 @@ fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
     let is_long = |step: &nemesis::schedule::Step| step.params.to_string().contains("delay_ms=5000");
     let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.steps.iter().any(is_long));
@@ -108,14 +108,14 @@ fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
 }
 
 /// With this seed, all updates of six seconds go to two removed nodes, and one of them has an old configuration.
-#[test]
+#[apply(case)]
 fn removed_nodes_need_not_serve_clients() {
     assert_eq!(findings(&plan("", 292_675)), []);
 }
 
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
 /// any clock drift.
-#[test]
+#[apply(case)]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {
         let run =
@@ -129,7 +129,7 @@ fn only_lease_reads_are_stale_with_skewed_clocks() {
     assert_eq!(checkers("read-index"), [].into());
 }
 
-#[test]
+#[apply(case)]
 fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_files() {
     let scratch = Scratch::new("simulated-files");
     for (seed, bug) in (0..).zip(&*BUGS) {
@@ -144,7 +144,7 @@ fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_file
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_failure_shrinks_to_its_fault() {
     let failing =
         (1..100).map(|seed| plan("--bug forget-vote", seed)).find(|plan| !findings(plan).is_empty());
@@ -154,7 +154,7 @@ fn a_failure_shrinks_to_its_fault() {
     assert_eq!((smallest.schedule.steps.len(), &*findings(&smallest)[0].checker), (1, "durable-votes"));
 }
 
-#[test]
+#[apply(case)]
 fn an_option_without_effect_is_refused_or_named() {
     let scratch = Scratch::new("unused-options");
     let options = "--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30";
@@ -185,14 +185,14 @@ fn an_option_without_effect_is_refused_or_named() {
     );
 }
 
-#[test]
+#[apply(case)]
 fn a_message_storm_ends_the_run_with_a_finding() {
     let plan = plan("--bug retry-without-backing-up --faults kill:follower", 1);
     let instant = harness::plan::Environment { latency_us: 0, step_us: 0, ..Default::default() };
     assert!(findings(&plan.in_environment(Some(instant)))[0].summary.contains("message storm between n"));
 }
 
-#[test]
+#[apply(case)]
 fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
     let scratch = Scratch::new("kill-matrix");
     let args = ["suite", "bugs", "exposing", "--simulated", "--json"];
@@ -207,7 +207,7 @@ fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
     assert_eq!(cases.len(), 2 * BUGS.len(), "each bug has its control");
 }
 
-#[test]
+#[apply(case)]
 fn a_failure_recurs_in_the_other_environment() {
     let scratch = Scratch::new("other-environment");
     let plan = plan("--bug forget-vote --faults kill:all --nodes 3 --time-limit 5 --rate 30", 1);

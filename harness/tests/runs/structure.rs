@@ -39,7 +39,7 @@ fn code(path: &Path) -> Vec<(PathBuf, String)> {
     vec![(path.to_owned(), lines.collect::<Vec<_>>().join("\n"))]
 }
 
-#[test]
+#[apply(case)]
 fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
     let import = Regex::new(r"\bcrate::(\w+|\{[^;]*)").expect("a pattern");
     for member in CRATES {
@@ -69,7 +69,7 @@ fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
 }
 
 /// These fields contain sentences. Code may show them, but must not search or compare them.
-#[test]
+#[apply(case)]
 fn no_code_reads_a_message() {
     let fields = "summary|title|message|help|reason|problem|missing|promise|about|cause|seen|subject|judged_as|headline";
     let searches =
@@ -99,4 +99,11 @@ fn no_code_reads_a_message() {
     let is_typography = |found: &String| found.contains("explain/diagnosis.rs: headline.split(' ')");
     let found: Vec<String> = files.flat_map(in_file).filter(|found| !is_typography(found)).collect();
     assert!(found.is_empty(), "give these cases a typed kind: {found:#?}");
+}
+
+#[apply(case)]
+fn no_test_of_this_program_has_the_attribute_of_libtest_which_would_never_run() {
+    for (path, code) in code(&source("harness").join("../tests/runs")) {
+        assert!(code.lines().all(|line| line.trim() != "#[test]"), "{}: use #[apply(case)]", path.display());
+    }
 }

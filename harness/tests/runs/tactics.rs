@@ -6,6 +6,7 @@ use std::path::Path;
 use harness::results::evidence::read_evidence;
 use harness::results::run_dir::RunDir;
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, object, shown};
 
@@ -17,8 +18,9 @@ fn run(results: &Path, words: &str, status: i32) -> Json {
     object(&output)
 }
 
-#[test]
+#[apply(case)]
 fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("tactics-real");
     let file = scratch.path().join("cut.toml");
     fs::write(&file, "[cut]\nsteps = \"partition leader\\nuntil successor within 200\"")
@@ -41,7 +43,7 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
     assert!(checkers::Summary::of(&evidence).leader_changes >= 1);
 }
 
-#[test]
+#[apply(case)]
 fn the_search_finds_bugs_in_voting_from_the_log_alone() {
     let scratch = Scratch::new("tactics-search");
     let bugs = [
@@ -62,7 +64,7 @@ fn the_search_finds_bugs_in_voting_from_the_log_alone() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn every_tactic_runs_without_an_alarm() {
     let scratch = Scratch::new("tactics-correct");
     let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 60 --jobs 1", 0);
@@ -76,7 +78,7 @@ fn every_tactic_runs_without_an_alarm() {
         .for_each(|aim| assert!(covered["exercised"][aim].as_u64() > Some(0), "{aim}: {covered}"));
 }
 
-#[test]
+#[apply(case)]
 fn a_wrong_tactic_is_refused_with_its_file_and_line() {
     let scratch = Scratch::new("tactics-wrong");
     let file = scratch.path().join("mine.toml");
@@ -93,7 +95,7 @@ fn a_wrong_tactic_is_refused_with_its_file_and_line() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_tactic_with_a_learner_is_not_drawn_for_a_system_without_learners() {
     let scratch = Scratch::new("tactics-learner");
     let file = scratch.path().join("mine.toml");
@@ -106,8 +108,9 @@ fn a_tactic_with_a_learner_is_not_drawn_for_a_system_without_learners() {
     assert!(text.contains("no tactic is possible") && text.contains("cannot promote a learner"), "{text}");
 }
 
-#[test]
+#[apply(case)]
 fn fast_clocks_never_loosen_a_limit_in_real_time() {
+    require(Needs::Clocks);
     let scratch = Scratch::new("tactics-speed");
     for option in ["--consistency=stale-ms=100", "--unavailable-max=2s"] {
         let words = ["test", "--speed=3", option];
@@ -120,7 +123,7 @@ fn fast_clocks_never_loosen_a_limit_in_real_time() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_wait_that_expires_is_named_in_the_result() {
     let scratch = Scratch::new("tactics-expired");
     let file = scratch.path().join("vain.toml");

@@ -63,11 +63,16 @@ fn run(name: &str, again: &str) -> (Json, String) {
         test.arg("--system").arg(system).arg("--scenario").arg(scenario).output().expect("it starts");
     assert!(output.status.code() < Some(254), "{}", shown(&output));
     let mut check = std::process::Command::new(env!("CARGO_BIN_EXE_harness"));
-    let text = check.arg("check").arg(scratch.path().join("latest")).output().expect("it starts").stdout;
+    let text = check
+        .args(["check", "--verbose"])
+        .arg(scratch.path().join("latest"))
+        .output()
+        .expect("it starts")
+        .stdout;
     (object(&output), String::from_utf8_lossy(&text).split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
-#[test]
+#[apply(case)]
 fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
     let panic = "echo leader in term 5; echo \\\"thread 'raft' panicked at node.rs:1:1: no entry\\\"";
     let cases: [(&str, &str, Option<&str>, &[&str]); 5] = [
@@ -103,7 +108,7 @@ fn the_log_and_the_clients_of_a_restarted_node_decide_the_verdict() {
     });
 }
 
-#[test]
+#[apply(case)]
 fn only_an_exit_that_asks_for_a_retry_is_no_death() {
     let again = |line| {
         format!("[ -e failed ] || {{ touch failed; echo error: {line}; exit 1; }}; echo leader in term 5")

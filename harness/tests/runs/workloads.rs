@@ -32,38 +32,38 @@ fn assert_valid(workload: &str, checkers: &[&str]) {
     }
 }
 
-#[test]
+#[apply(case)]
 fn the_append_workload_is_valid() {
     assert_valid("append", &["linearizable", "transactions"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_unguarded_workloads_are_valid() {
     assert_valid("unguarded-append", &["linearizable", "transactions"]);
     assert_valid("unguarded-counter", &["linearizable"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_txn_workload_is_valid() {
     assert_valid("txn", &["transactions"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_set_workload_is_valid() {
     assert_valid("set", &["linearizable"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_queue_workload_is_valid() {
     assert_valid("queue", &["linearizable"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_lock_workload_is_valid() {
     assert_valid("lock", &["linearizable"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
     assert_valid("counter", &["linearizable"]);
     // Without the delay, a read falls between an acknowledgement and its commit only by chance.
@@ -74,7 +74,7 @@ fn the_counter_workload_is_valid_and_finds_early_acknowledgements() {
 
 /// An isolated leader does not receive the entries that the other nodes commit under the next leader, so its reads are
 /// stale. But the state of the isolated leader never goes back, so the reads are sequentially consistent.
-#[test]
+#[apply(case)]
 fn serializable_reads_are_sequential_and_not_linearizable() {
     // Use short timeouts, so that a new leader is elected long before the partition ends.
     let reads = ["--reads", "serializable", "--heartbeat", "30ms", "--election-timeout", "300ms"];
@@ -85,7 +85,7 @@ fn serializable_reads_are_sequential_and_not_linearizable() {
     assert_eq!((status, verdict(&object, "sequential")), (0, &Json::from("valid")), "{object}");
 }
 
-#[test]
+#[apply(case)]
 fn a_staleness_bound_is_rejected_for_workloads_other_than_registers() {
     let scratch = Scratch::new("aged");
     let args = ["test", "--workload", "set", "--consistency", "stale-ms=100"];

@@ -13,7 +13,7 @@ use crate::common::{Scratch, fetch, harness, object, shown};
 
 const SYSTEM: &str = "zookeeper";
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn zookeeper_survives_the_death_of_its_leader() {
     fetch(SYSTEM);
@@ -35,7 +35,7 @@ fn zookeeper_survives_the_death_of_its_leader() {
 
 /// Starts ZooKeeper with the description file of the example, which also selects the client protocol. The workload
 /// makes some elected clients stop sending heartbeats, so their sessions expire without any fault.
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_leads() {
     let scratch = Scratch::new("zookeeper-election");
@@ -55,7 +55,7 @@ fn client_elections_are_valid_although_a_deposed_client_may_still_believe_it_lea
     );
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
     fetch(SYSTEM);
@@ -80,7 +80,7 @@ fn nodes_of_harness_up_answer_the_zookeeper_protocol() {
     assert!(up.wait().expect("it is ours").success());
 }
 
-#[test]
+#[apply(case)]
 #[ignore = "downloads a system; runs every night"]
 fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_starts() {
     fetch(SYSTEM);

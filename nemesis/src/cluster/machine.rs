@@ -1,6 +1,7 @@
 //! What a node has for itself, as a separate machine would: its name, its temporary directories, and its System V objects.
 //!
-//! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit them.
+//! A thread of the harness lives in these namespaces, and starts the processes of the node, which inherit them. In a sandbox without
+//! namespaces, the thread has only the seccomp filter that directs the sockets of the node.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,6 +15,7 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 
 use crate::disk::{Disk, syncfs};
+use crate::net::{self, Network, SandboxKind};
 
 /// The directories of which each node has its own.
 pub const TEMPORARY: [&str; 2] = ["/tmp", "/dev/shm"];
@@ -36,15 +38,24 @@ impl Machine {
     /// # Errors
     ///
     /// The kernel refuses a namespace, a mount or the seccomp filter.
-    pub fn boot(node: NodeId, private: Vec<PrivateDirectory>, disk: Option<&Disk>) -> io::Result<Self> {
+    pub fn boot(
+        node: NodeId,
+        network: &Network,
+        private: Vec<PrivateDirectory>,
+        disk: Option<&Disk>,
+    ) -> io::Result<Self> {
         let (sender, work) = channel::<Box<dyn FnOnce() + Send>>();
         Builder::new().name(node.to_string()).spawn(move || work.into_iter().for_each(|work| work()))?;
         let machine = Self(sender);
-        machine.run(move || {
-            unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
-            nix::unistd::sethostname(node.to_string())?;
-            private.iter().try_for_each(replace)
-        })?;
+        match network.kind() {
+            SandboxKind::Root | SandboxKind::User => machine.run(move || {
+                unshare(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWNS)?;
+                nix::unistd::sethostname(node.to_string())?;
+                private.iter().try_for_each(replace)
+            })?,
+            SandboxKind::Loopback => network.serve_sockets(node, machine.run(net::intercept)?)?,
+            SandboxKind::Cooperative => {}
+        }
         if let Some(disk) = disk {
             let (listener, root) = (machine.run(syncfs::intercept)?, disk.root().to_owned());
             Builder::new().name("disk-syncfs".into()).spawn(move || syncfs::serve(listener, root))?;

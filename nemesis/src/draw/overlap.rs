@@ -127,7 +127,8 @@ impl<'a> OverlapLimits<'a> {
             let is_compatible = |other: &Fault| {
                 // Two faults would conflict if, for instance, both changed the same process or the same link.
                 let differs = candidate.fault.needs != other.needs && candidate.fault.group != other.group;
-                let is_possible = !other.takes_down || candidate.fault.needs == Needs::Links;
+                let is_possible =
+                    !other.takes_down || matches!(candidate.fault.needs, Needs::Links | Needs::Packets);
                 differs && is_possible && (self.keeps_writing(other) || !candidate.fault.waits_for_writes)
             };
             // A partition whose target is `all` affects only some of the nodes, but another fault with the same target
@@ -147,7 +148,7 @@ impl<'a> OverlapLimits<'a> {
     fn keeps_writing(&self, fault: &Fault) -> bool {
         match fault.needs {
             Needs::Membership => false,
-            Needs::Links => self.group[0].target == Target::Leader,
+            Needs::Links | Needs::Packets => self.group[0].target == Target::Leader,
             _ => true,
         }
     }

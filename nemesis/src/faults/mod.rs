@@ -313,8 +313,10 @@ impl InjectionParams<'_> {
 pub enum Needs {
     /// The processes of the nodes, which every cluster provides.
     Processes,
-    /// The links between the nodes. Links can be changed only in a sandbox with a switch.
+    /// The links between the nodes. They can be cut, delayed and reset.
     Links,
+    /// The single packets on the links, and the TCP stacks of the nodes. Only a sandbox with namespaces has them.
+    Packets,
     /// The clocks of the nodes. Clocks can be changed only if processes can be traced.
     Clocks,
     /// Failpoints: points in the code of a node at which the node can be made to crash. Only some systems provide
@@ -338,6 +340,7 @@ impl Needs {
         match self {
             Self::Processes | Self::Failpoints => "process",
             Self::Links => "partitions",
+            Self::Packets => "packets",
             Self::Clocks => "clock",
             Self::Membership => "members",
             Self::Disks => "disk",

@@ -5,13 +5,13 @@
 //! the switch counters.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::net::UdpSocket;
+use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{setsockopt, sockopt};
+use socket2::{Socket, Type};
 
 /// The minimum size of the payload, in bytes. The payload contains a sequence number, a time and a checksum.
 const BYTES_MIN: usize = 16;
@@ -50,6 +50,8 @@ pub struct BurstResult {
     pub arrivals: Vec<Arrival>,
     /// The number of datagrams that arrived with altered content.
     pub altered: u32,
+    /// Whether they were sent as parts of a stream, in which each waits for the previous one.
+    pub is_stream: bool,
 }
 
 /// A datagram that arrived.
@@ -125,8 +127,8 @@ impl BurstResult {
     }
 }
 
-/// Sends a burst over each path at the same time. A path consists of the sending and the receiving socket.
-pub(super) fn send(paths: &[(UdpSocket, UdpSocket)], burst: &Burst) -> io::Result<Vec<BurstResult>> {
+/// Sends a burst over each path at the same time. A path consists of two connected sockets: the sender and the receiver.
+pub(super) fn send(paths: &[(Socket, Socket)], burst: &Burst) -> io::Result<Vec<BurstResult>> {
     let began = Instant::now();
     thread::scope(|scope| {
         let paths = paths.iter().map(|path| scope.spawn(|| along(path, burst, began))).collect::<Vec<_>>();
@@ -137,12 +139,7 @@ pub(super) fn send(paths: &[(UdpSocket, UdpSocket)], burst: &Burst) -> io::Resul
     })
 }
 
-fn along(
-    (sender, receiver): &(UdpSocket, UdpSocket),
-    burst: &Burst,
-    began: Instant,
-) -> io::Result<BurstResult> {
-    sender.connect(receiver.local_addr()?)?;
+fn along((sender, receiver): &(Socket, Socket), burst: &Burst, began: Instant) -> io::Result<BurstResult> {
     // The default buffer has space for only a few hundred small datagrams. If a busy machine delayed the receiver, the
     // buffer would overflow, which would look like packet loss on the link. Only root can exceed the system's limit for
     // the buffer size.
@@ -159,10 +156,10 @@ fn along(
     })
 }
 
-fn transmit(sender: &UdpSocket, burst: &Burst, began: Instant) -> io::Result<()> {
+fn transmit(mut sender: &Socket, burst: &Burst, began: Instant) -> io::Result<()> {
     let first = began.elapsed();
     for sequence in 0..burst.count {
-        sender.send(&datagram(sequence, began.elapsed(), burst.bytes))?;
+        sender.write_all(&datagram(sequence, began.elapsed(), burst.bytes))?;
         // Each sending time is computed from the start of the burst. So a late datagram does not delay the following
         // datagrams.
         let next = first + burst.gap * (sequence + 1);
@@ -172,13 +169,15 @@ fn transmit(sender: &UdpSocket, burst: &Burst, began: Instant) -> io::Result<()>
 }
 
 fn receive(
-    receiver: &UdpSocket,
+    mut receiver: &Socket,
     burst: &Burst,
     began: Instant,
     all_sent: &AtomicBool,
 ) -> io::Result<BurstResult> {
-    let mut result = BurstResult { sent: burst.count, bytes: burst.bytes, ..BurstResult::default() };
-    let mut buffer = vec![0; usize::from(u16::MAX)];
+    let is_stream = receiver.r#type()? == Type::STREAM;
+    let mut result =
+        BurstResult { sent: burst.count, bytes: burst.bytes, is_stream, ..BurstResult::default() };
+    let (mut buffer, mut filled) = (datagram(0, Duration::ZERO, burst.bytes), 0);
     let mut quiet_since = Instant::now();
     let (mut is_sending, mut sent_at) = (true, quiet_since);
     loop {
@@ -187,8 +186,11 @@ fn receive(
             quiet_since = Instant::now();
             sent_at = quiet_since;
         }
-        match receiver.recv(&mut buffer) {
+        match receiver.read(&mut buffer[filled..]) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(length) if is_stream && filled + length < buffer.len() => filled += length,
             Ok(length) => {
+                let length = std::mem::take(&mut filled) + length;
                 let at = began.elapsed();
                 match read(&buffer[..length], at) {
                     Some(arrival) => result.arrivals.push(arrival),
@@ -253,7 +255,7 @@ mod tests {
             sent: Duration::from_millis(u64::from(sequence)),
             at: Duration::from_millis(100 + nth),
         });
-        BurstResult { sent, bytes: 100, arrivals: arrivals.collect(), altered: 0 }
+        BurstResult { sent, bytes: 100, arrivals: arrivals.collect(), ..BurstResult::default() }
     }
 
     #[test]

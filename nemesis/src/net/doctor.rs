@@ -1,23 +1,20 @@
-//! Tests whether this machine can create a sandbox, as root and as an ordinary user. In both cases, the test creates a
-//! complete sandbox and sends packets in this sandbox.
+//! Tests which kind of sandbox this machine permits, and whether it works.
 //!
-//! It is not enough to check whether the kernel permits the first step of creating a sandbox. With AppArmor, for
-//! instance, `unshare` succeeds, but the following mount fails. So a child process creates the sandbox with the same
-//! code as a run. The child process sends a packet that the switch must deliver and a packet that a rule must block. If
-//! a step fails, the child process reports this step.
+//! A child process creates the sandbox with the same code as a run. It sends a packet that must be delivered and a packet
+//! that a rule must block. If a step fails, the child process reports this step.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
 use nix::sys::utsname::uname;
-use nix::unistd::{geteuid, mkdtemp};
+use nix::unistd::mkdtemp;
 use serde::{Deserialize, Serialize};
 
+use super::NetworkError;
 use super::network::NetworkOptions;
 use super::rule::Rule;
-use super::sandbox::{self, Privileges, Request, Sandbox};
-use super::{NetworkError, interface};
+use super::sandbox::{self, Request, Sandbox, SandboxKind};
 use crate::os::{MissingCapability, in_child};
 
 /// The first Linux version with `epoll_pwait2`. The switch needs the nanosecond resolution of this system call for
@@ -31,23 +28,12 @@ const SILENCE: Duration = Duration::from_millis(50);
 /// The result of the tests.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The privileges with which runs create the sandbox on this machine; `None` if no sandbox can be created.
-    pub privileges: Option<Privileges>,
+    /// The kind of sandbox that runs get on this machine, or why none works.
+    pub kind: Result<SandboxKind, MissingCapability>,
+    /// The better kinds, each with the reason why the machine refuses it.
+    pub refusals: Vec<(SandboxKind, MissingCapability)>,
     /// One line per check.
     pub checks: Vec<DoctorLine>,
-}
-
-impl Report {
-    /// Why the sandbox does not work: one line per failed check, with possible solutions.
-    pub fn reasons(&self) -> Vec<String> {
-        let failed = self.checks.iter().filter(|check| !check.ok);
-        failed
-            .map(|check| {
-                let help = check.help.as_deref().map(|help| format!("; {help}")).unwrap_or_default();
-                format!("{}: {}{help}", check.name, check.detail)
-            })
-            .collect()
-    }
 }
 
 /// One line of the report.
@@ -73,30 +59,27 @@ impl DoctorLine {
     }
 }
 
-/// Tests the sandbox as root, if this process runs as root, and as an ordinary user. `tun` is the path of the TUN
-/// device.
+/// Tests the sandbox. `tun` is the path of the TUN device.
 ///
 /// Like [`enter`](super::enter), this function forks. So call this function while the process has only one thread.
 pub fn probe(tun: &Path) -> Report {
-    let as_root = geteuid().is_root().then(|| trial(Privileges::Root, tun));
-    let as_user = trial(Privileges::User, tun);
-    let privileges = match (&as_root, &as_user) {
-        (Some(Ok(_)), _) => Some(Privileges::Root),
-        (_, Ok(_)) => Some(Privileges::User),
-        _ => None,
+    let mut checks = vec![kernel()];
+    let (kind, refusals) = match sandbox::choose(tun) {
+        Ok(chosen) => chosen,
+        Err(error) => {
+            return Report {
+                kind: Err(MissingCapability::new(&error, error.help())),
+                refusals: Vec::new(),
+                checks,
+            };
+        }
     };
-    let mut checks = vec![kernel(), tun_device(tun)];
-    checks.push(match &as_root {
-        Some(outcome) => sandbox_check("sandbox as root", outcome),
-        None => DoctorLine::bad(
-            "sandbox as root",
-            format!("the harness does not run as root, but with uid {}", geteuid()),
-            "not needed if the sandbox works as a user; otherwise run as root",
-        ),
-    });
-    checks.push(sandbox_check("sandbox as a user", &as_user));
-    // Report the following checks only for the sandbox that runs use.
-    if let Some(Ok(found)) = as_root.iter().chain([&as_user]).find(|outcome| outcome.is_ok()) {
+    let outcome = trial(kind, tun);
+    checks.extend(refusals.iter().map(|(kind, missing)| sandbox_check(*kind, &Err(missing.clone()))));
+    checks.push(sandbox_check(kind, &outcome));
+    if let Ok(found) = &outcome
+        && kind.has_namespaces()
+    {
         checks.push(match &found.warnings[..] {
             [] => DoctorLine::good("/proc", "the sandbox has its own /proc"),
             // The `/proc` outside the sandbox is sufficient, because the harness translates the pids.
@@ -111,7 +94,7 @@ pub fn probe(tun: &Path) -> Report {
             Some(reason) => DoctorLine::bad("pcap", reason, help),
         });
     }
-    Report { privileges, checks }
+    Report { kind: outcome.map(|_| kind), refusals, checks }
 }
 
 /// The restrictions of a sandbox that works.
@@ -125,10 +108,10 @@ struct CheckResult {
 type Outcome = Result<CheckResult, MissingCapability>;
 
 /// Creates and uses a sandbox in a child process.
-fn trial(privileges: Privileges, tun: &Path) -> Outcome {
+fn trial(kind: SandboxKind, tun: &Path) -> Outcome {
     sandbox::single_threaded().map_err(|error| MissingCapability::new(&error, error.help()))?;
     // To enter the sandbox, `use_sandbox` forks twice. It returns in only one of the resulting three processes.
-    let result = in_child(|| use_sandbox(privileges, tun)).map_err(|error| {
+    let result = in_child(|| use_sandbox(kind, tun)).map_err(|error| {
         let detail = format!("failed to test it in a child process: {error}");
         MissingCapability::new(&detail, "try again when the machine is less busy")
     })?;
@@ -137,10 +120,10 @@ fn trial(privileges: Privileges, tun: &Path) -> Outcome {
     })?
 }
 
-fn use_sandbox(privileges: Privileges, tun: &Path) -> Outcome {
+fn use_sandbox(kind: SandboxKind, tun: &Path) -> Outcome {
     let request = Request { tun: tun.to_owned(), host_listeners: Vec::new() };
-    let sandbox = sandbox::enter_as(&[privileges], &request)
-        .map_err(|error| MissingCapability::new(&error, error.help()))?;
+    let sandbox =
+        sandbox::enter_as(kind, &request).map_err(|error| MissingCapability::new(&error, error.help()))?;
     // The capture is written to a private directory. In the shared temporary directory, another user could have created
     // a symbolic link with the same name.
     let own = mkdtemp(&std::env::temp_dir().join("harness-doctor-XXXXXX"));
@@ -167,7 +150,11 @@ fn exchange(sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Option<String>, 
         return Err(failed(&format!("a packet from n1 did not reach n2 within {ARRIVAL:?}")));
     }
     network.set(n1, n2, Rule::BLOCK);
-    if network.probe(n1, n2, SILENCE).map_err(unsent)? || network.counters(n1, n2).blocked == 0 {
+    let (arrived, began) = (network.probe(n1, n2, SILENCE).map_err(unsent)?, Instant::now());
+    while !arrived && network.counters(n1, n2).blocked == 0 && began.elapsed() < ARRIVAL {
+        std::thread::sleep(SILENCE);
+    }
+    if arrived || network.counters(n1, n2).blocked == 0 {
         return Err(failed("a blocked packet from n1 to n2 was not stopped by the switch"));
     }
     let empty = network.capture().filter(|state| state.packets == 0);
@@ -197,17 +184,15 @@ fn version(release: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-fn tun_device(tun: &Path) -> DoctorLine {
-    const NAME: &str = "tun device";
-    match interface::open_tun(tun) {
-        Ok(_) => DoctorLine::good(NAME, format!("{} opens for uid {}", tun.display(), geteuid())),
-        Err(error) => DoctorLine::bad(NAME, format!("{}: {}", tun.display(), error.source), error.help()),
-    }
-}
-
-fn sandbox_check(name: &'static str, outcome: &Outcome) -> DoctorLine {
+fn sandbox_check(kind: SandboxKind, outcome: &Outcome) -> DoctorLine {
+    let name = match kind {
+        SandboxKind::Root => "sandbox as root",
+        SandboxKind::User => "sandbox as a user",
+        SandboxKind::Loopback => "sandbox on loopback",
+        SandboxKind::Cooperative => "sandbox for raft-kv",
+    };
     match outcome {
-        Ok(_) => DoctorLine::good(name, "works: the switch delivered a packet, and a rule blocked another"),
+        Ok(_) => DoctorLine::good(name, "works: a packet was delivered, and a rule blocked another"),
         Err(missing) => DoctorLine::bad(name, &missing.reason, &missing.help),
     }
 }

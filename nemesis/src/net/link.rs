@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng, RngExt};
+use rand::{Rng, RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::rule::{Flap, Rule, Spread};
@@ -65,6 +65,12 @@ impl LinkMemory {
     pub fn new(rng: Pcg64Mcg) -> Self {
         let (idle_at, last_due) = (Duration::ZERO, Duration::ZERO);
         Self { rng, idle_at, bandwidth: None, last_due, in_burst: false, flap: None }
+    }
+
+    /// Returns the links between this number of endpoints, each with its own random stream.
+    pub(super) fn for_all(endpoints: usize, seed: u64) -> impl Iterator<Item = Self> {
+        let mut seeds = Pcg64Mcg::seed_from_u64(seed);
+        (0..endpoints * endpoints).map(move |_| Self::new(Pcg64Mcg::seed_from_u64(seeds.next_u64())))
     }
 
     /// Whether the link is down now. While a link is down, the switch delivers no packet of the link, not even a packet
@@ -184,7 +190,6 @@ impl LinkMemory {
 
 #[cfg(test)]
 mod tests {
-    use rand::SeedableRng;
 
     use super::*;
 

@@ -9,6 +9,9 @@
 //! ```
 //! Nodes are unmodified programs that use the TCP implementation of the kernel. The network does not require `ip`, `tc`
 //! or a firewall. When the process that created the network ends, the kernel removes the whole network.
+//!
+//! Where namespaces or TUN devices are refused, the nodes get loopback addresses, and a relay of TCP connections applies
+//! the same rules. [`SandboxKind`] lists the alternatives.
 
 mod burst;
 mod capture;
@@ -20,21 +23,24 @@ mod namespace;
 mod netlink;
 mod network;
 mod packet;
+mod relay;
 mod rule;
 mod rules;
 mod sandbox;
 mod step;
 mod supervise;
 mod switch;
+mod switched;
 mod tcp;
 
 pub use burst::{Arrival, Burst, BurstResult};
 pub use capture::CaptureState;
 pub(crate) use namespace::become_root_of;
 pub use network::{Network, NetworkError, NetworkOptions};
+pub(crate) use relay::intercept;
 pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};
 
-pub use sandbox::{Privileges, Request, Sandbox, SandboxError, enter};
+pub use sandbox::{Request, Sandbox, SandboxError, SandboxKind, enter};
 pub use step::{SetupStep, StepError};
 pub use tcp::{Resets, Tcp, TcpStacks, TcpState};

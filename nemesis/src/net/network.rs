@@ -1,39 +1,41 @@
-//! The network of one run, with its addresses, link rules, counters and namespaces.
+//! The network of one run, with its addresses, link rules and counters. The switch or the relay applies the rules.
 //!
-//! A [`Network`] is a handle that can be cloned and used from any thread. When the last handle is dropped, the switch
-//! stops and the network interfaces are removed.
+//! A [`Network`] is a handle that can be cloned and used from any thread. The network ends with its last handle.
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::OwnedFd;
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use checkers::history::NodeId;
-use nix::sys::eventfd::{EfdFlags, EventFd};
-use parking_lot::Mutex;
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
+use socket2::Socket;
 
 use super::burst::{self, Burst, BurstResult};
-use super::capture::{Capture, CaptureState};
+use super::capture::CaptureState;
+use super::relay::{AddressKind, Relay};
 use super::rule::Rule;
 use super::rules::{Endpoint, Link, LinkCounters, Table, UnroutedPackets};
+use super::sandbox::{Sandbox, SandboxKind};
 use super::step::{InStep, SetupStep, StepError};
-use super::switch::{Port, Switch};
+use super::switched::SwitchedNetwork;
 use super::tcp::{self, Resets, Tcp, TcpStacks, TcpState};
 use super::{interface, namespace, packet};
-use crate::os::NodeProcesses;
+use crate::os::seccomp::CallListener;
+use crate::os::{NodeProcesses, ProcessMark};
 
 /// The highest node number. The number of a node is the last byte of its address. Higher addresses are reserved for the
 /// harness.
 const NODE_MAX: u16 = 199;
-const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+const HARNESS_HOST: u8 = 254;
 /// The permitted range of the MTU, in bytes. IPv4 requires at least 576. The largest IPv4 packet has 65,535 bytes, so
 /// the maximum MTU is the largest multiple of 8 below this number.
 const MTU_RANGE: std::ops::RangeInclusive<u16> = 576..=65_528;
@@ -77,6 +79,9 @@ pub enum NetworkError {
         /// The error.
         source: io::Error,
     },
+    /// The switch or the relay could not be started.
+    #[error(transparent)]
+    Start(#[from] StepError),
     /// The kernel refused a step.
     #[error("failed to connect {endpoint}: {source}")]
     Step {
@@ -94,7 +99,7 @@ impl NetworkError {
             Self::Node(_) => "use fewer nodes",
             Self::Mtu(_) => "most networks use 1500",
             Self::Capture { .. } => "check that the directory exists, is writable and has space",
-            Self::Step { source, .. } => source.help(),
+            Self::Start(source) | Self::Step { source, .. } => source.help(),
         }
     }
 }
@@ -107,114 +112,125 @@ pub struct Network {
 
 struct Inner {
     tcp: Tcp,
-    networks: Vec<EndpointNetwork>,
+    kind: SandboxKind,
+    mark: ProcessMark,
+    /// Each endpoint with the last byte of its address, beginning with the harness.
+    hosts: Vec<(Endpoint, u8)>,
     table: Arc<Table>,
-    captured: Option<Arc<Mutex<CaptureState>>>,
-    stop: Arc<EventFd>,
-    switch: Mutex<Option<JoinHandle<io::Result<()>>>>,
+    forwarder: Forwarder,
     /// The number of probes so far. Each probe sends the current value in its datagram, to recognize the datagram when
     /// it arrives.
     probes: AtomicU64,
 }
 
-struct EndpointNetwork {
-    endpoint: Endpoint,
-    address: Ipv4Addr,
-    namespace: File,
-    /// The device through which the endpoint receives packets.
-    tun: OwnedFd,
+/// One end of a connection: its endpoint, the local address and the remote address.
+type Connection = (Endpoint, SocketAddrV4, SocketAddrV4);
+
+enum Forwarder {
+    Switch(SwitchedNetwork),
+    Relay(Relay),
 }
 
 impl Network {
-    pub(super) fn build(tun: &Path, nodes: &[NodeId], options: NetworkOptions) -> Result<Self, NetworkError> {
-        let NetworkOptions { seed, pcap, mtu, tcp } = options;
-        if !MTU_RANGE.contains(&mtu) {
-            return Err(NetworkError::Mtu(mtu));
+    pub(super) fn build(
+        sandbox: &Sandbox,
+        nodes: &[NodeId],
+        options: NetworkOptions,
+    ) -> Result<Self, NetworkError> {
+        if !MTU_RANGE.contains(&options.mtu) {
+            return Err(NetworkError::Mtu(options.mtu));
         }
-        let endpoints =
-            std::iter::once(Endpoint::Harness).chain(nodes.iter().map(|&node| Endpoint::Node(node)));
-        let (mut networks, mut ports) = (Vec::<EndpointNetwork>::new(), Vec::new());
-        for endpoint in endpoints {
-            let address = address_of(endpoint)?;
-            if let (Endpoint::Node(node), true) =
-                (endpoint, networks.iter().any(|network| network.address == address))
-            {
+        let mut hosts = vec![(Endpoint::Harness, HARNESS_HOST)];
+        for &node in nodes {
+            let host = (node.into(), host_of(node)?);
+            if hosts.contains(&host) {
                 return Err(NetworkError::Node(node));
             }
-            let (namespace, port) = namespace::on_own_thread(|| connect(tun, endpoint, address, mtu, &tcp))
-                .step(SetupStep::NodeNamespace)
-                .flatten()
-                .map_err(|source| NetworkError::Step { endpoint, source })?;
-            let tun = port
-                .try_clone()
-                .step(SetupStep::AttachTun)
-                .map_err(|source| NetworkError::Step { endpoint, source })?;
-            networks.push(EndpointNetwork { endpoint, address, namespace, tun });
-            ports.push(Port { address, tun: port });
+            hosts.push(host);
         }
-
-        let captured = Arc::new(Mutex::new(CaptureState::default()));
-        let create =
-            |path: PathBuf| Capture::create(&path).map_err(|source| NetworkError::Capture { path, source });
-        let capture = pcap.map(create).transpose()?;
-        let has_capture = capture.is_some();
-        let not_started = |source| NetworkError::Step { endpoint: Endpoint::Harness, source };
-        let table = Arc::new(Table::new(ports.len()).step(SetupStep::StartSwitch).map_err(not_started)?);
-        let switch = Switch::new(ports, seed, Arc::clone(&table), capture, Arc::clone(&captured));
-        let stop =
-            EventFd::from_flags(EfdFlags::EFD_CLOEXEC).step(SetupStep::StartSwitch).map_err(not_started)?;
-        let stop = Arc::new(stop);
-        let thread = thread::Builder::new().name("switch".into()).spawn({
-            let stop = Arc::clone(&stop);
-            move || switch.run(&stop)
-        });
-        let thread = thread.step(SetupStep::StartSwitch).map_err(not_started)?;
-        let captured = has_capture.then_some(captured);
-        let switch = Mutex::new(Some(thread));
-        let inner = Inner { tcp, networks, table, captured, stop, switch, probes: AtomicU64::new(0) };
+        let (kind, tcp) = (sandbox.kind(), options.tcp.clone());
+        let table = Arc::new(Table::new(hosts.len()).step(SetupStep::StartSwitch)?);
+        let forwarder = if kind.has_namespaces() {
+            Forwarder::Switch(SwitchedNetwork::start(&sandbox.tun, &hosts, options, Arc::clone(&table))?)
+        } else {
+            let hosts = hosts.iter().map(|&(_, host)| host).collect();
+            Forwarder::Relay(
+                Relay::start(hosts, options.seed, Arc::clone(&table)).step(SetupStep::StartRelay)?,
+            )
+        };
+        let inner =
+            Inner { tcp, kind, mark: sandbox.mark, hosts, table, forwarder, probes: AtomicU64::new(0) };
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The address of a node: 10.77.0.i for the node with number i.
-    pub fn address(&self, node: NodeId) -> Ipv4Addr {
-        self.network(Endpoint::Node(node)).address
+    /// The kind of the sandbox in which the network exists.
+    pub fn kind(&self) -> SandboxKind {
+        self.inner.kind
     }
 
-    /// Configures a command so that its process starts in the network namespace of the node. The process gets its own
-    /// process group, so that Ctrl-C reaches only the harness.
+    /// The address of an endpoint. The last byte is the number of the node, as in 10.77.0.1.
+    pub fn address(&self, endpoint: impl Into<Endpoint>) -> Ipv4Addr {
+        self.address_as(AddressKind::Public, endpoint.into())
+    }
+
+    /// The address at which the program of a node must listen, and from which it must connect, if it listens on these ports.
+    /// It differs from the address of the node only in a sandbox of the kind [`SandboxKind::Cooperative`].
+    pub fn publish(&self, node: NodeId, ports: &[u16]) -> Ipv4Addr {
+        match &self.inner.forwarder {
+            Forwarder::Relay(relay) if self.kind() == SandboxKind::Cooperative => {
+                ports.iter().for_each(|&port| relay.publish(self.number(node.into()), port));
+                self.address_as(AddressKind::Hidden, node.into())
+            }
+            _ => self.address(node),
+        }
+    }
+
+    /// Lets the relay perform the calls that [`intercept`](super::intercept) hands over for a node.
+    pub(crate) fn serve_sockets(&self, node: NodeId, listener: CallListener) -> io::Result<()> {
+        match &self.inner.forwarder {
+            Forwarder::Relay(relay) => relay.serve(self.number(node.into()), listener),
+            Forwarder::Switch(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Configures a command so that its process belongs to the node. The process gets its own process group, so that Ctrl-C
+    /// reaches only the harness. Without namespaces, the [`Machine`](crate::cluster::machine::Machine) of the node must start it.
     pub fn command_in(&self, node: NodeId, command: &mut Command) -> io::Result<()> {
-        let namespace = self.network(Endpoint::Node(node)).namespace.try_clone()?;
-        command.process_group(0);
-        // SAFETY: the closure runs between fork and exec. The closure makes one system call with a descriptor that it
-        // owns, and does not allocate memory.
-        unsafe { command.pre_exec(move || namespace::enter_network(&namespace)) };
+        let namespace = self.namespace(node).map(File::try_clone).transpose()?;
+        let mark = self.mark(node);
+        let join = move || match &namespace {
+            Some(namespace) => namespace::enter_network(namespace),
+            // The signal matters only if all processes of the harness are killed at once.
+            None => mark.apply().and_then(|()| Ok(set_pdeathsig(Signal::SIGKILL)?)),
+        };
+        // SAFETY: the closure runs between fork and exec. It makes only system calls, and does not allocate memory.
+        unsafe { command.process_group(0).pre_exec(join) };
         Ok(())
     }
 
-    /// Returns a handle that finds the processes in the node's network namespace. This namespace contains the processes
-    /// that were started with [`command_in`](Self::command_in), and all their descendants.
+    /// Returns a handle that finds the processes that were started with [`command_in`](Self::command_in), and all their descendants.
     pub fn processes_of(&self, node: NodeId) -> io::Result<NodeProcesses> {
-        NodeProcesses::in_namespace(&self.network(Endpoint::Node(node)).namespace)
+        self.namespace(node).map_or(Ok(NodeProcesses::marked(self.mark(node))), NodeProcesses::in_namespace)
     }
 
     /// Runs `work` on a thread in the network namespace of an endpoint. Sockets that `work` opens stay in this
     /// namespace.
     ///
     /// Packets between a socket of `work` and a node in the same namespace do not pass the switch. So `work` can
-    /// observe a node even if all links of the node are cut.
+    /// observe a node even if all links of the node are cut. Fails in a sandbox without namespaces.
     pub fn inside<T: Send>(
         &self,
         endpoint: impl Into<Endpoint>,
         work: impl FnOnce() -> T + Send,
     ) -> io::Result<T> {
-        let namespace = &self.network(endpoint.into()).namespace;
-        namespace::on_own_thread(|| namespace::enter_network(namespace).map(|()| work()))?
+        self.switched()?.inside(self.number(endpoint.into()), work)
     }
 
     /// Replaces the rule of the link `from` → `to`. When this method returns, the new rule is in force. If the new rule
     /// blocks the link, the switch delivers no further packet.
     pub fn set(&self, from: impl Into<Endpoint>, to: impl Into<Endpoint>, rule: Rule) {
         self.inner.table.set(self.link(from.into(), to.into()), rule);
+        self.notice_rules();
     }
 
     /// The current rule of the link `from` → `to`.
@@ -235,6 +251,7 @@ impl Network {
     /// Sets all links to the default rule at the same time.
     pub fn clear(&self) {
         self.inner.table.clear();
+        self.notice_rules();
     }
 
     /// Sends a datagram from a socket in the namespace of `from` to a socket in the namespace of `to`. Returns whether
@@ -246,11 +263,9 @@ impl Network {
         to: impl Into<Endpoint>,
         wait: Duration,
     ) -> io::Result<bool> {
-        let (from, to) = (from.into(), to.into());
         let token = self.inner.probes.fetch_add(1, Ordering::Relaxed).to_ne_bytes();
-        let receiver = self.open_udp(to)?;
-        let sender = self.open_udp(from)?;
-        sender.send_to(&token, receiver.local_addr()?)?;
+        let (sender, receiver) = self.probe_path(Link::new(from, to))?;
+        sender.send(&token)?;
         arrives(&receiver, &token, wait)
     }
 
@@ -262,7 +277,7 @@ impl Network {
     ///
     /// The sockets could not be opened or used.
     pub fn burst(&self, links: &[Link], burst: &Burst) -> io::Result<Vec<BurstResult>> {
-        let paths = links.iter().map(|link| Ok((self.open_udp(link.from)?, self.open_udp(link.to)?)));
+        let paths = links.iter().map(|&link| self.probe_path(link));
         burst::send(&paths.collect::<io::Result<Vec<_>>>()?, burst)
     }
 
@@ -270,12 +285,12 @@ impl Network {
     /// are not caused by a fault: the queue of the interface was full because the machine was too busy.
     pub fn interface_drops(&self) -> Vec<(Endpoint, u64)> {
         let mut drops = Vec::new();
-        for network in &self.inner.networks {
-            match self.inside(network.endpoint, interface::dropped).flatten() {
+        for &(endpoint, _) in self.inner.hosts.iter().filter(|_| self.kind().has_namespaces()) {
+            match self.inside(endpoint, interface::dropped).flatten() {
                 Ok(0) => {}
-                Ok(dropped) => drops.push((network.endpoint, dropped)),
+                Ok(dropped) => drops.push((endpoint, dropped)),
                 Err(error) => {
-                    tracing::warn!(endpoint = %network.endpoint, %error, "failed to read the interface's drop counter");
+                    tracing::warn!(%endpoint, %error, "failed to read the interface's drop counter");
                 }
             }
         }
@@ -284,23 +299,31 @@ impl Network {
 
     /// The state of the packet capture; `None` if packets are not captured.
     pub fn capture(&self) -> Option<CaptureState> {
-        Some(self.inner.captured.as_ref()?.lock().clone())
+        Some(self.switched().ok()?.captured.as_ref()?.lock().clone())
     }
 
-    /// Whether the switch is running. If the switch has stopped because of an error, all links are down and the run is
+    /// Whether the switch or the relay is running. If it has stopped because of an error, all links are down and the run is
     /// useless.
     pub fn is_running(&self) -> bool {
-        self.inner.switch.lock().as_ref().is_some_and(|thread| !thread.is_finished())
+        match &self.inner.forwarder {
+            Forwarder::Switch(switched) => switched.is_running(),
+            Forwarder::Relay(relay) => relay.is_running(),
+        }
     }
 
-    /// Makes the source of each link send a segment on each of its connections over the link, until the switch has reset them.
-    fn challenge(&self, links: &[Link]) -> io::Result<Resets> {
+    /// Waits until the `open` connections over the links have been reset. The switch resets a connection when it sees a
+    /// segment, so their sources are made to send one.
+    fn challenge(&self, links: &[Link], mut open: Vec<Connection>) -> io::Result<Resets> {
         let deadline = Instant::now() + RESETS_WITHIN;
-        let mut open = self.connections(links)?;
         let found = open.len();
         while !open.is_empty() && Instant::now() < deadline {
-            for &(endpoint, local, remote) in &open {
-                nix::unistd::write(&self.network(endpoint).tun, &packet::challenge(remote, local))?;
+            if let Ok(switched) = self.switched() {
+                for &(endpoint, local, remote) in &open {
+                    nix::unistd::write(
+                        &switched.networks[self.number(endpoint)].tun,
+                        &packet::challenge(remote, local),
+                    )?;
+                }
             }
             thread::sleep(Duration::from_millis(2));
             let now = self.connections(links)?;
@@ -309,23 +332,38 @@ impl Network {
         Ok(Resets { found, left: open.len() })
     }
 
-    /// The open connections over these links, as the kernel of each source lists them: local and remote address.
-    fn connections(&self, links: &[Link]) -> io::Result<Vec<(Endpoint, SocketAddrV4, SocketAddrV4)>> {
+    /// The open connections over these links, as the kernel of each source lists them.
+    fn connections(&self, links: &[Link]) -> io::Result<Vec<Connection>> {
+        let shared = if self.kind().has_namespaces() { None } else { Some(tcp::connections()?) };
         let mut all = Vec::new();
         for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
-            let is_over = |remote: &SocketAddrV4| {
-                links.iter().any(|link| link.from == from && self.network(link.to).address == *remote.ip())
+            let is_over = |(local, remote): &(SocketAddrV4, SocketAddrV4)| {
+                *local.ip() == self.address_as(AddressKind::Hidden, from)
+                    && links.iter().any(|link| link.from == from && self.address(link.to) == *remote.ip())
             };
-            let open = self.inside(from, tcp::connections)??.into_iter();
-            all.extend(
-                open.filter(|(_, remote)| is_over(remote)).map(|(local, remote)| (from, local, remote)),
-            );
+            let open = shared.clone().map_or_else(|| self.inside(from, tcp::connections)?, Ok)?;
+            all.extend(open.into_iter().filter(is_over).map(|(local, remote)| (from, local, remote)));
         }
         Ok(all)
     }
 
+    /// What the nodes have tried, but the network does not provide, with the reason.
+    pub fn unsupported(&self) -> BTreeSet<(&'static str, &'static str)> {
+        if let Forwarder::Relay(relay) = &self.inner.forwarder {
+            return relay.unsupported();
+        }
+        let mut all = BTreeSet::new();
+        if self.inner.hosts[1..].iter().any(|&(node, _)| self.has_tried_ipv6(node)) {
+            all.insert(("IPv6", "a node tried it, but the network of the harness has only IPv4"));
+        }
+        if self.strays().unknown + self.strays().spoofed > 0 {
+            all.insert(("other addresses", "the switch dropped packets from or to an address of no node"));
+        }
+        all
+    }
+
     /// Whether a process of the node has tried to reach an IPv6 address other than its own.
-    pub fn has_tried_ipv6(&self, node: NodeId) -> bool {
+    fn has_tried_ipv6(&self, node: Endpoint) -> bool {
         let counters = self
             .inside(node, || std::fs::read_to_string("/proc/thread-self/net/snmp6"))
             .flatten()
@@ -336,20 +374,46 @@ impl Network {
             .any(|count| count.trim() != "0")
     }
 
-    fn open_udp(&self, endpoint: Endpoint) -> io::Result<UdpSocket> {
-        let address = self.network(endpoint).address;
-        self.inside(endpoint, || UdpSocket::bind((address, 0))).flatten()
+    fn probe_path(&self, Link { from, to }: Link) -> io::Result<(Socket, Socket)> {
+        match &self.inner.forwarder {
+            Forwarder::Switch(switched) => switched.probe_path(self.number(from), self.number(to)),
+            Forwarder::Relay(relay) => relay.probe_path(self.link(from, to)),
+        }
     }
 
-    fn network(&self, endpoint: Endpoint) -> &EndpointNetwork {
-        &self.inner.networks[self.number(endpoint)]
+    fn notice_rules(&self) {
+        if let Forwarder::Relay(relay) = &self.inner.forwarder {
+            relay.notice_rules();
+        }
+    }
+
+    fn address_as(&self, kind: AddressKind, endpoint: Endpoint) -> Ipv4Addr {
+        match &self.inner.forwarder {
+            Forwarder::Switch(switched) => switched.networks[self.number(endpoint)].address,
+            Forwarder::Relay(relay) => relay.address(kind, self.number(endpoint)),
+        }
+    }
+
+    fn switched(&self) -> io::Result<&SwitchedNetwork> {
+        match &self.inner.forwarder {
+            Forwarder::Switch(switched) => Ok(switched),
+            Forwarder::Relay(_) => Err(io::Error::other("the sandbox has no network namespaces")),
+        }
+    }
+
+    fn namespace(&self, node: NodeId) -> Option<&File> {
+        Some(&self.switched().ok()?.networks[self.number(node.into())].namespace)
+    }
+
+    fn mark(&self, node: NodeId) -> ProcessMark {
+        self.inner.mark.of_node(self.inner.hosts[self.number(node.into())].1)
     }
 
     fn number(&self, endpoint: Endpoint) -> usize {
         self.inner
-            .networks
+            .hosts
             .iter()
-            .position(|network| network.endpoint == endpoint)
+            .position(|&(known, _)| known == endpoint)
             .expect("callers use only endpoints of this network")
     }
 
@@ -370,14 +434,18 @@ impl TcpStacks for Network {
 
     fn connect(&self, node: NodeId) -> io::Result<TcpState> {
         const WITHIN: Duration = Duration::from_secs(10);
-        let listener = self.inside(Endpoint::Harness, || TcpListener::bind((HARNESS, 0)))??;
+        let listener =
+            self.inside(Endpoint::Harness, || TcpListener::bind((self.address(Endpoint::Harness), 0)))??;
         let address = listener.local_addr()?;
         self.inner.table.probe_port.store(address.port(), Ordering::Relaxed);
         TcpState::of(&self.inside(node, || TcpStream::connect_timeout(&address, WITHIN))??)
     }
 
     fn is_refused(&self, link: Link) -> io::Result<bool> {
-        let listener = self.inside(link.to, || TcpListener::bind((self.network(link.to).address, 0)))??;
+        if let Forwarder::Relay(relay) = &self.inner.forwarder {
+            return relay.is_refused(self.number(link.from), self.number(link.to), RESETS_WITHIN);
+        }
+        let listener = self.inside(link.to, || TcpListener::bind((self.address(link.to), 0)))??;
         let address = listener.local_addr()?;
         let connected = self.inside(link.from, || TcpStream::connect_timeout(&address, RESETS_WITHIN))?;
         Ok(connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
@@ -390,8 +458,9 @@ impl TcpStacks for Network {
             }
         };
         let before = Vec::from_iter(links.iter().map(|link| self.rule(link.from, link.to).refuse));
+        let open = self.connections(links)?;
         refuse(&|_| true);
-        let resets = self.challenge(links);
+        let resets = self.challenge(links, open);
         refuse(&|nth| before[nth]);
         resets
     }
@@ -399,71 +468,32 @@ impl TcpStacks for Network {
     fn set_power(&self, node: NodeId, is_on: bool) {
         let (table, port) = (&self.inner.table, self.number(node.into()));
         if table.is_off[port].swap(!is_on, Ordering::SeqCst) && is_on {
-            table.ease((0..self.inner.networks.len()).map(|from| table.link(from, port)));
+            table.ease((0..self.inner.hosts.len()).map(|from| table.link(from, port)));
         }
     }
 
     fn forget(&self, node: NodeId) -> io::Result<Resets> {
-        let others = self.inner.networks.iter().filter(|network| network.endpoint != node.into());
-        self.challenge(&Vec::from_iter(others.map(|network| Link::new(node, network.endpoint))))
+        let others = self.inner.hosts.iter().filter(|&&(other, _)| other != node.into());
+        let links = Vec::from_iter(others.map(|&(other, _)| Link::new(node, other)));
+        self.challenge(&links, self.connections(&links)?)
     }
 }
 
-impl Drop for Inner {
-    fn drop(&mut self) {
-        if let Err(error) = self.stop.write(1) {
-            tracing::error!(%error, "failed to stop the switch");
-            return;
-        }
-        match self.switch.get_mut().take().map(JoinHandle::join) {
-            Some(Ok(Err(error))) => {
-                tracing::error!(%error, "the switch had already stopped because of an error");
-            }
-            Some(Err(_)) => tracing::error!("the switch had panicked"),
-            Some(Ok(Ok(()))) | None => {}
-        }
-    }
+fn host_of(node: NodeId) -> Result<u8, NetworkError> {
+    if (1..=NODE_MAX).contains(&node.0) { Ok(node.0 as u8) } else { Err(NetworkError::Node(node)) }
 }
 
-/// Creates the network interface of an endpoint. For a node, first moves the calling thread to a new network namespace.
-/// So call this function on a separate thread. For the harness, creates the interface in the current namespace.
-fn connect(
-    tun: &Path,
-    endpoint: Endpoint,
-    address: Ipv4Addr,
-    mtu: u16,
-    tcp: &Tcp,
-) -> Result<(File, OwnedFd), StepError> {
-    match endpoint {
-        Endpoint::Node(_) => namespace::unshare_network()?,
-        Endpoint::Harness => {}
-    }
-    let port = interface::create(tun, address, mtu)?;
-    tcp.apply(address).step(SetupStep::Tcp)?;
-    let namespace = namespace::current_network().step(SetupStep::NodeNamespace)?;
-    Ok((namespace, port))
-}
-
-fn address_of(endpoint: Endpoint) -> Result<Ipv4Addr, NetworkError> {
-    match endpoint {
-        Endpoint::Harness => Ok(HARNESS),
-        Endpoint::Node(node) => match u8::try_from(node.0) {
-            Ok(number) if (1..=NODE_MAX).contains(&node.0) => Ok(Ipv4Addr::new(10, 77, 0, number)),
-            _ => Err(NetworkError::Node(node)),
-        },
-    }
-}
-
-fn arrives(receiver: &UdpSocket, token: &[u8], wait: Duration) -> io::Result<bool> {
+fn arrives(mut receiver: &Socket, token: &[u8], wait: Duration) -> io::Result<bool> {
     let deadline = Instant::now() + wait;
     let mut buffer = [0; 64];
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        // A timeout of 0 µs would never end.
+        if left.as_micros() == 0 {
             return Ok(false);
         }
         receiver.set_read_timeout(Some(left))?;
-        match receiver.recv(&mut buffer) {
+        match receiver.read(&mut buffer) {
             Ok(length) if buffer[..length] == *token => return Ok(true),
             Ok(_) => {}
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
@@ -479,8 +509,8 @@ mod tests {
 
     #[test]
     fn the_address_of_a_node_contains_its_number() {
-        let address = |number| address_of(Endpoint::Node(NodeId(number))).ok();
-        assert_eq!(address(7), Some(Ipv4Addr::new(10, 77, 0, 7)));
+        let address = |number| host_of(NodeId(number)).ok();
+        assert_eq!(address(7), Some(7));
         assert_eq!(address(0), None);
         assert_eq!(address(200), None);
         assert_eq!(address(257), None);

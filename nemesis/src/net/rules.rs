@@ -100,6 +100,8 @@ pub struct LinkCounters {
     pub redelivered: u64,
     /// The resets that the switch has returned to the source. Their causes count as `blocked`.
     pub refused: u64,
+    /// How often the source has addressed the destination in a way that does not pass the relay, such as UDP.
+    pub bypassed: u64,
 }
 
 /// The numbers of packets that belong to no link, since the network was created. The switch drops all of these packets.

@@ -10,28 +10,34 @@
 //! interfaces are removed with the last process that uses them. Nodes must not request a signal for the end of their
 //! parent (`PR_SET_PDEATHSIG`). The kernel sends this signal when the *thread* that started the node ends, and an async
 //! runtime may end its threads at any time.
+//!
+//! Without namespaces, the middle process is a *guardian* instead of a pid 1. When one of the three processes ends, a
+//! remaining outer one kills everything that has the [mark](ProcessMark) of the sandbox.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use checkers::history::NodeId;
 use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{SigSet, Signal};
-use nix::unistd::{ForkResult, fork, geteuid, pipe2};
+use nix::sys::prctl::{set_child_subreaper, set_name, set_pdeathsig};
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::waitpid;
+use nix::unistd::{ForkResult, Pid, fork, geteuid, pipe2, setpgid};
 
 use super::network::{Network, NetworkError, NetworkOptions};
 use super::step::{InStep, SetupStep, StepError};
 use super::{interface, namespace, supervise};
-use crate::os::thread_count;
+use crate::os::{MissingCapability, ProcessMark, in_child, thread_count};
+
+const TUN: &str = "/dev/net/tun";
 
 /// The options of the sandbox.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The TUN device, usually `/dev/net/tun`.
+    /// The TUN device, usually `/dev/net/tun`. If another one does not work, that is an error, and no reason for the relay.
     pub tun: PathBuf,
     /// Addresses of the *host* on which to listen, so that services in the sandbox can be reached from outside.
     pub host_listeners: Vec<SocketAddr>,
@@ -39,25 +45,38 @@ pub struct Request {
 
 impl Default for Request {
     fn default() -> Self {
-        Self { tun: PathBuf::from("/dev/net/tun"), host_listeners: Vec::new() }
+        Self { tun: TUN.into(), host_listeners: Vec::new() }
     }
 }
 
-/// The privileges with which the sandbox was created.
+/// How the nodes are separated. [`enter`] takes the first kind that the machine permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Privileges {
-    /// The sandbox was created as root.
+pub enum SandboxKind {
+    /// Namespaces and the switch, created as root.
     Root,
-    /// The sandbox was created by an ordinary user, who is root in a user namespace. This user must be permitted to
-    /// open the TUN device.
+    /// The same, created by an ordinary user, who is root in a user namespace. This user must be permitted to open the
+    /// TUN device.
     User,
+    /// Loopback addresses and the relay. A seccomp filter directs the sockets of the nodes.
+    Loopback,
+    /// The same without a filter, for programs that use the address that [`Network::publish`] returns.
+    Cooperative,
 }
 
-impl std::fmt::Display for Privileges {
+impl SandboxKind {
+    /// Whether each node has its own network stack, mounts and host name.
+    pub fn has_namespaces(self) -> bool {
+        matches!(self, Self::Root | Self::User)
+    }
+}
+
+impl std::fmt::Display for SandboxKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.pad(match self {
             Self::Root => "as root",
             Self::User => "in a user namespace",
+            Self::Loopback => "on loopback, with a relay",
+            Self::Cooperative => "on loopback, with a relay that only raft-kv can use",
         })
     }
 }
@@ -101,6 +120,9 @@ impl SandboxError {
     }
 }
 
+/// Kinds of sandboxes, each with the reason why the machine refuses it.
+type Refusals = Vec<(SandboxKind, MissingCapability)>;
+
 /// The sandbox, as seen by the process inside it.
 #[derive(Debug)]
 pub struct Sandbox {
@@ -109,21 +131,24 @@ pub struct Sandbox {
     pub host_listeners: Vec<TcpListener>,
     /// Warnings about optional features that are not available.
     pub warnings: Vec<String>,
-    tun: PathBuf,
-    privileges: Privileges,
+    /// The better kinds of sandboxes, each with the reason why the machine refuses it.
+    pub refusals: Refusals,
+    pub(super) tun: PathBuf,
+    pub(super) mark: ProcessMark,
+    kind: SandboxKind,
 }
 
 impl Sandbox {
-    /// The privileges with which the sandbox was created.
-    pub fn privileges(&self) -> Privileges {
-        self.privileges
+    /// How the nodes are separated.
+    pub fn kind(&self) -> SandboxKind {
+        self.kind
     }
 
-    /// Creates the network of a run: an address and a namespace for each node, and the switch between them.
+    /// Creates the network of a run: an address for each node, and the switch or the relay between them.
     ///
     /// Only one network can exist at a time, because the network interface of the harness can be attached only once.
     pub fn network(&self, nodes: &[NodeId], options: NetworkOptions) -> Result<Network, NetworkError> {
-        Network::build(&self.tun, nodes, options)
+        Network::build(self, nodes, options)
     }
 }
 
@@ -133,18 +158,64 @@ impl Sandbox {
 ///
 /// Call this function at the beginning of `main`, before any thread is started.
 pub fn enter(request: &Request) -> Result<Sandbox, SandboxError> {
-    let ways: &[Privileges] =
-        if geteuid().is_root() { &[Privileges::Root, Privileges::User] } else { &[Privileges::User] };
-    enter_as(ways, request)
+    single_threaded()?;
+    let (kind, refusals) = choose(&request.tun)?;
+    Ok(Sandbox { refusals, ..enter_as(kind, request)? })
 }
 
-/// Enters the sandbox with the first of these privileges that the kernel permits.
-pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox, SandboxError> {
-    single_threaded()?;
+/// Returns the first kind of sandbox that works, or else the last one. A process cannot leave its namespaces, and AppArmor
+/// refuses only the steps after `unshare`. So a child process tries each kind.
+pub(super) fn choose(tun: &Path) -> Result<(SandboxKind, Refusals), StepError> {
+    use SandboxKind::{Cooperative, Loopback, Root, User};
+    let mut kinds = vec![Root, User, Loopback, Cooperative];
+    kinds.retain(|&kind| (kind != Root || geteuid().is_root()) && (kind.has_namespaces() || tun == TUN));
+    let last = kinds.pop().expect("a user namespace is always tried");
+    let mut refusals = Vec::new();
+    for kind in kinds {
+        let killed =
+            || Err(MissingCapability::new(&"the process that tried it was killed", "see the kernel log"));
+        match in_child(|| attempt(kind, tun)).step(SetupStep::Fork)?.unwrap_or_else(killed) {
+            Ok(()) => return Ok((kind, refusals)),
+            Err(missing) => refusals.push((kind, missing)),
+        }
+    }
+    Ok((last, refusals))
+}
+
+/// Performs the steps that a machine may refuse.
+fn attempt(kind: SandboxKind, tun: &Path) -> Result<(), MissingCapability> {
+    if !kind.has_namespaces() {
+        let intercepted = super::intercept().and_then(|_| open_memory_of_child());
+        return intercepted
+            .step(SetupStep::Intercept)
+            .map_err(|error| MissingCapability::new(&error, error.help()));
+    }
+    let request = Request { tun: tun.to_owned(), host_listeners: Vec::new() };
+    let sandbox = enter_as(kind, &request).map_err(|error| MissingCapability::new(&error, error.help()))?;
+    let network = sandbox.network(&[NodeId(1)], NetworkOptions::default());
+    network.map(drop).map_err(|error| MissingCapability::new(&error, error.help()))
+}
+
+fn open_memory_of_child() -> io::Result<()> {
+    // SAFETY: the child only waits for its end.
+    let ForkResult::Parent { child } = unsafe { fork() }? else {
+        loop {
+            nix::unistd::pause();
+        }
+    };
+    let memory = std::fs::File::options().write(true).open(format!("/proc/{child}/mem"));
+    kill(child, Signal::SIGKILL)?;
+    waitpid(child, None)?;
+    memory.map(drop)
+}
+
+pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, SandboxError> {
     // Open the TUN device only to check whether it works, so that an error is reported now and not when the network is
     // created.
-    interface::open_tun(&request.tun)
-        .map_err(|source| SandboxError::Tun { path: request.tun.clone(), source })?;
+    if kind.has_namespaces() {
+        interface::open_tun(&request.tun)
+            .map_err(|source| SandboxError::Tun { path: request.tun.clone(), source })?;
+    }
     // The listeners must be opened before `unshare`, because a socket belongs to the network namespace in which it was
     // created.
     let listen =
@@ -152,7 +223,12 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
     let host_listeners = request.host_listeners.iter().map(listen).collect::<Result<_, _>>()?;
     // Flush the output before the fork. Otherwise each forked process would write its own copy of the buffered output.
     let _ = io::stdout().flush();
-    let privileges = unshare(ways)?;
+    match kind {
+        SandboxKind::Root => namespace::unshare_as_root()?,
+        SandboxKind::User => namespace::unshare_as_user()?,
+        SandboxKind::Loopback | SandboxKind::Cooperative => {}
+    }
+    let mark = ProcessMark::draw();
 
     let mask = supervise::block_signals().step(SetupStep::Fork)?;
     let (alive, held_open) = pipe2(OFlag::O_CLOEXEC).step(SetupStep::Fork)?;
@@ -162,19 +238,25 @@ pub(super) fn enter_as(ways: &[Privileges], request: &Request) -> Result<Sandbox
             // The listeners must be closed in this process. Otherwise their addresses would stay in use after the inner
             // process has closed them.
             drop::<Vec<TcpListener>>(host_listeners);
-            supervise::leave_with(child)
+            supervise::leave_with(child, (!kind.has_namespaces()).then_some(mark))
         }
         ForkResult::Child => {
             drop(held_open);
-            let warnings = become_init(&alive, &mask)?;
+            let warnings = if kind.has_namespaces() {
+                become_init(&alive)?
+            } else {
+                become_guardian(&alive, mark).step(SetupStep::Fork)?;
+                Vec::new()
+            };
+            mask.thread_set_mask().step(SetupStep::Fork)?;
             let tun = std::path::absolute(&request.tun).unwrap_or_else(|_| request.tun.clone());
-            Ok(Sandbox { host_listeners, warnings, tun, privileges })
+            Ok(Sandbox { host_listeners, warnings, refusals: Vec::new(), tun, mark, kind })
         }
     }
 }
 
 /// Makes this process the pid 1 of the sandbox. On success, this function returns only in the child of this process.
-fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, StepError> {
+fn become_init(parent_alive: &OwnedFd) -> Result<Vec<String>, StepError> {
     set_pdeathsig(Signal::SIGKILL).step(SetupStep::Fork)?;
     // The parent may have ended before the call of `set_pdeathsig`. `getppid` cannot detect this case, because the
     // parent is outside this pid namespace.
@@ -193,28 +275,30 @@ fn become_init(parent_alive: &OwnedFd, mask: &SigSet) -> Result<Vec<String>, Ste
     }
     // SAFETY: pid 1 has only one thread, so the child may run any code.
     match unsafe { fork() }.step(SetupStep::Fork)? {
-        ForkResult::Parent { child } => supervise::leave_with(child),
-        ForkResult::Child => {
-            mask.thread_set_mask().step(SetupStep::Fork)?;
-            Ok(warnings)
-        }
+        ForkResult::Parent { child } => supervise::leave_with(child, None),
+        ForkResult::Child => Ok(warnings),
     }
 }
 
-fn unshare(ways: &[Privileges]) -> Result<Privileges, StepError> {
-    let mut refusal = None;
-    for &privileges in ways {
-        let unshared = match privileges {
-            Privileges::Root => namespace::unshare_as_root(),
-            Privileges::User => namespace::unshare_as_user(),
-        };
-        match unshared {
-            Ok(()) => return Ok(privileges),
-            // If every attempt fails, report the first error. For root, the first attempt should have worked.
-            Err(error) => refusal = refusal.or(Some(error)),
-        }
+/// Makes this process the guardian of the sandbox. On success, this function returns only in the child of this process.
+fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> {
+    set_pdeathsig(supervise::PARENT_ENDED)?;
+    if supervise::has_ended(parent_alive)? {
+        std::process::exit(128 + Signal::SIGKILL as i32);
     }
-    Err(refusal.expect("there is at least one way"))
+    // The pid 1 of a container often does not reap orphans.
+    set_child_subreaper(true)?;
+    // SAFETY: the process has only one thread, so the child may run any code.
+    if let ForkResult::Parent { child } = unsafe { fork() }? {
+        // The guardian must survive a SIGKILL for the process group of the harness, or for its name.
+        setpgid(Pid::this(), Pid::this())?;
+        set_name(c"guardian")?;
+        supervise::leave_with(child, Some(mark));
+    }
+    set_pdeathsig(Signal::SIGKILL)?;
+    // Yama lets a process read the memory only of its descendants, so nodes that run in the background must remain such.
+    set_child_subreaper(true)?;
+    mark.apply()
 }
 
 pub(super) fn single_threaded() -> Result<(), SandboxError> {

@@ -47,6 +47,12 @@ pub enum SetupStep {
     /// Starting the thread of the switch.
     #[error("start the switch")]
     StartSwitch,
+    /// Reserving loopback addresses, and starting the thread of the relay.
+    #[error("start the relay")]
+    StartRelay,
+    /// Receiving the system calls of another process, and reading their arguments.
+    #[error("intercept the system calls of a node")]
+    Intercept,
 }
 
 /// A step that the kernel refused.
@@ -85,12 +91,10 @@ impl StepError {
                  `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
             }
             SetupStep::OpenTun if PERMISSIONS.contains(&errno) => {
-                "this user is not permitted to open the device: run `sudo chmod 666 /dev/net/tun`, or create another device with \
-                 `sudo mknod -m 666 PATH c 10 200` (not on a nodev mount) and specify it with --tun PATH, or run as root"
+                "run `sudo chmod 666 /dev/net/tun`, name another device with --tun PATH, or run as root"
             }
             SetupStep::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
-                "there is no TUN device: run `sudo modprobe tun`; in a container, add --device /dev/net/tun; or specify \
-                 another one with --tun PATH"
+                "run `sudo modprobe tun`, name another device with --tun PATH, or start the container with --privileged"
             }
             SetupStep::AttachTun if errno == Errno::EBUSY => {
                 "another network of this process still uses tun0: drop it before creating the next one"
@@ -104,6 +108,9 @@ impl StepError {
             }
             SetupStep::Tcp if errno == Errno::EROFS => {
                 "--tcp-slow-start-after-idle off needs a writable /proc/sys"
+            }
+            SetupStep::Intercept => {
+                "allow seccomp notifications, and set the sysctl kernel.yama.ptrace_scope below 2"
             }
             SetupStep::AttachTun => "the file is not a TUN device: it should be the character device 10:200",
             _ => "run `harness doctor`, which tests every step and shows which one this machine refuses",

@@ -5,7 +5,6 @@
 //! reach every process of the foreground process group. So the outer processes forward only signals that were sent by a
 //! process. Otherwise the child would receive signals from the terminal twice.
 
-use std::convert::Infallible;
 use std::os::fd::{AsFd, OwnedFd};
 
 use nix::errno::Errno;
@@ -15,6 +14,10 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
+use crate::os::{NodeProcesses, ProcessMark};
+
+/// Tells a guardian that its parent was killed.
+pub(super) const PARENT_ENDED: Signal = Signal::SIGUSR1;
 /// The signals that are forwarded.
 const FORWARDED: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];
 
@@ -31,18 +34,21 @@ pub(super) fn block_signals() -> nix::Result<SigSet> {
 }
 
 /// Waits until `child` has ended, and then exits with the same status. If signal n ended the child, the status is 128 +
-/// n.
-pub(super) fn leave_with(child: Pid) -> ! {
-    match supervise(child) {
-        Ok(never) => match never {},
-        // `supervise` should never fail. If it fails, kill the child, because the child must not continue without
-        // supervision.
-        Err(errno) => {
-            let _ = kill(child, Signal::SIGKILL);
-            eprintln!("error: failed to wait for the sandbox: {errno}");
-            std::process::exit(255)
-        }
+/// n. Before that, kills all processes with the mark.
+pub(super) fn leave_with(child: Pid, mark: Option<ProcessMark>) -> ! {
+    // `supervise` should never fail. If it fails, kill the child, because the child must not continue without
+    // supervision.
+    let status = supervise(child).unwrap_or_else(|errno| {
+        let _ = kill(child, Signal::SIGKILL);
+        eprintln!("error: failed to wait for the sandbox: {errno}");
+        255
+    });
+    if let Some(rest) = mark.map(NodeProcesses::marked)
+        && let Err(error) = rest.kill(|| ()).and_then(|()| rest.reap_orphans())
+    {
+        eprintln!("error: failed to end the processes of the sandbox: {error}");
     }
+    std::process::exit(status)
 }
 
 /// Whether the process at the other end of this pipe has ended.
@@ -51,15 +57,17 @@ pub(super) fn has_ended(alive: &OwnedFd) -> nix::Result<bool> {
     Ok(poll(&mut fds, PollTimeout::ZERO)? > 0)
 }
 
-fn supervise(child: Pid) -> nix::Result<Infallible> {
+fn supervise(child: Pid) -> nix::Result<i32> {
     let signals = SignalFd::with_flags(&blocked(), SfdFlags::SFD_CLOEXEC)?;
     loop {
         let Some(info) = signals.read_signal()? else { continue };
         let signal = Signal::try_from(info.ssi_signo as i32)?;
         if signal == Signal::SIGCHLD {
             if let Some(status) = reap(child)? {
-                std::process::exit(status);
+                return Ok(status);
             }
+        } else if signal == PARENT_ENDED {
+            kill(child, Signal::SIGKILL)?;
         } else if info.ssi_code != libc::SI_KERNEL {
             match kill(child, signal) {
                 // ESRCH means that the child has ended. Its SIGCHLD is still pending.
@@ -85,5 +93,5 @@ fn reap(child: Pid) -> nix::Result<Option<i32>> {
 }
 
 fn blocked() -> SigSet {
-    FORWARDED.into_iter().chain([Signal::SIGCHLD]).collect()
+    FORWARDED.into_iter().chain([Signal::SIGCHLD, PARENT_ENDED]).collect()
 }

@@ -18,8 +18,6 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use nix::sys::eventfd::EventFd;
 use nix::unistd::{read, write};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
-use rand_pcg::Pcg64Mcg;
 
 use super::capture::{Capture, CaptureState};
 use super::kept::KeptSegments;
@@ -74,12 +72,8 @@ impl Switch {
         capture: Option<Capture<File>>,
         captured: Arc<Mutex<CaptureState>>,
     ) -> Self {
-        let mut seeds = Pcg64Mcg::seed_from_u64(seed);
-        let links = (0..ports.len() * ports.len())
-            .map(|_| {
-                let link = LinkMemory::new(Pcg64Mcg::seed_from_u64(seeds.next_u64()));
-                LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() }
-            })
+        let links = LinkMemory::for_all(ports.len(), seed)
+            .map(|link| LinkState { link, waiting_bytes: 0, kept: KeptSegments::default() })
             .collect();
         let (waiting, started) = (BTreeMap::new(), Instant::now());
         Self { ports, links, table, waiting, sequence: 0, started, capture, captured }

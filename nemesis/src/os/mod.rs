@@ -1,11 +1,14 @@
 //! Finds, observes and signals OS processes. The sandbox, the disks, the clocks and the faults use this module.
 
+mod mark;
 mod node_processes;
 mod pidfd;
 pub mod proc;
+pub(crate) mod seccomp;
 mod throttle;
 mod trial;
 
+pub(crate) use mark::ProcessMark;
 pub use node_processes::{NodeProcess, NodeProcesses};
 pub(crate) use pidfd::Pidfd;
 pub use throttle::{ListPids, Throttle};

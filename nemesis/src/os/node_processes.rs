@@ -6,6 +6,8 @@
 //! Finding processes by their namespace requires no privileges and no supervising process. If a process moves to
 //! another network namespace, faults no longer affect this process, and clients can no longer reach it at the address
 //! of the node.
+//!
+//! In a sandbox without namespaces, a [`ProcessMark`] takes the place of the namespace.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,18 +15,24 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use crate::os::{Pidfd, proc};
+use crate::os::{Pidfd, ProcessMark, proc};
 
 /// The interval at which [`NodeProcesses::kill`] calls `meanwhile` until the killed processes have ended.
 const END_POLL: Duration = Duration::from_millis(1);
 
 /// Finds the processes of one node.
 #[derive(Clone, Copy, Debug)]
-pub struct NodeProcesses {
+pub struct NodeProcesses(Inherited);
+
+/// What the processes of a node have in common.
+#[derive(Clone, Copy, Debug)]
+enum Inherited {
     /// The device and inode number of the namespace. These numbers identify the namespace as long as it exists.
-    namespace: (u64, u64),
+    Namespace((u64, u64)),
+    Mark(ProcessMark),
 }
 
 /// A process of the node.
@@ -43,7 +51,22 @@ impl NodeProcesses {
     ///
     /// The descriptor cannot be examined.
     pub(crate) fn in_namespace(namespace: &File) -> io::Result<Self> {
-        Ok(Self { namespace: id(&namespace.metadata()?) })
+        Ok(Self(Inherited::Namespace(id(&namespace.metadata()?))))
+    }
+
+    pub(crate) fn marked(mark: ProcessMark) -> Self {
+        Self(Inherited::Mark(mark))
+    }
+
+    /// Removes the zombies of processes that the harness has adopted. A daemon that finds its old pid in use would not start
+    /// again. Call this function after waiting for the processes that the harness has started.
+    pub fn reap_orphans(&self) -> io::Result<()> {
+        if let Inherited::Mark(mark) = self.0 {
+            for number in proc::numbers()?.into_iter().filter(|&number| mark.is_on(number)) {
+                let _has_another_parent = waitpid(Pid::from_raw(number), Some(WaitPidFlag::WNOHANG));
+            }
+        }
+        Ok(())
     }
 
     /// The running processes, in ascending order of their pids. Zombies are not included.
@@ -60,7 +83,9 @@ impl NodeProcesses {
             let Some(pid) = proc::pid_of(number)? else { continue };
             match Pidfd::open(pid) {
                 // The namespace is checked again, because the pid may have been reused before the handle was opened.
-                Ok(handle) if self.contains(number) => found.push(NodeProcess { pid, handle }),
+                Ok(handle) if self.contains(number) && !handle.ends_within(Duration::ZERO)? => {
+                    found.push(NodeProcess { pid, handle });
+                }
                 Ok(_) => (),
                 Err(error) if error.raw_os_error() == Some(libc::ESRCH) => (),
                 Err(error) => return Err(error),
@@ -101,10 +126,13 @@ impl NodeProcesses {
         }
     }
 
-    /// Whether the process with this pid in `/proc` runs in the namespace. False if the process has ended, or if it
-    /// belongs to another user and cannot be examined.
+    /// Whether the process with this pid in `/proc` belongs to the node. False if it cannot be examined.
     fn contains(&self, number: i32) -> bool {
-        fs::metadata(format!("/proc/{number}/ns/net")).is_ok_and(|metadata| id(&metadata) == self.namespace)
+        match self.0 {
+            Inherited::Namespace(namespace) => fs::metadata(format!("/proc/{number}/ns/net"))
+                .is_ok_and(|metadata| id(&metadata) == namespace),
+            Inherited::Mark(mark) => mark.is_on(number),
+        }
     }
 }
 

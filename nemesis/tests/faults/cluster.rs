@@ -562,7 +562,12 @@ impl Links for TestCluster {
                 let sent = burst.gap * sequence;
                 Arrival { sequence, sent, at: sent + Duration::from_micros(1) }
             });
-            BurstResult { sent: burst.count, bytes: burst.bytes, arrivals: arrivals.collect(), altered: 0 }
+            BurstResult {
+                sent: burst.count,
+                bytes: burst.bytes,
+                arrivals: arrivals.collect(),
+                ..BurstResult::default()
+            }
         };
         Ok(links.iter().map(sight).collect())
     }

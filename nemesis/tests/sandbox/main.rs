@@ -10,7 +10,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
-mod runner;
+
 mod support;
 
 mod clock {
@@ -31,39 +31,19 @@ mod net {
 }
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-use nemesis::clock::probe;
-
-use runner::Test;
-
-/// The tests of each module. The slowest tests start first, so that none of them runs alone at the end.
-const TESTS: &[&[Test]] = &[
-    net::faults::TESTS,
-    net::faults::EACH_IMPAIRMENTS,
-    clock::faults::TESTS,
-    clock::programs::TESTS,
-    net::rules::TESTS,
-    disk::faults::TESTS,
-    net::process_tree::TESTS,
-    clock::hooked::TESTS,
-    disk::mounted::TESTS,
-];
+/// The time limit of a test. Some tests can fail only by exceeding this limit, because a program in the test waits for
+/// an hour if the tested code does not work.
+const LIMIT: Duration = Duration::from_secs(180);
 
 fn main() -> ExitCode {
-    let arguments = std::env::args().skip(1).collect::<Vec<_>>();
-    match arguments.first().map(String::as_str) {
-        Some(probe::ARGUMENT) => probe::main(),
-        Some(first) if first.starts_with(support::ROLE) => {
-            run_role(&first[support::ROLE.len()..], &arguments[1..])
-        }
-        _ => runner::run(&TESTS.concat(), &arguments),
-    }
+    test_runner::main(LIMIT, run_role)
 }
 
-/// Runs this program in the role that a test selected with [`support::again`].
+/// Runs this program in the role that a test selected with [`test_runner::again`].
 fn run_role(role: &str, arguments: &[String]) -> ExitCode {
     match role {
-        runner::ROLE => runner::run_in_this_process(&TESTS.concat(), &arguments[0]),
         clock::waiter::ROLE => clock::waiter::main(&arguments[0]),
         clock::faults::KILLED_HARNESS => clock::faults::killed_harness(),
         disk::program::ROLE => disk::program::run_role(arguments),

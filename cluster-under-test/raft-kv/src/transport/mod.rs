@@ -15,7 +15,7 @@ pub mod frame;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -69,6 +69,8 @@ pub struct PeerAddresses {
 
 /// The connections of one node, which are closed when this value is dropped.
 pub struct Transport {
+    /// The address at which the node listens. Its connections come from there too, so that firewalls can tell their node.
+    source: Option<IpAddr>,
     rules: &'static Rules,
     membership: PeerAddresses,
     unacknowledged_max: Duration,
@@ -108,6 +110,7 @@ impl Transport {
     ) -> (Self, mpsc::Receiver<Envelope>) {
         let (received, receiver) = mpsc::channel(RECEIVED_MESSAGES_MAX);
         let mut transport = Self {
+            source: listener.local_addr().ok().map(|address| address.ip()),
             membership: membership.clone(),
             unacknowledged_max: unacknowledged_max(election_timeout),
             rng,
@@ -150,6 +153,7 @@ impl Transport {
         let PeerAddresses { id, cluster, .. } = self.membership;
         let refuses = Arc::<AtomicBool>::default();
         let sender = Sender {
+            source: self.source,
             refuses: Arc::clone(&refuses),
             to,
             encoder: Encoder::new(cluster, id, to, self.rules),
@@ -202,6 +206,7 @@ impl Drop for Transport {
 
 /// A task that keeps a connection to one peer open.
 struct Sender {
+    source: Option<IpAddr>,
     refuses: Arc<AtomicBool>,
     to: NodeId,
     encoder: Encoder,
@@ -219,7 +224,7 @@ impl Sender {
         let mut unreachable = false;
         let mut dropped = 0;
         loop {
-            let attempt = connect(self.address, self.unacknowledged_max);
+            let attempt = connect(self.source, self.address, self.unacknowledged_max);
             let attempt = drop_messages_until(&mut self.waiting, &mut dropped, attempt).await;
             let is_refused =
                 attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
@@ -293,8 +298,17 @@ impl Sender {
     }
 }
 
-async fn connect(address: SocketAddr, unacknowledged_max: Duration) -> io::Result<TcpStream> {
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+async fn connect(
+    source: Option<IpAddr>,
+    address: SocketAddr,
+    unacknowledged_max: Duration,
+) -> io::Result<TcpStream> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
+        nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpBindAddressNoPort, &true)?;
+        socket.bind((source, 0).into())?;
+    }
+    let stream = timeout(CONNECT_TIMEOUT, socket.connect(address))
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer"))??;
     stream.set_nodelay(true)?;

@@ -343,7 +343,7 @@ mod tests {
 
     #[test]
     fn a_description_cannot_have_the_name_of_a_built_in_system() {
-        let mut file = bundled::DESCRIPTIONS[0].clone();
+        let mut file = bundled::all().next().expect("an example").clone();
         file.description.name = "raft-kv".to_owned();
         assert!(of(&file).is_err_and(|error| error.message.contains("built-in system")));
     }

@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::sync::LazyLock;
 
-use crate::description::DescriptionFile;
-use crate::description::bundled::DESCRIPTIONS;
+use crate::description::{DescriptionFile, bundled};
 use crate::error::{Error, Result};
 use crate::names;
 use crate::system::System;
@@ -22,7 +21,7 @@ pub const SYSTEMS: &[&dyn System] = &[&RaftKv, &Bully];
 /// Returns all systems that have a name: the built-in systems and the bundled descriptions of `examples/`.
 pub fn all() -> impl Iterator<Item = &'static dyn System> + Clone {
     static BUNDLED: LazyLock<Vec<&'static dyn System>> = LazyLock::new(|| {
-        DESCRIPTIONS.iter().map(|file| described::of(file).expect("a bundled description is valid")).collect()
+        bundled::all().map(|file| described::of(file).expect("a bundled description is valid")).collect()
     });
     // The descriptions are parsed only if the iterator gets to them.
     let bundled = std::iter::once(&BUNDLED).flat_map(|systems| systems.iter());
@@ -35,7 +34,8 @@ pub fn all() -> impl Iterator<Item = &'static dyn System> + Clone {
 ///
 /// Fails if no system has this name. The error suggests the most similar name.
 pub fn find(name: &str) -> Result<&'static dyn System> {
-    names::find("system", name, all(), |system| system.name())
+    bundled::named(name)
+        .map_or_else(|| names::find("system", name, all(), |system| system.name()), described::of)
 }
 
 /// Returns the system that the description file defines. If `described` is `None`, returns the built-in system `name`.

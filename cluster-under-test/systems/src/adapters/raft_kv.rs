@@ -99,6 +99,7 @@ impl System for RaftKv {
             aborts_on_disk_error: false,
             parameters: &PARAMETERS,
             client_endpoint: Some(ClientEndpoint::Http(CLIENT_PORT)),
+            proxied_ports: &[CLIENT_PORT, PEER_PORT],
             failpoints: Some(Points { all: &ALL_POINTS, usual: &USUAL_POINTS, exit_status: EXIT_FAILPOINT }),
             operator: Some(&OPERATOR),
             ..Facts::default()
@@ -123,6 +124,7 @@ impl System for RaftKv {
         let on_off = |on: bool| if on { "on" } else { "off" };
         let mut command = node_command("raft-kv", node);
         command
+            .args(["--listen-peer", &format!("{}:{PEER_PORT}", node.listen_address)])
             .arg("--data-dir")
             .arg(&node.data_dir)
             .args(["--pre-vote", on_off(settings.has_pre_vote())])
@@ -172,7 +174,7 @@ pub(super) fn node_command(subcommand: &str, node: &NodeSpec) -> Command {
         .arg0("harness")
         .arg(subcommand)
         .args(["--id", &node.id.0.to_string(), "--peers", &peers.collect::<Vec<_>>().join(",")])
-        .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.address)])
+        .args(["--listen-client", &format!("{}:{CLIENT_PORT}", node.listen_address)])
         .arg("--trace")
         .arg(&node.trace);
     command

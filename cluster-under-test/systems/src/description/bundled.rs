@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use super::DescriptionFile;
 use crate::error::{Error, Result};
@@ -15,14 +15,24 @@ use crate::node::program::sha256_of;
 // The paths of the bundled descriptions as `BUNDLED`, and the path and the contents of each file beside them as `FILES`.
 include!(concat!(env!("OUT_DIR"), "/examples.rs"));
 
-/// The bundled descriptions.
-pub(crate) static DESCRIPTIONS: LazyLock<Vec<DescriptionFile>> = LazyLock::new(|| {
-    let parse = |path: &&str| {
-        let text = text(Path::new(path)).expect("a bundled description exists");
-        DescriptionFile::parse(Path::new(path), text).expect("a bundled description is valid")
-    };
-    BUNDLED.iter().map(parse).collect()
-});
+/// Returns the bundled descriptions.
+pub(crate) fn all() -> impl Iterator<Item = &'static DescriptionFile> + Clone {
+    (0..BUNDLED.len()).map(nth)
+}
+
+/// Returns the bundled description of this system, without parsing the others.
+pub(crate) fn named(name: &str) -> Option<&'static DescriptionFile> {
+    BUNDLED.iter().position(|path| Path::new(path).file_stem().is_some_and(|stem| stem == name)).map(nth)
+}
+
+fn nth(number: usize) -> &'static DescriptionFile {
+    static PARSED: [OnceLock<DescriptionFile>; BUNDLED.len()] = [const { OnceLock::new() }; BUNDLED.len()];
+    PARSED[number].get_or_init(|| {
+        let path = Path::new(BUNDLED[number]);
+        DescriptionFile::parse(path, text(path).expect("a bundled description exists"))
+            .expect("a bundled description is valid")
+    })
+}
 
 pub(super) fn text(path: &Path) -> Option<&'static str> {
     FILES.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| *text)
@@ -59,7 +69,7 @@ mod tests {
         for (name, text) in FILES.iter().filter(|(name, text)| is_description(name, text)) {
             DescriptionFile::parse(Path::new(name), text).expect("the example is valid");
         }
-        for (path, file) in BUNDLED.iter().zip(DESCRIPTIONS.iter()) {
+        for (path, file) in BUNDLED.iter().zip(all()) {
             assert!(path.ends_with(&format!("/{}.toml", file.description.name)), "{path}");
         }
     }

@@ -371,7 +371,7 @@ impl DescriptionFile {
 
     /// Returns whether this description is identical to one that is bundled with this build of the harness.
     pub fn is_bundled(&self) -> bool {
-        bundled::DESCRIPTIONS.contains(self)
+        bundled::named(&self.description.name) == Some(self)
     }
 
     /// Returns the value of `--system` that selects this description.

@@ -34,7 +34,7 @@ fn read(text: &str) -> Result<DescriptionFile> {
 
 #[test]
 fn a_description_is_the_same_after_it_was_saved_in_a_plan() {
-    for file in bundled::DESCRIPTIONS.iter() {
+    for file in bundled::all() {
         assert_eq!(
             serde_json::from_value::<DescriptionFile>(serde_json::json!(file)).ok().as_ref(),
             Some(file)

@@ -27,6 +27,8 @@ pub struct NodeSpec {
     pub id: NodeId,
     /// The IP address of the node in the sandbox.
     pub address: Ipv4Addr,
+    /// The address at which a system with [`Facts::proxied_ports`](crate::Facts::proxied_ports) listens, and from which it connects.
+    pub listen_address: Ipv4Addr,
     /// All nodes with their addresses, including this node. If this node joins an existing cluster, `members` omits the
     /// nodes that are not members of the cluster at that time.
     pub members: Vec<(NodeId, Ipv4Addr)>,
@@ -68,12 +70,14 @@ pub struct RunState {
 impl NodeSpec {
     /// Creates the specification of a founding member with default settings, whose files are in `directory`.
     pub fn new(id: NodeId, members: Vec<(NodeId, Ipv4Addr)>, directory: &Path) -> Self {
+        let address = members
+            .iter()
+            .find(|(member, _)| *member == id)
+            .map_or(Ipv4Addr::LOCALHOST, |(_, address)| *address);
         Self {
             id,
-            address: members
-                .iter()
-                .find(|(member, _)| *member == id)
-                .map_or(Ipv4Addr::LOCALHOST, |(_, address)| *address),
+            address,
+            listen_address: address,
             members,
             data_dir: directory.join("data"),
             trace: directory.join("trace.jsonl"),

@@ -52,16 +52,16 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
             text.push_str(&format!("  {:<4} {:<width$}  help: {help}\n", "", ""));
         }
     }
-    let Some(privileges) = machine.sandbox.privileges else {
-        super::print(&(text + "\n  this machine cannot build the sandbox; see `help` above\n"))?;
+    let Ok(kind) = machine.sandbox.kind else {
+        super::print_wrapped(&(text + "\n  this machine cannot build the sandbox; see `help` above\n"))?;
         return Ok(ExitCode::from(255));
     };
     let supported = FAULTS.iter().filter(|fault| machine.missing(fault.needs).is_none()).count();
     let all = FAULTS.len();
     text.push_str(&format!(
-        "\n  the sandbox works {privileges}; this machine supports {supported} of {all} faults (`harness list faults`)\n"
+        "\n  the sandbox works {kind}; this machine supports {supported} of {all} faults (`harness list faults`)\n"
     ));
-    super::print(&text)?;
+    super::print_wrapped(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 

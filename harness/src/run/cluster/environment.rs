@@ -152,19 +152,8 @@ impl RunningCluster {
                 "a node used it, but the disk of the harness does not support it",
             );
         }
-        if self.node_ids().into_iter().any(|node| network.has_tried_ipv6(node)) {
-            all.add(
-                Omitted::Feature,
-                "IPv6",
-                "a node tried it, but the network of the harness has only IPv4",
-            );
-        }
-        if network.strays().unknown + network.strays().spoofed > 0 {
-            all.add(
-                Omitted::Feature,
-                "other addresses",
-                "the switch dropped packets from or to an address of no node",
-            );
+        for (what, reason) in network.unsupported() {
+            all.add(Omitted::Feature, what, reason);
         }
         all
     }

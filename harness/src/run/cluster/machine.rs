@@ -158,6 +158,7 @@ impl RunningNode {
             .iter_mut()
             .map(|(_, process)| reap(process, disk))
             .collect::<io::Result<Vec<_>>>()?;
+        self.all.reap_orphans()?;
         Ok(NodeEnd {
             status: statuses.first().copied().unwrap_or_default(),
             in_background: self.in_background,

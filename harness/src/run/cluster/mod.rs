@@ -1,8 +1,7 @@
 //! The running cluster: the OS processes of the nodes, their links, clocks and disks, and the current leader.
 //!
 //! This module implements the traits through which the nemesis controls a cluster. The harness kills and reaps the
-//! nodes on every exit path. If the harness itself is killed, the kernel kills all processes in the pid namespace of
-//! the harness, including the nodes.
+//! nodes on every exit path. If the harness itself is killed, the sandbox ends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -116,8 +115,9 @@ impl RunningCluster {
         let system = systems::of(&plan.system, plan.described.as_ref())?;
         let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
-        if let Err(error) =
-            nemesis::cluster::machine::publish_names(&members, &run.path().join("nodes/hosts"))
+        if network.kind().has_namespaces()
+            && let Err(error) =
+                nemesis::cluster::machine::publish_names(&members, &run.path().join("nodes/hosts"))
         {
             tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
         }
@@ -131,6 +131,7 @@ impl RunningCluster {
             .map(|&(id, _)| {
                 let usual = NodeSpec::new(id, members.clone(), &run.node(id));
                 let spec = NodeSpec {
+                    listen_address: network.publish(id, system.facts().proxied_ports),
                     data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
                     failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
                     program: plan.program.clone(),

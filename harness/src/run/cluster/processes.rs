@@ -203,6 +203,7 @@ impl RunningCluster {
                 Entry::Occupied(host) => host.into_mut(),
                 Entry::Vacant(none) => none.insert(Machine::boot(
                     node,
+                    self.network(),
                     self.shared.private.clone(),
                     self.shared.disks.get(&node).map(|disk| &**disk),
                 )?),

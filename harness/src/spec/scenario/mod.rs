@@ -31,7 +31,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    "returning-leader", "killed-leader-returns", "paused-leader-returns", "all-lose-power",
+    "tour", "returning-leader", "killed-leader-returns", "paused-leader-returns", "all-lose-power",
     "first-node-killed", "first-node-cut-off", "leader-is-cut-off", "lagging-node-survives",
     "isolated-follower-returns", "highest-node-flaps", "impatient-follower", "slow-leader-is-cut-off",
     "removed-server-campaigns", "chain-of-three", "connected-quorum-behind-old-leader",

@@ -1,5 +1,6 @@
 //! Programs and timers follow `--speed` and clock faults, or the result says that they do not.
-#![cfg(target_arch = "x86_64")]
+
+use test_runner::{Needs, require};
 
 use super::Checkout;
 
@@ -20,8 +21,9 @@ steps = [{ command = ["test", "-e", "done"] }]
 
 const FAST: &str = "--nodes 1 --faults none --speed 10 --time-limit 10 --rate 50";
 
-#[test]
+#[apply(case)]
 fn select_and_alarms_follow_the_speed() {
+    require(Needs::Clocks);
     let script = "
 if os.fork() == 0:
     while True: os.kill(os.getppid(), signal.SIGCHLD); time.sleep(0.2)
@@ -36,8 +38,9 @@ print(signal.SIGALRM in signal.sigpending())";
     assert_eq!(checkout.read("results/latest/nodes/n1/stdout.log"), "True\n");
 }
 
-#[test]
+#[apply(case)]
 fn a_fault_that_misses_a_timer_is_not_installed() {
+    require(Needs::Clocks);
     let checkout = Checkout::new("timers");
     let compiled = std::process::Command::new("cc")
         .args(["-o", "timers", "timers.c"])
@@ -56,8 +59,9 @@ fn a_fault_that_misses_a_timer_is_not_installed() {
     assert_eq!(checkout.events("fault")[0]["receipt"]["outcome"], "indeterminate");
 }
 
-#[test]
+#[apply(case)]
 fn a_speed_that_misses_a_program_is_unknown() {
+    require(Needs::Clocks);
     // Without a free descriptor, the program cannot get the page that controls its clocks.
     let script = "
 import resource
@@ -71,10 +75,12 @@ os.wait()";
     assert!(text.contains("speed 10 did not reach n1"), "{text}");
 }
 
-#[test]
+#[apply(case)]
 fn a_program_of_another_user_has_fast_clocks() {
+    require(Needs::Packets);
+    require(Needs::Clocks);
     if !nix::unistd::geteuid().is_root() {
-        return eprintln!("skipped: only root can change its user");
+        test_runner::ignore("only root can change its user");
     }
     let checkout = Checkout::new("other-user");
     checkout.run(0, &format!("test --system other-user.toml {FAST}"));

@@ -1,19 +1,20 @@
 //! Nodes that panic, die or stop on purpose.
 
 use serde_json::json;
+use test_runner::{Needs, require};
 
 use super::Checkout;
 
 const STORE: &str = "test --seed 1 --rate 100 --system store.toml";
 
-#[test]
+#[apply(case)]
 fn a_panic_without_a_newline_is_found() {
     let checkout = Checkout::new("no-newline");
     checkout.run(1, &format!("{STORE} --scenario one-kill.toml --param flaw=no-newline"));
     assert_eq!(checkout.finding("crashes")["anomalies"][0]["identity"], "index out of range at src/log.rs:N");
 }
 
-#[test]
+#[apply(case)]
 fn retries_are_counted_and_limited() {
     let checkout = Checkout::new("retry");
     // One exit may precede the receipt of the heal, from which the retries are counted.
@@ -24,8 +25,9 @@ fn retries_are_counted_and_limited() {
     assert_eq!(checkout.events("death").len(), 12);
 }
 
-#[test]
+#[apply(case)]
 fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
+    require(Needs::Clocks);
     let checkout = Checkout::new("clock-guard");
     let store = checkout.read("store.toml").replace("restart = true", "");
     for (message, status, exceptions) in
@@ -45,7 +47,7 @@ fn a_stop_on_clock_skew_is_excused_only_with_its_declared_message() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
     let checkout = Checkout::new("below");
     checkout.write("race", "WARNING: DATA RACE\nRead at 0x1 by goroutine 8:\n  main.apply()\n    /kv.go:9\n\nPrevious write at 0x1 by main goroutine:\n  main.step()\n    /kv.go:10\n");
@@ -62,7 +64,7 @@ fn a_race_and_a_signal_below_a_script_count_although_the_node_keeps_running() {
     assert!(checkout.events("death").is_empty());
 }
 
-#[test]
+#[apply(case)]
 fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
     let checkout = Checkout::new("two-flaws");
     let text = checkout.run(1, "suite two-flaws-suite.toml --allow-programs");
@@ -72,7 +74,7 @@ fn a_run_continues_past_an_allowed_violation_and_prints_every_kind() {
     assert!(text.contains("(linearizable)") && text.contains("the second flaw (crashes)"), "{text}");
 }
 
-#[test]
+#[apply(case)]
 fn a_scenario_with_skipped_steps_has_missed_its_aim() {
     let checkout = Checkout::new("skipped");
     checkout.run(2, "test --seed 1 --rate 100 --scenario skipped-steps.toml");

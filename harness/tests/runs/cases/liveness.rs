@@ -1,6 +1,7 @@
 //! Outages that a heal or an exception once hid, and faults or clients that were not what they seemed.
 
 use serde_json::Value as Json;
+use test_runner::{Needs, require};
 
 use super::Checkout;
 
@@ -19,7 +20,7 @@ fn assert_outage(checkout: &Checkout) {
     assert_eq!(finding["anomalies"][0]["kind"], "no-service-by-a-connected-majority", "{finding}");
 }
 
-#[test]
+#[apply(case)]
 fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
     let checkout = Checkout::new("no-failover");
     let test = "test --seed 1 --system no-failover.toml --nodes 3 --rate 50 --tactics ./kill-then-cut.toml --time-limit 1";
@@ -34,7 +35,7 @@ fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
 }
 
 /// Without CheckQuorum, the heartbeats of a deaf leader prevent every election.
-#[test]
+#[apply(case)]
 fn random_faults_and_fixed_waits_last_until_the_failover_too() {
     let checkout = Checkout::new("deaf-leader");
     checkout.write("deaf.toml", "[deaf]\nsteps = \"partition-deaf leader\\nwait 2.1\"");
@@ -47,7 +48,7 @@ fn random_faults_and_fixed_waits_last_until_the_failover_too() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_slight_delay_excuses_no_outage() {
     let checkout = Checkout::new("outage-under-delay");
     let test = "test --simulated --seed 1 --rate 30 --scenario outage-under-delay.toml";
@@ -57,7 +58,7 @@ fn a_slight_delay_excuses_no_outage() {
     assert_eq!(records(&checkout, "delay")[0]["effect"]["packet_delay_ms"], 10);
 }
 
-#[test]
+#[apply(case)]
 fn a_leader_that_reaches_only_a_learner_must_step_down() {
     let checkout = Checkout::new("leader-with-learner");
     let test = "test --system black-box --simulated --seed 1 --nodes 4 --rate 10 --time-limit 1 \
@@ -68,7 +69,7 @@ fn a_leader_that_reaches_only_a_learner_must_step_down() {
     assert_eq!(checkout.finding("check-quorum")["anomalies"][0]["kind"], "leader-without-a-quorum");
 }
 
-#[test]
+#[apply(case)]
 fn a_learner_must_catch_up() {
     let checkout = Checkout::new("learner-stays");
     let test = "test --system black-box --simulated --seed 1 --nodes 3 --rate 10 --time-limit 1 \
@@ -79,7 +80,7 @@ fn a_learner_must_catch_up() {
     assert!(finding["summary"].to_string().contains("the learner"), "{finding}");
 }
 
-#[test]
+#[apply(case)]
 fn a_run_begins_when_its_clients_are_ready() {
     let checkout = Checkout::new("slow-client");
     checkout
@@ -89,7 +90,7 @@ fn a_run_begins_when_its_clients_are_ready() {
     assert!(time(&checkout.events("ok")[0], "time") - began < 3_000_000_000);
 }
 
-#[test]
+#[apply(case)]
 fn a_removal_waits_for_the_heal_of_the_previous_one() {
     let checkout = Checkout::new("slow-return");
     checkout.write("slow-return.toml", &checkout.read("slow-return.toml").replace(r#""5""#, r#""2""#));
@@ -107,8 +108,9 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
     assert!(records.iter().all(|record| record["receipt"]["outcome"] == "installed"), "{records:?}");
 }
 
-#[test]
+#[apply(case)]
 fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
+    require(Needs::Disks);
     let checkout = Checkout::new("data-in-cwd");
     let steps = "wait 0.3\\nuntil 30 answers\\npower-loss all\\nuntil injected";
     checkout.write("power.toml", &format!("[power]\nnodes = [1]\nsteps = \"{steps}\""));

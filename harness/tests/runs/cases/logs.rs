@@ -4,7 +4,7 @@ use super::Checkout;
 
 const ONE_NODE: &str = "--nodes 1 --faults none --time-limit 1 --rate 50";
 
-#[test]
+#[apply(case)]
 fn a_log_that_falls_silent_passes_no_scenario() {
     let checkout = Checkout::new("silent-log");
     // The logs end with the first fault, however long the boot takes.
@@ -16,7 +16,7 @@ fn a_log_that_falls_silent_passes_no_scenario() {
     assert_eq!(checkout.finding("bounds")["verdict"], "unknown");
 }
 
-#[test]
+#[apply(case)]
 fn a_buffered_log_is_not_judged_by_its_times() {
     let checkout = Checkout::new("buffered-log");
     let text = checkout.run(2, "test --system buffered-log.toml --nodes 1 --faults none --time-limit 6 --rate 50 --election-timeout 300ms");
@@ -24,14 +24,14 @@ fn a_buffered_log_is_not_judged_by_its_times() {
     assert_eq!(checkout.finding("coverage")["doubts"][0]["reason"], "missing-evidence");
 }
 
-#[test]
+#[apply(case)]
 fn colours_do_not_hide_a_lost_term() {
     let checkout = Checkout::new("coloured");
     checkout.run(1, "test --system coloured.toml --scenario one-kill.toml --seed 1 --rate 100");
     assert_eq!(checkout.finding("monotone")["anomalies"][0]["kind"], "term-lost-at-a-restart");
 }
 
-#[test]
+#[apply(case)]
 fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
     let checkout = Checkout::new("old-term-line");
     let unfinished = checkout
@@ -46,7 +46,7 @@ fn a_finding_quotes_its_line_and_pattern_even_without_a_newline() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn negative_numbers_compare_and_a_pid_is_not_json() {
     let checkout = Checkout::new("small-languages");
     let tables = r#"

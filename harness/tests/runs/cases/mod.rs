@@ -10,6 +10,7 @@ use crate::common::{Scratch, shown};
 
 mod clocks;
 mod crashes;
+mod fallback;
 mod liveness;
 mod logs;
 mod nights;
@@ -20,6 +21,11 @@ struct Checkout(Scratch);
 
 impl Checkout {
     fn new(name: &str) -> Self {
+        test_runner::require_program("python3");
+        Self::without_python(name)
+    }
+
+    fn without_python(name: &str) -> Self {
         let scratch = Scratch::new(&format!("case-{name}"));
         for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases")).expect("the cases") {
             let file = file.expect("an entry");

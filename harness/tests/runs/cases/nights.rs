@@ -32,14 +32,14 @@ fn has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
 }
 
-#[test]
+#[apply(case)]
 fn another_assertion_is_a_new_failure() {
     let checkout = Checkout::new("assertions");
     checkout.night(1, "assert-metrics", 1, 1);
     has(&checkout.night(2, "assert-commit", 1, 1), &["1 new, 0 known", "commit <= last_index"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
     let checkout = Checkout::new("panics");
     let store = checkout.read("store.py");
@@ -59,21 +59,21 @@ fn a_panic_of_go_is_known_with_other_numbers_and_new_with_another_message() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn lost_writes_beside_a_known_failure_are_new() {
     let checkout = Checkout::new("beside");
     checkout.night(1, "forget-term", 1, 1);
     has(&checkout.night(2, "forget-term lose-data", 1, 1), &["1 known", "lost-writes · lost write"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_death_for_another_reason_is_new() {
     let checkout = Checkout::new("deaths");
     has(&checkout.night(1, "port-sometimes", 1, 2), &["death (cannot bind the port for metrics)"]);
     has(&checkout.night(2, "fatal-mostly", 2, 1), &["1 new", "a committed entry is missing"]);
 }
 
-#[test]
+#[apply(case)]
 fn a_search_tolerates_no_death() {
     let checkout = Checkout::new("search");
     checkout
@@ -83,7 +83,7 @@ fn a_search_tolerates_no_death() {
     has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 
-#[test]
+#[apply(case)]
 fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
     for day in [1, 2] {
         let checkout = Checkout::new(&format!("killed-{day}"));
@@ -104,7 +104,7 @@ fn the_failure_of_a_killed_night_survives_another_build_and_another_date() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_series_names_the_promises_that_no_run_checked() {
     let summary = Checkout::new("unchecked").summary(
         "test --system correct.toml --nodes 1 --faults none --time-limit 1 --rate 50 --runs 2 --jobs 2",
@@ -113,7 +113,7 @@ fn a_series_names_the_promises_that_no_run_checked() {
     assert!(not_checked.contains("one leader per term") && !not_checked.contains("panics"), "{summary}");
 }
 
-#[test]
+#[apply(case)]
 fn a_series_with_changed_tactics_starts_anew() {
     let checkout = Checkout::new("tactics");
     let run = |fault: &str| {
@@ -124,7 +124,7 @@ fn a_series_with_changed_tactics_starts_anew() {
     has(&run("pause"), &["tactic changed, so the series starts anew"]);
 }
 
-#[test]
+#[apply(case)]
 fn both_sides_of_a_comparison_get_the_same_faults() {
     let checkout = Checkout::new("paired");
     for options in [
@@ -143,7 +143,7 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     let checkout = Checkout::new("replaced");
     // The pause is skipped if the clients happen to be slow.
@@ -159,4 +159,24 @@ fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     let pairs = &summary["cases"][0]["pairs"];
     assert!(pairs["used"] == 12 && pairs["replaced"].as_u64() > Some(0), "{pairs}");
     assert_eq!(summary["verdict"], "valid");
+}
+
+#[apply(case)]
+fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
+    use nix::sys::signal::{Signal, killpg};
+    use std::os::unix::process::CommandExt;
+
+    for (signal, day) in [(Signal::SIGTERM, 1), (Signal::SIGKILL, 1), (Signal::SIGKILL, 2)] {
+        let checkout = Checkout::new(&format!("in-progress-{signal}-{day}"));
+        checkout.write("flaws", "assert-commit");
+        let mut command = checkout.command("nightly night.toml --night 2027-01-01 --runs 1 --allow-programs");
+        let mut night = command.process_group(0).spawn().expect("it starts");
+        let history = checkout.path("results/night/2027-01-01-1of1/runs/latest/history.jsonl");
+        wait_for("the crash", || {
+            std::fs::read_to_string(&history).is_ok_and(|history| history.contains("Assertion"))
+        });
+        killpg(nix::unistd::Pid::from_raw(night.id().cast_signed()), signal).expect("it is our child");
+        night.wait().expect("it is our child");
+        has(&checkout.night(day, "none", 1, 1), &["commit <= last_index", "example: "]);
+    }
 }

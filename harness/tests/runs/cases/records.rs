@@ -14,7 +14,7 @@ fn with_failure(name: &str, flaw: &str) -> Checkout {
     checkout
 }
 
-#[test]
+#[apply(case)]
 fn a_replay_runs_this_checkout_and_names_the_differences() {
     let ci = with_failure("recording", "lose-data");
     let laptop = Checkout::new("replaying");
@@ -41,7 +41,7 @@ fn a_replay_runs_this_checkout_and_names_the_differences() {
     }
 }
 
-#[test]
+#[apply(case)]
 fn an_incomplete_copy_keeps_its_violations() {
     let checkout = with_failure("incomplete", "forget-term lose-data");
     let files =

@@ -16,9 +16,7 @@ const TIME_BYTES: u64 = 16;
 
 /// Replaces the arguments of a system call that sets such a timer. Returns `None` if they stay as they are.
 pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Registers) -> Option<()> {
-    let speed = i64::from(page.time.speed);
-    // Round up, because 0 disarms a timer.
-    let real = |ns: i64| ns.saturating_add(speed - 1) / speed;
+    let real = |ns| real_ns(page, ns);
     let setting_at = scratch(&registers);
     let (call, value_ns, setting) = match registers.orig_rax as i64 {
         libc::SYS_timer_settime => {
@@ -72,6 +70,29 @@ pub(super) fn begin(tracee: Tracee, process: Pid, page: &Page, mut registers: Re
     }
     tracee.write(setting_at, &setting).ok()?;
     tracee.set_registers(registers).ok()
+}
+
+/// Replaces the arguments of `timerfd_settime` on a machine where such a timer cannot be [adjusted](super::timers). The
+/// setting consists of the interval and the time until the first expiration, on the clock of the node.
+pub(super) fn set_timerfd(
+    tracee: Tracee,
+    process: Pid,
+    page: &Page,
+    mut registers: Registers,
+    setting_ns: [i64; 2],
+) -> std::io::Result<()> {
+    if setting_ns[1] > 0 {
+        page.unreached.add_fixed_timer(process, "timerfd_create, and this machine forbids pidfd_getfd");
+    }
+    (registers.rsi, registers.rdx) = (0, scratch(&registers));
+    tracee.write(registers.rdx, &setting_ns.map(|ns| timespec(real_ns(page, ns))).concat())?;
+    tracee.set_registers(registers)
+}
+
+/// Converts a duration to real time. Rounds up, because 0 disarms a timer.
+fn real_ns(page: &Page, ns: i64) -> i64 {
+    let speed = i64::from(page.time.speed);
+    ns.saturating_add(speed - 1) / speed
 }
 
 /// Gives `alarm` its result: the seconds that were left of the previous alarm.

@@ -6,7 +6,8 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::os::fd::{FromRawFd, IntoRawFd, RawFd};
+use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, RawFd};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::sys::time::TimeSpec;
@@ -20,6 +21,14 @@ use crate::os::Pidfd;
 
 /// A process, and the descriptor of a timer in this process.
 pub(super) type TimerId = (Pid, RawFd);
+
+/// Whether this process may copy descriptors. The default seccomp profile of containers forbids that.
+pub(super) fn can_be_adjusted() -> bool {
+    static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
+        Pidfd::open(Pid::this()).and_then(|own| own.copy_descriptor(own.as_raw_fd())).is_ok()
+    });
+    *IS_ALLOWED
+}
 
 /// The setting of a timer, in fake time.
 #[derive(Clone, Copy, Debug)]

@@ -17,7 +17,7 @@ use super::filter::Timed;
 use super::fixed_timers;
 use super::mapping::TimeMapping;
 use super::page::Page;
-use super::timers::{Timer, TimerId};
+use super::timers::{self, Timer, TimerId};
 use super::tracee::Tracee;
 use crate::clock::now_ns;
 use crate::os::proc;
@@ -136,6 +136,11 @@ impl Wait {
                 let (mapping, now) = (page.mapping(clock), now_ns(clock)?);
                 let fake_now = mapping.map_or(now, |mapping| mapping.fake_ns(now));
                 let deadline_ns = if is_absolute { value_ns } else { fake_now.saturating_add(value_ns) };
+                if !timers::can_be_adjusted() {
+                    let left_ns = if value_ns == 0 { 0 } else { deadline_ns.saturating_sub(fake_now).max(1) };
+                    fixed_timers::set_timerfd(tracee, process, page, original, [interval_ns, left_ns])?;
+                    return Ok(Self { is_rewritten: true, ..wait });
+                }
                 wait.timer = Some((id, Timer { clock, deadline_ns, interval_ns, mapping }));
                 if let Some(mapping) = mapping {
                     put_timer(tracee, &mut registers, mapping, (interval_ns, value_ns), is_absolute)?;

@@ -52,9 +52,8 @@ const ROUNDING_PERCENT: f64 = 1e-4;
 /// The expected real duration of a wait that the probe makes on the skewed clock.
 const WAIT: Duration = Duration::from_millis(60);
 
-/// The number of waits that the probe makes on the skewed clock. A single wait may end late, so only the shortest wait
-/// counts.
-const WAITS: usize = 3;
+/// A late wait is repeated with twice the duration, until the duration or its margin has reached this value.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The real time during which a wait on a stopped clock must not end.
 const STOPPED_WAIT: Duration = Duration::from_millis(150);
@@ -258,14 +257,18 @@ fn require_skewed_wait(
             proof.require(waits, ClockProbe.saw(seen).of("monotonic, a wait").on(node));
         }
         ClockChange::Rate { percent } => {
-            let requested = WAIT.mul_f64(percent as f64 / 100.0);
-            let mut took = Duration::MAX;
-            for _ in 0..WAITS {
-                took = took.min(probe.wait(requested)?);
-            }
-            // The wait must not end early. On a fast clock, the wait must end before the requested duration has passed
-            // in real time.
-            let in_time = took >= WAIT.mul_f64(0.999) && (percent < 100 || took < requested);
+            // The wait must not end early. On a fast clock, it must end before the requested duration has passed in real time. A
+            // busy machine adds its latency to each wait, but a longer wait has a larger margin.
+            let mut expected = WAIT;
+            let (in_time, requested, took) = loop {
+                let requested = expected.mul_f64(percent as f64 / 100.0);
+                let took = probe.wait(requested)?;
+                let is_late = percent >= 100 && took >= requested;
+                if !is_late || requested.saturating_sub(expected).max(expected) >= WAIT_MAX {
+                    break (!is_late && took >= expected.mul_f64(0.999), requested, took);
+                }
+                expected *= 2;
+            };
             let observation =
                 ClockProbe.saw(format!("{requested:.1?} took {took:.1?}")).of("monotonic, a wait").on(node);
             proof.require(in_time, observation);

@@ -7,11 +7,10 @@ use crate::target::Target;
 
 /// The defaults of the packet faults.
 const PACKETS: Fault = Fault {
-    group: "packets",
     targets: &[Target::Leader, Target::All, Target::One, Target::Minority],
     takes_links: true,
     nodes_min: 2,
-    ..Fault::on(Needs::Links)
+    ..Fault::on(Needs::Packets)
 };
 
 /// Delays packets by a fixed or random time.
@@ -24,6 +23,7 @@ const PACKETS: Fault = Fault {
 /// partition. With `ramp_ms`, the delay grows linearly, so a leader keeps receiving responses, which become older.
 pub(crate) const DELAY: Fault = Fault {
     name: "delay",
+    needs: Needs::Links,
     about: "delay packets on the links of the target nodes",
     params: &[
         Param::number("delay_ms", [10, 10_000], &[20, 50, 100]).about("the mean delay of a packet"),

@@ -202,7 +202,7 @@ fn delay(rule: &Rule, seen: &BurstResult, machine: Duration) -> (bool, String) {
     };
     let sampling = Duration::from_secs_f64(DEVIATIONS * deviation / count.sqrt());
     let mut longest = rule.delay + sampling + machine + MACHINE_LATENCY_INCREASE_MAX + rule.delay / 10;
-    if rule.fifo {
+    if rule.fifo || seen.is_stream {
         // With `fifo`, each packet waits for the slowest packet before it.
         longest += tail(rule);
     } else if rule.jitter > rule.delay / 4 {
@@ -349,7 +349,7 @@ mod tests {
         };
         let mut arrivals = (0..burst.count).filter(|&nth| !lost(nth)).map(arrive).collect::<Vec<_>>();
         arrivals.sort_by_key(|arrival| arrival.at);
-        BurstResult { sent: burst.count, bytes: burst.bytes, arrivals, altered: 0 }
+        BurstResult { sent: burst.count, bytes: burst.bytes, arrivals, ..BurstResult::default() }
     }
 
     fn holds(rule: &Rule, seen: &BurstResult) -> bool {

@@ -15,7 +15,7 @@ use checkers::history::Source::{LinkProbe, Nemesis, SwitchRules};
 
 use super::context::FaultContext;
 use super::error::FaultResult;
-use super::partitions::{all_links, controls, is_among, sample};
+use super::partitions::{all_links, controls, is_among, require_no_bypass, sample};
 use super::{FaultModel, InjectionParams, Needs, Param, Params, Range};
 use crate::cluster::ActiveFault;
 use crate::net::{Link, Rule};
@@ -87,6 +87,7 @@ pub(super) fn inject(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>,
     if controls.is_empty() {
         cx.proof.note(Nemesis.saw("there is no unaffected link to compare with"));
     }
+    require_no_bypass(cx)?;
     require_clear(cx, &controls, &own)
 }
 

@@ -30,7 +30,7 @@ pub(crate) const SLOW_TCP: Fault = Fault {
             .about("the congestion window of new and idle connections, in segments"),
     ],
     mechanism: Mechanism::Custom(slow_tcp, None),
-    ..Fault::on(Needs::Links)
+    ..Fault::on(Needs::Packets)
 };
 
 /// The maximum time that the round trip of a handshake adds to the retransmission timeout.

@@ -140,6 +140,16 @@ fn cut(cx: &mut FaultContext<'_>, cuts: &BTreeSet<Link>) -> FaultResult {
         // The heal reports how many packets were blocked after the injection, not including the probe.
         cx.active.cut.entry(link).and_modify(|cut| cut.blocked = now.blocked);
     }
+    require_no_bypass(cx)
+}
+
+/// Verifies that all traffic between the nodes has passed the relay. Nodes that use UDP on one link may use it on each.
+pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
+    let nodes = cx.cluster.nodes();
+    let links = cx.cluster.links().ok_or(Needs::Links)?;
+    if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
+        cx.proof.require(false, SwitchCounters.saw("traffic such as UDP bypasses the relay").of(link));
+    }
     Ok(())
 }
 
@@ -166,6 +176,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
     let (delayed, prompt): (Vec<_>, Vec<_>) =
         opened.into_iter().partition(|&link| latency(links, link) > ARRIVAL / 2);
     require_open(links, &prompt, &mut cx.proof)?;
+    require_no_bypass(cx)?;
     require_open_despite_delay(cx, delayed)
 }
 

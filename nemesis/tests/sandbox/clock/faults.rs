@@ -14,14 +14,13 @@ use nemesis::faults::{self, FAULTS, FaultError, Needs};
 use nemesis::os::proc::{self, Stat};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use test_runner::{again, tests};
 
 use super::waiter;
 use crate::common::{assert_outcome, eventually, healed, in_parallel, inject, injected};
-use crate::runner::tests;
-use crate::support::again;
 
 tests!(
-    TESTS = Clocks, OnHost:
+    Clocks, OnHost:
     every_clock_fault_takes_effect_and_heals,
     receipts_contain_the_readings,
     an_inert_hook_is_indeterminate,

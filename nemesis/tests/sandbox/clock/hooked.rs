@@ -10,13 +10,13 @@ use nemesis::clock::probe::ProbeProcess;
 use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock, test};
 use nemesis::os::proc;
 use nix::sys::signal::Signal;
+use test_runner::tests;
 
 use super::waiter::{self, FAST, LENGTH, WAYS, Waiter};
 use crate::common::eventually;
-use crate::runner::tests;
 
 tests!(
-    TESTS = Clocks, OnHost:
+    Clocks, OnHost:
     this_machine_can_skew_reads_and_waits,
     a_step_is_visible_until_the_heal,
     each_clock_is_skewed_independently,
@@ -37,6 +37,14 @@ tests!(
 );
 
 const HOUR_NS: i64 = 3_600_000_000_000;
+
+fn require_adjustable_timers() {
+    // SAFETY: the call takes only integers, and fails because the descriptor is invalid.
+    let result = unsafe { libc::syscall(libc::SYS_pidfd_getfd, -1, 0, 0) };
+    if nix::errno::Errno::result(result) != Err(nix::errno::Errno::EBADF) {
+        test_runner::ignore("this machine forbids pidfd_getfd, so a timerfd follows no clock fault");
+    }
+}
 
 fn clock(level: ClockLevel) -> NodeClock {
     NodeClock::new(level).expect("a memfd can be made")
@@ -103,6 +111,7 @@ fn monotonic_time_never_goes_back() {
 }
 
 fn waits_last_as_long_as_on_the_skewed_clock() {
+    require_adjustable_timers();
     let clock = clock(ClockLevel::Waits);
     clock.skew(Clock::Monotonic, FAST).expect("the clock can be skewed");
     for way in WAYS {
@@ -119,6 +128,7 @@ fn waits_last_as_long_as_on_the_skewed_clock() {
 }
 
 fn current_waits_are_adjusted_after_a_change() {
+    require_adjustable_timers();
     for way in WAYS {
         let clock = clock(ClockLevel::Waits);
         let mut waiter = Waiter::waiting(&clock, way);
@@ -129,6 +139,7 @@ fn current_waits_are_adjusted_after_a_change() {
 }
 
 fn ignored_signals_neither_restart_nor_end_a_wait() {
+    require_adjustable_timers();
     for way in WAYS {
         let clock = clock(ClockLevel::Waits);
         // The wait takes 180 ms, so it would never end if each signal restarted it.
@@ -142,6 +153,7 @@ fn ignored_signals_neither_restart_nor_end_a_wait() {
 }
 
 fn a_wait_on_a_stopped_clock_ends_after_a_change_of_its_rate() {
+    require_adjustable_timers();
     for way in WAYS {
         let clock = clock(ClockLevel::Waits);
         clock.skew(Clock::Monotonic, ClockChange::Rate { percent: 0 }).expect("the clock can be skewed");

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use nemesis::clock::{Clock, ClockChange, ClockLevel, NodeClock};
+use test_runner::{ignore, require_program, tests};
 
-use crate::runner::tests;
 use crate::support::Directory;
 
-tests!(TESTS = Clocks, OnHost: jvm, c_dynamic, c_static, rust_static, go_static, python);
+tests!(Clocks, OnHost: jvm, c_dynamic, c_static, rust_static, go_static, python);
 
 fn c_dynamic() {
     compiled("clocks.c", "cc", &["-o"]);
@@ -53,26 +53,21 @@ fn compiled(name: &str, compiler: &str, arguments: &[&str]) {
         Ok(output) if output.status.success() => run(Command::new(&program)),
         Ok(output) => {
             let text = String::from_utf8_lossy(&output.stderr);
-            println!(
-                "skipped: {compiler} {}: {}",
+            ignore(&format!(
+                "{compiler} {}: {}",
                 arguments.join(" "),
                 text.lines().next().unwrap_or_default()
-            );
+            ));
         }
-        Err(error) => println!("skipped: {compiler}: {error}"),
+        Err(error) => ignore(&format!("{compiler}: {error}")),
     }
 }
 
 fn interpreted(interpreter: &str, arguments: &[&str], name: &str) {
-    match Command::new(interpreter).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status() {
-        Ok(status) if status.success() => {
-            let mut command = Command::new(interpreter);
-            command.args(arguments).arg(source(name));
-            run(command);
-        }
-        Ok(status) => println!("skipped: {interpreter}: {status}"),
-        Err(error) => println!("skipped: {interpreter}: {error}"),
-    }
+    require_program(interpreter);
+    let mut command = Command::new(interpreter);
+    command.args(arguments).arg(source(name));
+    run(command);
 }
 
 /// Runs a program whose realtime clock is an hour ahead and whose monotonic clock runs at 10,000 times the normal rate.

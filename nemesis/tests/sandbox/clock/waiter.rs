@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use nemesis::clock::{Child, ClockChange, NodeClock};
 use nemesis::os::proc;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use test_runner::again;
 
 use crate::common::eventually;
-use crate::support::again;
 
 pub(crate) const ROLE: &str = "waiter";
 

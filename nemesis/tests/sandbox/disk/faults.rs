@@ -21,13 +21,13 @@ use nemesis::faults::{FAULTS, FaultError, Needs, heal};
 use nemesis::net::Sandbox;
 use nemesis::os::proc;
 use nix::unistd::Pid;
+use test_runner::tests;
 
 use super::program::{HOUR, Mounted, program, rule};
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, inject, injected};
-use crate::runner::tests;
 
 tests!(
-    TESTS = Disks, InSandbox:
+    Disks, InSandbox:
     a_power_loss_discards_data_that_was_never_synced,
     a_power_loss_without_unsynced_data_is_recorded_as_a_kill,
     a_power_loss_that_keeps_everything_is_indeterminate,

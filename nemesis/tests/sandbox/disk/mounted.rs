@@ -11,14 +11,14 @@ use nemesis::Rng;
 use nemesis::disk::{DiskAction, DiskOperation, DiskRule, FaultyDisk, Mode, Pattern, Unsynced};
 use nemesis::net::Sandbox;
 use nix::errno::Errno;
+use test_runner::{again, tests};
 
 use super::program::{HOUR, KILLED_HARNESS, Mounted, rule};
 use crate::common::eventually;
-use crate::runner::tests;
-use crate::support::{Directory, again};
+use crate::support::Directory;
 
 tests!(
-    TESTS = Disks, InSandbox:
+    Disks, InSandbox:
     files_behave_as_on_any_disk,
     mappings_locks_and_preallocation_work,
     a_full_disk_does_not_lose_mapped_pages,

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use nemesis::disk::{CAPACITY_BYTES, DEVICE, Disk, DiskAction, DiskOperation, DiskRule, FaultyDisk, Pattern};
 use nemesis::net::{Request, enter};
+use test_runner::{again, tun};
 
 use crate::common::eventually;
-use crate::support::{Directory, again, tun};
+use crate::support::Directory;
 
 pub(crate) const ROLE: &str = "disk-program";
 

@@ -18,10 +18,9 @@ use nemesis::net::{
 };
 
 use crate::common::{assert_outcome, eventually, healed, healed_with_others, injected};
-use crate::runner::tests;
-use crate::support::again;
 use nemesis::net::Resets;
 use std::net::UdpSocket;
+use test_runner::{again, tests};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -30,7 +29,7 @@ const PORT: u16 = 7000;
 pub(crate) const NODE: &str = "echo";
 
 tests!(
-    EACH_IMPAIRMENTS = Links, Each(IMPAIRMENTS):
+    Packets, Each(IMPAIRMENTS):
     impairment_that_stays_after_the_heal_is_indeterminate,
     impairment_without_one_direction_is_indeterminate,
     impairment_that_does_nothing_is_indeterminate,
@@ -39,7 +38,7 @@ tests!(
 );
 
 tests!(
-    TESTS = Links, InSandbox:
+    Packets, InSandbox:
     every_partition_takes_effect_and_heals,
     idle_connections_are_reset_at_both_ends,
     a_connection_stays_half_open_until_the_machine_is_back,

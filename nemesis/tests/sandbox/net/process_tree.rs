@@ -18,13 +18,12 @@ use nemesis::os::{NodeProcess, NodeProcesses, proc};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigHandler, Signal, kill};
 use nix::unistd::Pid;
+use test_runner::{again, tests, tun};
 
 use crate::common::eventually;
-use crate::runner::tests;
-use crate::support::{again, tun};
 
 tests!(
-    TESTS = Links, OnHost:
+    Packets, OnHost:
     the_exit_status_is_passed_on,
     a_signal_to_the_outer_process_reaches_the_inner_one,
     killing_the_trampoline_leaves_nothing,
@@ -403,23 +402,18 @@ fn a_process_with_several_threads_cannot_enter() {
 
 fn the_doctor_reports_a_working_sandbox() {
     let report = doctor::probe(&tun());
-    assert!(report.privileges.is_some());
+    assert!(report.kind.is_ok());
     let check = |name: &str| {
         let found = report.checks.iter().find(|check| check.name.starts_with(name));
         found.unwrap_or_else(|| panic!("the report has no line for {name}")).clone()
     };
-    assert!(check("kernel").ok && check("tun device").ok);
+    assert!(check("kernel").ok);
     assert!(check("sandbox as root").ok || check("sandbox as a user").ok);
     assert!(report.checks.iter().all(|check| check.ok == check.help.is_none()));
 }
 
 fn the_doctor_reports_what_is_missing() {
     let report = doctor::probe("/nonexistent/tun".as_ref());
-    assert_eq!(report.privileges, None);
-    assert!(
-        report
-            .reasons()
-            .iter()
-            .any(|reason| reason.contains("tun device") && reason.contains("modprobe tun"))
-    );
+    let missing = report.kind.expect_err("a device that the user names must work");
+    assert!(missing.reason.contains("TUN device") && missing.help.contains("modprobe tun"), "{missing:?}");
 }

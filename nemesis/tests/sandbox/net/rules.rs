@@ -15,9 +15,9 @@ use nemesis::net::{Endpoint, LinkCounters, Network, NetworkOptions, Rule, Sandbo
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,
 };
+use test_runner::tests;
 
 use crate::common::eventually;
-use crate::runner::tests;
 use crate::support::Directory;
 
 const N1: NodeId = NodeId(1);
@@ -30,7 +30,7 @@ const ARRIVAL: Duration = Duration::from_secs(20);
 const SILENCE: Duration = Duration::from_millis(30);
 
 tests!(
-    TESTS = Links, InSandbox:
+    Packets, InSandbox:
     every_direction_carries_packets,
     a_block_cuts_one_direction_only,
     a_block_drops_packets_in_flight,

@@ -1,0 +1,47 @@
+//! Breaks long lines between words, at the width of the terminal.
+
+use std::os::fd::AsFd;
+
+/// The column at which the text after a label begins.
+const TEXT_COLUMN: usize = 11;
+/// A narrower terminal breaks the lines itself.
+const WIDTH_MIN: usize = 40;
+
+/// Wraps the text for this stream. Files and pipes get whole lines, unless `COLUMNS` is set.
+pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
+    let width = terminal_size::terminal_size_of(stream).map(|(width, _)| usize::from(width.0));
+    match width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).filter(|&width| width >= WIDTH_MIN) {
+        Some(width) => Vec::from_iter(text.split('\n').map(|line| wrap(line, width))).join("\n"),
+        None => text.to_owned(),
+    }
+}
+
+/// Continuations are indented, so quoted text cannot look like a verdict. A long word, such as a path, stays whole.
+fn wrap(line: &str, width: usize) -> String {
+    // The row of a table continues in its last column, if that leaves enough space.
+    let last_column = line.trim_end().rfind("  ").map_or(0, |gap| line[..gap].chars().count() + 2);
+    let indent = if (TEXT_COLUMN..=width * 3 / 5).contains(&last_column) { last_column } else { TEXT_COLUMN };
+    let (mut wrapped, mut column) = (String::new(), 0);
+    for word in line.split_inclusive(' ') {
+        let length = word.trim_end().chars().count();
+        if length > 0 && column > indent && column + length > width {
+            wrapped.truncate(wrapped.trim_end().len());
+            wrapped += &format!("\n{:indent$}", "");
+            column = indent;
+        }
+        wrapped += word;
+        column += word.chars().count();
+    }
+    wrapped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_break_between_words_and_continue_below_the_text() {
+        assert_eq!(wrap("  ran      one · two three", 20), "  ran      one · two\n           three");
+        assert_eq!(wrap("  report   a/very/long/path", 20), "  report   a/very/long/path");
+    }
+}

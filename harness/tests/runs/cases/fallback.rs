@@ -1,0 +1,129 @@
+//! Runs on a machine without namespaces. Each test takes them away from its own process, as a container does.
+
+use std::collections::BTreeSet;
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+
+use nemesis::net::{SandboxKind, doctor};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use test_runner::Needs;
+
+use super::Checkout;
+use crate::common::wait_for;
+
+const CONTAINER: [libc::c_long; 3] = [libc::SYS_unshare, libc::SYS_mount, libc::SYS_pidfd_getfd];
+const DAEMONS: &str = "test --system sockets.toml --nodes 3 --rate 50 --seed 1";
+
+/// Makes these system calls fail in this process and its descendants.
+fn refuse(calls: &[libc::c_long]) {
+    let op = |code: u32, k: u32, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut program = vec![op(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for &call in calls {
+        program.push(op(libc::BPF_JMP | libc::BPF_JEQ, call as u32, 1));
+        program.push(op(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32, 0));
+    }
+    program.push(op(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0));
+    let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
+    nix::sys::prctl::set_no_new_privs().expect("every process may");
+    // SAFETY: the program outlives the call.
+    if unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program) } != 0 {
+        test_runner::ignore("this machine has no seccomp filters");
+    }
+}
+
+/// Returns a checkout on a machine that can run other programs than raft-kv through the relay.
+fn in_container(name: &str) -> Checkout {
+    refuse(&CONTAINER);
+    if doctor::probe(&test_runner::tun()).kind == Ok(SandboxKind::Cooperative) {
+        test_runner::ignore("this machine has no seccomp notifications");
+    }
+    Checkout::new(name)
+}
+
+/// The faults of the latest run that have a receipt with this outcome, in alphabetical order.
+fn faults(checkout: &Checkout, outcome: &str) -> String {
+    let events = checkout.events("fault");
+    let matching =
+        events.iter().filter(|event| event["receipt"]["outcome"] == outcome && event["fault"] != "heal");
+    let names = BTreeSet::from_iter(matching.filter_map(|event| event["fault"].as_str()));
+    Vec::from_iter(names).join(",")
+}
+
+#[apply(case)]
+fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal() {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+    refuse(&CONTAINER);
+    let checkout = Checkout::without_python("first-run");
+    setrlimit(Resource::RLIMIT_NOFILE, 64, getrlimit(Resource::RLIMIT_NOFILE).expect("a limit").1)
+        .expect("it is lower");
+    // SAFETY: the process of a test has only one thread.
+    unsafe { std::env::set_var("COLUMNS", "80") };
+    let text = checkout.run(0, "test --seed 1");
+    let clock = if test_runner::has(Needs::Clocks) { "clock-rate," } else { "" };
+    assert_eq!(faults(&checkout, "installed"), format!("{clock}kill,partition,pause"), "{text}");
+    for part in [
+        "VALID    one leader per term",
+        "linearizable (",
+        "no lost write (",
+        "recovery after the heal (5 nodes)",
+        "left out packet and disk faults",
+    ] {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+    assert!(text.lines().all(|line| line.chars().count() <= 80 || line.ends_with("report.html")), "{text}");
+    assert!(text.contains("report.html") && checkout.path("results/latest/report.html").is_file());
+    assert!(checkout.read("results/latest/plan.json").contains("isolated-leader-returns"));
+}
+
+#[apply(case)]
+fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_error() {
+    refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
+    let checkout = Checkout::without_python("cooperative");
+    let text = checkout.run(1, "test --seed 1 --bug stale-read --check-quorum off --keep-going");
+    assert!(text.contains("stale read") && text.contains("left out clock-rate"), "{text}");
+    assert_eq!(faults(&checkout, "installed"), "kill,partition,pause");
+    let text = checkout.run(255, "test --system black-box --runs 4");
+    assert_eq!(text.matches("cannot run black-box").count(), 1, "{text}");
+    assert!(checkout.run(255, "test --faults loss").contains("--simulated"));
+}
+
+#[apply(case)]
+fn daemons_get_partitions_delays_resets_kills_and_pauses() {
+    let checkout = in_container("relay");
+    let all = "delay,kill,partition-clients,partition-one-way,partition-refuse,pause,reset-connections";
+    let text =
+        checkout.run(0, &format!("{DAEMONS} --faults {all} --max-concurrent-faults 1 --time-limit 35"));
+    assert_eq!(faults(&checkout, "installed"), all, "{text}");
+}
+
+#[apply(case)]
+fn a_partition_that_datagrams_bypass_is_not_installed() {
+    let checkout = in_container("bypass");
+    let text =
+        checkout.run(2, &format!("{DAEMONS} --param mode=udp --faults partition:follower --time-limit 6"));
+    assert!(text.contains("left out UDP"), "{text}");
+    assert_eq!(faults(&checkout, "installed"), "");
+    assert_eq!(faults(&checkout, "indeterminate"), "partition");
+}
+
+#[apply(case)]
+fn no_daemon_outlives_a_sigkill_of_the_harness_or_of_its_process_group() {
+    let checkout = in_container("sigkill");
+    let data = format!("--data-dir={}", checkout.path("").display());
+    let nodes = || {
+        let processes = std::fs::read_dir("/proc").expect("it is mounted").flatten();
+        let commands =
+            processes.filter_map(|process| std::fs::read_to_string(process.path().join("cmdline")).ok());
+        commands.filter(|command| command.starts_with("harness") && command.contains(&data)).count()
+    };
+    for sign in [1, -1] {
+        let mut command = checkout.command(&format!("{DAEMONS} --faults pause --time-limit 300"));
+        let mut harness = command.process_group(0).stdout(Stdio::null()).spawn().expect("the harness starts");
+        wait_for("the nodes", || nodes() == 3);
+        kill(Pid::from_raw(sign * harness.id().cast_signed()), Signal::SIGKILL).expect("it is our child");
+        harness.wait().expect("it is our child");
+        wait_for("the end of the nodes", || nodes() == 0);
+    }
+}

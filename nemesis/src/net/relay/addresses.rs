@@ -1,0 +1,58 @@
+//! The loopback addresses of one run: 1,024 of the 16 million in 127.0.0.0/8, which need no configuration.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+/// The subnets fill the addresses from here to 127.127.255.255. Other software uses those near 127.0.0.1.
+const FIRST: Ipv4Addr = Ipv4Addr::new(127, 64, 0, 0);
+const SUBNETS: u32 = 4096;
+const SUBNET_BITS: u32 = 10;
+
+/// The four addresses of an endpoint. They have the same last byte, the *host*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::net) enum AddressKind {
+    /// The address that the node and all others know. The relay listens here.
+    Public,
+    /// The address at which the node really listens, and from which it connects.
+    Hidden,
+    /// The node's own 127.0.0.1.
+    Local,
+    /// The node's own ::1.
+    LocalV6,
+}
+
+/// A subnet that no other run on this machine uses.
+pub(in crate::net) struct Subnet {
+    first: u32,
+    /// A socket with an abstract name. Such names have the same scope as loopback addresses, and end with their process.
+    _lock: UnixDatagram,
+}
+
+impl Subnet {
+    pub(super) fn reserve() -> io::Result<Self> {
+        // Begin somewhere else than the previous run, whose closed connections still occupy their ports.
+        for number in (std::process::id()..).take(SUBNETS as usize).map(|number| number % SUBNETS) {
+            match UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!(
+                "harness-subnet-{number}"
+            ))?) {
+                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+                lock => return Ok(Self { first: FIRST.to_bits() + (number << SUBNET_BITS), _lock: lock? }),
+            }
+        }
+        Err(io::ErrorKind::AddrInUse.into())
+    }
+
+    pub(in crate::net) fn address(&self, kind: AddressKind, host: u8) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.first | (kind as u32) << 8 | u32::from(host))
+    }
+
+    /// The inverse of [`address`](Self::address); `None` for an address outside of the subnet.
+    pub(super) fn locate(&self, address: IpAddr) -> Option<(AddressKind, u8)> {
+        let IpAddr::V4(address) = address.to_canonical() else { return None };
+        let kinds = [AddressKind::Public, AddressKind::Hidden, AddressKind::Local, AddressKind::LocalV6];
+        let offset = address.to_bits().checked_sub(self.first)?;
+        Some((*kinds.get(offset as usize >> 8)?, offset as u8))
+    }
+}
