@@ -5,7 +5,7 @@ branding:
   color: blue
 inputs:
   version:
-    description: "Release of the harness, such as v0.1.0. Default: the version of this action."
+    description: "Release of the harness, such as v0.1.0. Default: the version of this action, which is built from source if it has no release."
   binary:
     description: Path of the program `harness`, instead of a release.
   file:
@@ -42,10 +42,18 @@ runs:
           exit
         fi
         release=${VERSION:-v$(awk -F '"' '/^version = / { print $2; exit }' "$GITHUB_ACTION_PATH/Cargo.toml")}
-        archive=harness-x86_64-unknown-linux-gnu-$release.tgz
+        archive=harness-$(uname -m)-unknown-linux-gnu-$release.tgz
         url=$GITHUB_SERVER_URL/$REPOSITORY/releases/download/$release/$archive
         cd "$RUNNER_TEMP"
-        curl --fail --silent --show-error --location --retry 3 --remote-name "$url" --remote-name "$url.sha256"
+        if ! curl --fail --fail-early --silent --show-error --location --retry 3 --remote-name "$url" --remote-name "$url.sha256"; then
+          [ -z "$VERSION" ] || exit 1
+          echo "::notice::there is no release $release, so harness is built from source"
+          toolchain=$(awk -F '"' '/^rust-version = / { print $2 }' "$GITHUB_ACTION_PATH/Cargo.toml")
+          rustup toolchain install "$toolchain" --profile minimal
+          cargo "+$toolchain" install --locked --path "$GITHUB_ACTION_PATH/harness" --root harness
+          mv harness/bin/harness harness/
+          exit
+        fi
         sha256sum --check "$archive.sha256"
         tar --extract --file "$archive" --strip-components 1 --directory harness
 
@@ -88,13 +96,14 @@ runs:
           fi
         fi
         set -- "$RUNNER_TEMP/harness/harness" "$@" --history "$HISTORY" --fail-on "$FAIL_ON"
-        # As root: on Ubuntu, AppArmor denies ordinary users the namespaces that the sandbox consists of.
-        [ "$(id -u)" -eq 0 ] || set -- sudo -E env "PATH=$PATH" "$@"
+        # As root if possible: on Ubuntu, AppArmor denies ordinary users the namespaces that packet and disk faults need.
+        has_sudo() { [ "$(id -u)" -ne 0 ] && sudo -n true 2>/dev/null; }
+        if has_sudo; then set -- sudo -E env "PATH=$PATH" "$@"; fi
         mkdir -p results "$HISTORY"
         status=0
         "$@" || status=$?
         # The next steps run as the user of the runner.
-        [ "$(id -u)" -eq 0 ] || sudo chown -R "$(id -u)" results "$HISTORY"
+        if has_sudo; then sudo chown -R "$(id -u)" results "$HISTORY"; fi
         printf '%s\n' "artifact=$artifact" "status=$status" >> "$GITHUB_OUTPUT"
 
     - name: Upload the reports

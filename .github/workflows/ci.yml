@@ -5,6 +5,8 @@ on:
   pull_request:
 permissions:
   contents: read
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
 jobs:
   gate:
     runs-on: ubuntu-24.04
@@ -19,7 +21,21 @@ jobs:
             ~/.cargo/registry
             target
           key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # As root: the runner's AppArmor profile denies ordinary users the namespaces that the sandbox is made of.
       - run: sudo -E env "PATH=$PATH" "HOME=$HOME" bash .ci/run
+        env:
+          HARNESS_TESTS_REQUIRE: links packets disks clocks
       - run: sudo chown -R "$USER" target ~/.cargo
         if: always()
+
+  # As an ordinary user on ARM, so with the relay and without clock faults.
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 40
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: bash .ci/run

@@ -6,6 +6,7 @@ on:
 permissions:
   contents: read
 env:
+  RUSTUP_TOOLCHAIN: 1.95.0
   # The URL of a Debian mirror, from a variable of the repository. Ubuntu's apt knows none.
   HARNESS_DEBIAN_MIRROR: ${{ vars.HARNESS_DEBIAN_MIRROR }}
 jobs:
@@ -16,6 +17,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo build --release --locked
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
@@ -39,6 +41,7 @@ jobs:
         with:
           name: harness
           path: target/release
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: bash .ci/build-examples
       - uses: ./
         with:
@@ -72,6 +75,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Thousands of random histories
         run: cargo test --workspace --locked --test suite
         env:
@@ -83,7 +87,9 @@ jobs:
       # As root, for the same reason as in ci.yml.
       - name: Runs of released systems, which are downloaded
         if: ${{ !cancelled() }}
-        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored
+        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored --test-threads 2
+        env:
+          HARNESS_TESTS_REQUIRE: links packets disks clocks
 
   # Every planted bug must be found, and the correct system must cause no alarm.
   bugs:
@@ -98,11 +104,25 @@ jobs:
       - run: ./harness suite bugs --simulated
       - if: ${{ !cancelled() }}
         run: ./harness test --simulated --seed "${GITHUB_RUN_NUMBER}000000" --runs 200000
-      # Status 2 means survivors: some bugs need a trace, reordered messages or exact timing.
-      - if: ${{ !cancelled() }}
-        run: sudo ./harness suite bugs --budget 1h || [ $? -eq 2 ]
-      - if: ${{ !cancelled() }}
-        run: sudo ./harness suite bugs --black-box --budget 80m || [ $? -eq 2 ]
+
+  real-bugs:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        evidence: [traced, black-box]
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: harness
+          path: target/release
+      - run: chmod +x target/release/harness
+      - run: sudo bash .ci/nightly-bugs target/release/harness ${{ matrix.evidence }}
 
   # The reports of the saved failures, in a browser.
   browser:
@@ -129,4 +149,6 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo install --locked cargo-fuzz --version 0.13.1
       - run: bash .ci/nightly-fuzz

@@ -6,13 +6,18 @@ on:
 permissions:
   contents: read
 jobs:
-  release:
-    runs-on: ubuntu-24.04
+  build:
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, machine: x86_64, faults: "kill,partition,torn-write,clock-step" }
+          - { runner: ubuntu-24.04-arm, machine: aarch64, faults: "kill,partition,torn-write" }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
-    permissions:
-      contents: write # creates the release
     env:
-      TARGET: x86_64-unknown-linux-gnu
+      RUSTUP_TOOLCHAIN: 1.95.0
+      TARGET: ${{ matrix.machine }}-unknown-linux-gnu
+      FAULTS: ${{ matrix.faults }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -24,6 +29,7 @@ jobs:
           grep "^version = \"$version\"" Cargo.toml || { echo "::error::the version in Cargo.toml is not $version"; exit 1; }
           grep "^## $version" CHANGELOG.md || { echo "::error::CHANGELOG.md has no section $version"; exit 1; }
 
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       # With static glibc, one file runs on every distribution. With musl, the simulation takes 3 to 7 times as long.
       - name: Build
         env:
@@ -37,7 +43,7 @@ jobs:
           # In an empty root directory, the program can use only itself.
           install -D "$harness" "$RUNNER_TEMP/root/harness"
           sudo chroot "$RUNNER_TEMP/root" /harness --version
-          sudo "$harness" test --seed 1 --faults kill,clock-step,torn-write --results "$RUNNER_TEMP/results"
+          sudo "$harness" test --seed 1 --faults "$FAULTS" --results "$RUNNER_TEMP/results"
 
       - name: Pack
         run: |
@@ -70,10 +76,31 @@ jobs:
         run: |
           name=harness-$TARGET-$GITHUB_REF_NAME
           docker build --tag "harness:$GITHUB_REF_NAME" --file examples/ci/Containerfile "dist/$name"
-          docker run --rm --privileged "harness:$GITHUB_REF_NAME" test --seed 1 --faults kill,partition,clock-step,torn-write
+          docker run --rm --privileged "harness:$GITHUB_REF_NAME" test --seed 1 --faults "$FAULTS"
+          docker run --rm "harness:$GITHUB_REF_NAME" test --seed 1
           docker save "harness:$GITHUB_REF_NAME" | gzip > "dist/$name-image.tgz"
           (cd dist && sha256sum "$name-image.tgz" > "$name-image.tgz.sha256")
 
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: ${{ matrix.machine }}
+          path: dist/*.tgz*
+          if-no-files-found: error
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write # creates the release
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          path: dist
+          merge-multiple: true
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}
