@@ -11,7 +11,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::examples;
 use super::expect::known_find;
-use super::journal::{JournalLine, Record};
+use super::journal::{self, JournalLine, Record};
 use super::runner::{SeriesRunner, Unit};
 use super::suite::PACKETS;
 use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally};
@@ -163,8 +163,15 @@ impl SeriesRunner<'_> {
                 .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
                 .map(|entry| entry.path())
         };
-        let attempts = self.journal.replaced.iter().chain([directory]);
-        for path in attempts.flat_map(|attempt| folders(attempt.join("runs"))).flat_map(folders) {
+        let mut uncounted = Vec::new();
+        for attempt in self.journal.replaced.iter().chain([directory]) {
+            let lines = journal::read(attempt).map(|(_, lines, _)| lines).unwrap_or_default();
+            let kept = |line| if let JournalLine::Work(record) = line { record.run } else { None };
+            let counted = Vec::from_iter(lines.into_iter().filter_map(kept).map(|run| attempt.join(run)));
+            uncounted
+                .extend(folders(attempt.join("runs")).flat_map(folders).filter(|run| !counted.contains(run)));
+        }
+        for path in uncounted {
             let Some((run, tally)) = self.judge_interrupted(&path) else { continue };
             for group in tally.failures {
                 if group.is_violation() && !examples::exists(directory, &group.signature) {
@@ -178,16 +185,12 @@ impl SeriesRunner<'_> {
         Ok(())
     }
 
-    /// Returns `None` for a run that is complete, or that was killed before it had a history.
+    /// Returns `None` for a run that was killed before it had a history.
     fn judge_interrupted(&self, path: &Path) -> Option<(RunDir, Tally)> {
         let run = RunDir::open(path).ok()?;
         let found =
             read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
-        found
-            .findings
-            .iter()
-            .flat_map(|finding| &finding.doubts)
-            .find(|doubt| doubt.reason == UnknownReason::Incomplete)?;
+
         let (plan, (evidence, _)) = (run.read_plan().ok()?, read_evidence(&run).ok()?);
         // The suite may have changed since, so take the most similar case.
         let similarity = |case: &usize| {

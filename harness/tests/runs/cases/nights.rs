@@ -180,3 +180,14 @@ fn the_crash_of_the_run_in_progress_survives_the_end_of_its_night() {
         has(&checkout.night(day, "none", 1, 1), &["commit <= last_index", "example: "]);
     }
 }
+
+#[apply(case)]
+fn a_complete_run_counts_although_its_night_was_killed_before_recording_it() {
+    let checkout = Checkout::new("uncounted");
+    checkout.write("flaws", "assert-commit");
+    checkout.run(
+        1,
+        "test --system store.toml --scenario one-kill.toml --results results/night/2027-01-01-1of1/runs",
+    );
+    has(&checkout.night(1, "none", 1, 1), &["commit <= last_index", "example: "]);
+}
