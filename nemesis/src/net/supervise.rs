@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 
 use crate::os::{NodeProcesses, ProcessMark};
 
-/// Tells a guardian that its parent was killed.
+/// The signal that a guardian receives when its parent ends.
 pub(super) const PARENT_ENDED: Signal = Signal::SIGUSR1;
 /// The signals that are forwarded.
 const FORWARDED: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP];

@@ -116,7 +116,7 @@ pub fn require_program(name: &str) {
     }
 }
 
-/// The runner probes the machine once. This variable tells its tests why a capability is missing.
+/// The runner probes the machine once. This variable passes to its tests the reason why a capability is missing.
 fn lack_variable(needs: Needs) -> String {
     format!("HARNESS_TESTS_LACK_{needs}")
 }

@@ -69,7 +69,7 @@ pub struct PeerAddresses {
 
 /// The connections of one node, which are closed when this value is dropped.
 pub struct Transport {
-    /// The address at which the node listens. Its connections come from there too, so that firewalls can tell their node.
+    /// The address at which the node listens. Its connections come from there too, so that firewalls can identify the node.
     source: Option<IpAddr>,
     rules: &'static Rules,
     membership: PeerAddresses,

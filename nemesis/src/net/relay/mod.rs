@@ -188,7 +188,7 @@ impl RelayState {
         Some((kind, self.hosts.iter().position(|&known| known == host)?))
     }
 
-    /// Ends the relay, and so the run. A relay that lacks descriptors or ports would inject faults that nobody records.
+    /// Ends the relay, and so the run. A relay that lacks descriptors or ports would inject faults that the history lacks.
     fn fail(&self, error: &io::Error) {
         tracing::error!(%error, "the relay has failed");
         let _has_failed = self.stop.send(());

@@ -266,7 +266,7 @@ impl NodeSockets {
     fn destination(&self, wanted: SocketAddr) -> io::Result<(AddressKind, usize)> {
         let ip = wanted.ip().to_canonical();
         match self.relay.locate(ip) {
-            // A node can learn its hidden address from a connection, and tell it to others.
+            // A node can learn its hidden address from a connection, and advertise it to its peers.
             Some((Public | Hidden, to)) => Ok((Public, to)),
             _ if ip.is_loopback() || ip.is_unspecified() => {
                 let local = if ip.is_ipv6() { LocalV6 } else { Local };

@@ -40,7 +40,7 @@ impl RelayState {
                 let chunk = read(source, &mut buffer).await;
                 let bytes = chunk.as_ref().map_or(0, Vec::len);
                 let used = space.acquire_many(bytes as u32).await;
-                // The end of the connection passes the link too, so nobody learns of a crash behind a partition.
+                // The end of the connection passes the link too, so a peer cannot detect a crash behind a partition.
                 if queue.send((self.admit(link, bytes), chunk, used)).is_err() || bytes == 0 {
                     return std::future::pending().await;
                 }
