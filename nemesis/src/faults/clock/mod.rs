@@ -72,6 +72,8 @@ pub(super) fn skew(
                 .note(Nemesis.saw(format!("its {clock} clock is already skewed by another fault")).on(node));
             continue;
         }
+        // The processes are examined first, because a node may stop as soon as its clock is wrong.
+        let mapped = clocks.is_hooked(node)?;
         let mut probe = clocks.probe(node)?;
         let mut before = Vec::new();
         for &(clock, _) in changes {
@@ -83,7 +85,6 @@ pub(super) fn skew(
             cx.active.skewed.insert((node, clock), SkewedClock { change, seen: None });
             clocks.skew(node, clock, change)?;
         }
-        let mapped = clocks.is_hooked(node)?;
         cx.proof.note(
             Nemesis.saw("the time-stamp counter (rdtsc) and raw system calls show the real time").on(node),
         );

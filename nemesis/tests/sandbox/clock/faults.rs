@@ -27,6 +27,7 @@ tests!(
     a_skew_that_does_nothing_is_indeterminate,
     a_heal_that_does_nothing_is_indeterminate,
     a_fault_that_ended_early_is_detected,
+    a_skew_is_installed_although_the_node_stops_because_of_it,
     only_the_targets_are_skewed,
     a_clock_skewed_by_another_fault_is_not_changed,
     a_restart_does_not_heal_clock_faults,
@@ -36,13 +37,14 @@ tests!(
     the_death_of_the_harness_ends_its_traced_processes,
 );
 
-/// The operation that a [`TestCluster`] reports as successful but does not perform.
+/// What goes wrong in a [`TestCluster`], although it reports success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
     None,
     HookInert,
     SkewIgnored,
     HealIgnored,
+    StopsOnSkew,
 }
 
 struct TestCluster {
@@ -161,6 +163,9 @@ impl Clocks for TestCluster {
         if self.flaw != Flaw::SkewIgnored {
             self.clocks[&node].skew(clock, change).expect("the clock can be skewed");
         }
+        if self.flaw == Flaw::StopsOnSkew {
+            self.kill(node)?;
+        }
         Ok(())
     }
 
@@ -181,7 +186,7 @@ impl Clocks for TestCluster {
             Flaw::HookInert => {
                 NodeClock::new(ClockLevel::Reads).and_then(|clock| ProbeProcess::start(&clock))
             }
-            Flaw::None | Flaw::SkewIgnored | Flaw::HealIgnored => ProbeProcess::start(&self.clocks[&node]),
+            _ => ProbeProcess::start(&self.clocks[&node]),
         };
         Ok(probe.expect("it starts"))
     }
@@ -237,6 +242,12 @@ fn receipts_contain_the_readings() {
     let (receipt, _) = injected(&mut cluster, "clock-freeze:clock=both", &[2]);
     assert_outcome(&receipt, Outcome::Installed, "n2 probe realtime: runs at 0.0 to 0.0 %");
     assert_outcome(&receipt, Outcome::Installed, "monotonic, a wait: 15ms had not ended after 150ms");
+}
+
+fn a_skew_is_installed_although_the_node_stops_because_of_it() {
+    let mut cluster = TestCluster::new(Flaw::StopsOnSkew);
+    let (receipt, _) = injected(&mut cluster, "clock-step:clock=realtime:offset_ms=5000", &[1]);
+    assert_outcome(&receipt, Outcome::Installed, "moved by");
 }
 
 fn an_inert_hook_is_indeterminate() {
