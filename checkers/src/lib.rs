@@ -23,15 +23,12 @@
 mod check;
 pub mod client;
 mod coverage;
-mod evidence;
 pub mod explain;
 pub mod finding;
-pub mod history;
 pub mod linearizable;
 mod liveness;
 pub mod model;
 pub mod raft;
-pub mod text;
 
 #[doc(hidden)]
 pub use check::story;
@@ -40,11 +37,10 @@ pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;
 pub use client::transactions::{self, CHECKER as TRANSACTIONS};
 pub use coverage::situations::{self, SITUATIONS};
-pub use evidence::connectivity::StablePeriod;
 pub use evidence::summary::{AIMS, Summary};
 pub use evidence::{
     Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
-    RaftSettings, ServiceTimes, TraceCoverage, overload,
+    RaftSettings, ServiceTimes, TraceCoverage, history, overload, sort, text,
 };
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::Diagnosis;

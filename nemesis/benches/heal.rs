@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::net::{Burst, BurstResult, Link, Network, NetworkOptions, Request, Rule, enter};
 
 const CLIENT: NodeId = NodeId(1);

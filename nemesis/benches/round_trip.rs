@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::net::{Network, NetworkOptions, Request, Sandbox, enter};
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;

@@ -15,6 +15,7 @@ use checkers::history::{
     Completion, Edn, Event, FaultPhase, History, MicroOp, Op, Operation, ProcessId, Recorded, Reply, Time,
     Value, Values,
 };
+use checkers::sort::OrderBy;
 
 use crate::convert::{DEPOSED, NOT_SWAPPED};
 use crate::read::WORKLOAD;
@@ -96,7 +97,7 @@ fn ordered(history: &History) -> Vec<ExportedEvent<'_>> {
             Recorded::Incident(_) => {}
         }
     }
-    rows.sort_by_key(|row| (row.time, matches!(row.what, RowEvent::Complete(..))));
+    rows.order_by(|row| (row.time, matches!(row.what, RowEvent::Complete(..))));
     rows
 }
 

@@ -5,9 +5,11 @@ pub mod story;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::evidence::Evidence;
-use crate::evidence::receipts::failed_heal;
-use crate::evidence::restorations::{Restored, restorations, view};
+use evidence::Evidence;
+use evidence::receipts::failed_heal;
+use evidence::restorations::{Restored, restorations, view};
+use evidence::sort::OrderBy;
+
 use crate::explain::{cause, diagnosis};
 use crate::finding::{
     Budget, Checker, Clusters, Doubt, Finding, Symptom, UnknownReason, Verdict, exceptions,
@@ -142,7 +144,7 @@ fn check_clusters(
         checker.check(&Evidence { history, traces, expectations }, budget)
     });
     let mut findings = findings.collect::<Vec<_>>();
-    findings.sort_by_key(Finding::verdict);
+    findings.order_by(Finding::verdict);
     let mut worst = findings.pop().expect("a run has at least one cluster");
     for other in findings {
         worst.anomalies.extend(other.violations().cloned());
@@ -178,8 +180,8 @@ fn discount_outages(evidence: &Evidence, findings: &mut [Finding]) {
 mod tests {
     use super::*;
     use crate::finding::{Anomaly, AnomalyKind};
-    use crate::history::{Event, FaultPhase, Outcome, Receipt, Source};
-    use crate::history::{Header, History};
+    use evidence::history::{Event, FaultPhase, Outcome, Receipt, Source};
+    use evidence::history::{Header, History};
 
     fn verdicts_after_an_unproven_heal(source: Source) -> [Verdict; 2] {
         let evidence = vec![source.saw("nothing")];

@@ -51,17 +51,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::value::Error;
-use serde::de::{DeserializeOwned, IntoDeserializer};
-
-use crate::history::trace::Progress;
-use crate::history::trace::{
+use evidence::history::trace::Progress;
+use evidence::history::trace::{
     Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
-use crate::history::{
+use evidence::history::{
     Backup, Completion, Event, FailureReason, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op,
     ProcessId, Receipt, Reply, WatchEvent,
 };
+use serde::de::value::Error;
+use serde::de::{DeserializeOwned, IntoDeserializer};
+
 use crate::{
     Bound, Budget, Evidence, Expectations, ExpectedFault, History, MajorityService, RaftSettings,
     ServiceTimes, Trace,

@@ -5,11 +5,12 @@
 //! enqueue. A dequeue with an unknown outcome may have taken one element, and such a drain any number. If they can explain
 //! all missing elements, the verdict is unknown. These are the rules of the checker `total-queue` of Jepsen.
 
-use crate::evidence::{Consistency, Evidence};
+use evidence::history::{History, Op, Operation, Phase, Reply, Time, by_key};
+use evidence::text::count;
+use evidence::{Consistency, Evidence};
+
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, FindingBuilder, Opportunities};
-use crate::history::{History, Op, Operation, Phase, Reply, Time, by_key};
 use crate::linearizable::queue::{Duplicates, QueueCalls};
-use crate::text::count;
 
 /// The maximum number of lost elements whose enqueues an anomaly lists.
 const LISTED_MAX: usize = 5;

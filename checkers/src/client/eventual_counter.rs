@@ -4,8 +4,10 @@
 //! must return the sum of all acknowledged additions and of any selection of the additions with an unknown outcome. Other
 //! reads may lack any addition.
 
+use evidence::history::{History, by_key};
+use evidence::sort::OrderBy;
+
 use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
-use crate::history::{History, by_key};
 use crate::linearizable::counter::CounterCalls;
 /// The maximum number of separate ranges of possible sums. Additions of small amounts need only a few ranges.
 const RANGES_MAX: usize = 1_000;
@@ -68,7 +70,7 @@ fn check(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
 /// Reports reads that are beyond every selection of the additions that began before the read returned.
 fn check_bounds(counter: &CounterCalls<'_>, report: &mut FindingBuilder<'_>) {
     let mut reads: Vec<_> = counter.reads.iter().filter(|read| !read.operation.is_final).collect();
-    reads.sort_by_key(|read| read.operation.complete_event);
+    reads.order_by(|read| read.operation.complete_event);
     let mut additions = counter.additions.iter().peekable();
     let (mut low, mut high) = (counter.initial, counter.initial);
     for read in reads {

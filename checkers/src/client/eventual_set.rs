@@ -15,10 +15,11 @@
 //! Lost elements, elements that no operation added, and elements that occur twice in one read are violations. The rules
 //! agree with the checker `set-full` of Jepsen, except that Jepsen ignores elements that no operation added.
 
+use evidence::history::{History, Time, Value, Values, by_key};
+use evidence::text::{count, seconds};
+
 use crate::finding::{AnomalyKind, Finding, FindingBuilder, Opportunities};
-use crate::history::{History, Time, Value, Values, by_key};
 use crate::linearizable::set::{Elements, SetRead};
-use crate::text::{count, seconds};
 /// Checks that the sets of a history lose no element.
 pub fn eventual_set(history: &History) -> Finding {
     let mut report = FindingBuilder::new(history);

@@ -5,10 +5,11 @@
 //! applies only to systems that claim to guarantee exclusion. [`crate::LINEARIZABLE`] checks what every
 //! election service can guarantee: one leader at a time from the view of the service, with increasing fencing tokens.
 
-use crate::evidence::{Consistency, Evidence};
+use evidence::history::{Completion, EventIndex, History, Op, Operation, Recorded, Reply, Time, Value};
+use evidence::text::{count, seconds};
+use evidence::{Consistency, Evidence};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
-use crate::history::{Completion, EventIndex, History, Op, Operation, Recorded, Reply, Time, Value};
-use crate::text::{count, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "exclusion",

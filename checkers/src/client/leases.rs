@@ -4,11 +4,12 @@
 
 use std::collections::HashMap;
 
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::{Evidence, Exception};
+use evidence::disturbance::disturbances;
+use evidence::history::{Completion, Object, Recorded, Reply};
+use evidence::text::{count, seconds};
+use evidence::{Evidence, Exception};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::{Completion, Object, Recorded, Reply};
-use crate::text::{count, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leases",

@@ -7,14 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::Evidence;
-use crate::evidence::{Observable, TraceCoverage};
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Finding, Logged, Opportunities, UnknownReason, listed,
 };
-use crate::history::trace::{LogIndex, Trace, TraceEvent};
-use crate::history::{NodeId, Op, Operation};
-use crate::text::{count, names};
+use evidence::Evidence;
+use evidence::history::trace::{LogIndex, Trace, TraceEvent};
+use evidence::history::{NodeId, Op, Operation};
+use evidence::text::{count, names};
+use evidence::{Observable, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {

@@ -24,12 +24,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::{Consistency, Evidence};
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason,
 };
-use crate::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
-use crate::text::{count, seconds};
+use evidence::history::{NodeId, Object, Op, Operation, Phase, Reply, Time, Value, by_key};
+use evidence::sort::OrderBy;
+use evidence::text::{count, seconds};
+use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -74,7 +75,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             "not checked: no key was read from a majority of the nodes at the end",
         );
     }
-    lost.sort_by_key(|(write, _)| write.index);
+    lost.order_by(|(write, _)| write.index);
     let unchecked = all.writes - checked.writes;
     let rest = (unchecked > 0).then(|| {
         let writes = count(unchecked, "acknowledged write");

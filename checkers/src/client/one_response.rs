@@ -3,11 +3,13 @@
 //! A client acts on the first response. If requests travel over a message bus, two nodes can answer the same request.
 //! That is harmless if both report the same outcome, or if one of them leaves the outcome open.
 
-use crate::evidence::Evidence;
+use evidence::Evidence;
+use evidence::history::trace::{Place, SecondResponse, TraceEvent};
+use evidence::history::{Completion, OpKind, Operation};
+use evidence::sort::OrderBy;
+use evidence::text::count;
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
-use crate::history::trace::{Place, SecondResponse, TraceEvent};
-use crate::history::{Completion, OpKind, Operation};
-use crate::text::count;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "one-response",
@@ -27,7 +29,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut wrong =
         second_responses(evidence).filter(|(_, responses)| contradict(responses)).collect::<Vec<_>>();
     // A client that takes the first response is misled only if that response is a rejection, above all of an update.
-    wrong.sort_by_key(|(_, responses)| {
+    wrong.order_by(|(_, responses)| {
         (!matches!(responses.first, Completion::Fail { .. }), responses.op.kind() == OpKind::Read)
     });
     let anomalies = listed(&wrong, |(_, responses)| matches!(responses.first, Completion::Fail { .. }))

@@ -4,14 +4,15 @@
 //! cluster acknowledges an update. The checkers `availability` and `recovery` limit this time.
 //!
 //! This checker detects missing writes in registers, sets and lists. The checkers of consistency detect them in all
-//! objects, because [`crate::evidence::restorations`] gives them the history of each cluster.
+//! objects, because [`evidence::restorations`] gives them the history of each cluster.
+
+use evidence::Evidence;
+use evidence::history::{History, Object, Operation, Time, by_key, is_write};
+use evidence::restorations::{Restored, restorations, view};
+use evidence::text::{count, seconds};
 
 use crate::client::lost_writes::{Shown, written};
-use crate::evidence::Evidence;
-use crate::evidence::restorations::{Restored, restorations, view};
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
-use crate::history::{History, Object, Operation, Time, by_key, is_write};
-use crate::text::{count, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "restoration",

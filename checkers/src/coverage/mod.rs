@@ -5,17 +5,18 @@
 
 pub mod situations;
 
-use crate::history::Source;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::leadership::leadership_intervals;
-use crate::evidence::summary::{FaultCounts, OperationCounts, Summary};
-use crate::evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::Source;
+use evidence::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_write};
+use evidence::leadership::leadership_intervals;
+use evidence::summary::{FaultCounts, OperationCounts, Summary};
+use evidence::text::log_lines::printable;
+use evidence::text::{count, joined, names, seconds};
+use evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
-use crate::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time, is_write};
-use crate::text::log_lines::printable;
-use crate::text::{count, joined, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "coverage",

@@ -4,13 +4,14 @@
 //! An external cause does not change the verdict. The likely cause is added to the first anomaly of an invalid finding,
 //! or to the summary if there is no anomaly.
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::{Disturbance, disturbances};
+use evidence::Evidence;
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::{History, Op, Operation, Reply, Time, is_update};
+use evidence::text::log_lines::printable;
+use evidence::text::{names, seconds};
+
 use crate::explain::diagnosis::completed_at;
 use crate::finding::{Anomaly, Finding, Verdict};
-use crate::history::{History, Op, Operation, Reply, Time, is_update};
-use crate::text::log_lines::printable;
-use crate::text::{names, seconds};
 
 /// Adds a likely cause to each invalid finding if it depends on an update that a client of a described system called failed,
 /// or if an earlier power loss with `mode=strict` removed directory entries

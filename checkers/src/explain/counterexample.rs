@@ -3,13 +3,14 @@
 //! An anomaly refers to its events by file and line. But programs, pictures and bug reports need the operations and
 //! trace events themselves, so this module looks up these events in the evidence.
 
+use evidence::Evidence;
+use evidence::history::event_ref::lines_of;
+use evidence::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
+use evidence::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
+use evidence::sort::OrderBy;
 use serde::Serialize;
 
-use crate::evidence::Evidence;
 use crate::finding::Anomaly;
-use crate::history::event_ref::lines_of;
-use crate::history::trace::{PreVoteAnswer, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase};
-use crate::history::{Completion, EventRef, NodeId, Op, Operation, ProcessId, Time};
 
 /// The operations and trace events that prove an anomaly. In `findings.json`, the field `core` contains the
 /// counterexample.
@@ -89,7 +90,7 @@ impl Counterexample {
             let (EventRef { file, line }, time_ns) = (place.locate(), evidence.time(place));
             trace.push(CoreEvent { node: place.node(), time_ns, event: describe(event), file, line });
         }
-        trace.sort_by_key(|event| (event.time_ns, event.node));
+        trace.order_by(|event| (event.time_ns, event.node));
         Counterexample { operations, trace }
     }
 
@@ -129,7 +130,7 @@ pub(crate) fn describe(event: &TraceEvent) -> String {
         },
         TraceEvent::Restore { index, .. } => format!("restores a snapshot up to {index}"),
         TraceEvent::Members { index, voters, .. } => {
-            format!("uses the voters {} of entry {index}", crate::text::names(voters))
+            format!("uses the voters {} of entry {index}", evidence::text::names(voters))
         }
         TraceEvent::PreVote { term } => format!("requests PreVotes for term {term}"),
         TraceEvent::PreVoteAnswer { term, candidate, answer } => {

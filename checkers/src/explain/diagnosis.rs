@@ -9,17 +9,18 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use evidence::Evidence;
+use evidence::disturbance::Disturbance;
+use evidence::history::event_ref::lines_of;
+use evidence::history::{Event, EventRef, FaultEffect, NodeId, Phase, Source, Time};
+use evidence::sort::OrderBy;
+use evidence::text::log_lines::{is_error, printable};
+use evidence::text::plain::message;
+use evidence::text::{count, names, seconds};
 use serde::Serialize;
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::Disturbance;
 use crate::explain::{AnomalyCase, PERIOD_MAX_NS};
 use crate::finding::{Anomaly, AnomalyKind, Finding, Suspect, Symptom, Verdict};
-use crate::history::event_ref::lines_of;
-use crate::history::{Event, EventRef, FaultEffect, NodeId, Phase, Source, Time};
-use crate::text::log_lines::{is_error, printable};
-use crate::text::plain::message;
-use crate::text::{count, names, seconds};
 
 /// Maximum number of nodes whose lost data the sentence about a power loss describes.
 const LOSSES_MAX: usize = 2;
@@ -243,7 +244,7 @@ fn likely_faults<'a>(
     let mut ranked = earlier.filter_map(|fault| Some((relevance(&fault)?, fault))).collect::<Vec<_>>();
     let last = ranked.last().map(|(_, fault)| *fault);
     ranked.retain(|(_, fault)| fault.touches(from, at));
-    ranked.sort_by_key(|(relevance, _)| Reverse(*relevance));
+    ranked.order_by(|(relevance, _)| Reverse(*relevance));
     let mut faults = ranked.into_iter().map(|(_, fault)| fault).collect::<Vec<_>>();
     // A node can fail long after its last fault was healed.
     if faults.is_empty() && symptom.is_failure() {

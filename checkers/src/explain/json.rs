@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use evidence::{Evidence, Exception};
 use serde::Serialize;
 
 use super::counterexample::Counterexample;
-use crate::evidence::{Evidence, Exception};
 use crate::finding::{Anomaly, Doubt, Finding, NotChecked, Verdict, not_checked, verdict};
 
 /// The version of `findings.json`.

@@ -4,13 +4,14 @@
 //! Most often, the node was a leader that did not notice that another leader had replaced it. For a replaced leader,
 //! this module also provides a summary in two sentences.
 
+use evidence::TraceCoverage;
+use evidence::history::trace::{Role, TraceEvent};
+use evidence::history::{Completion, NodeId, OpKind, Reply, Time};
+use evidence::leadership::LeadershipInterval;
+use evidence::text::seconds;
+
 use super::AnomalyCase;
-use crate::evidence::TraceCoverage;
-use crate::evidence::leadership::LeadershipInterval;
 use crate::explain::counterexample::CoreOperation;
-use crate::history::trace::{Role, TraceEvent};
-use crate::history::{Completion, NodeId, OpKind, Reply, Time};
-use crate::text::seconds;
 
 /// The maximum delay between an election and the time when the harness reads the log line that shows the election.
 const LOG_DELAY_NS: Time = 50_000_000;

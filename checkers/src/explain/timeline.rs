@@ -6,20 +6,21 @@
 
 use std::collections::BTreeMap;
 
+use evidence::Evidence;
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{Role, Trace, TraceEvent};
+use evidence::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
+use evidence::leadership::{LeadershipInterval, leadership_intervals};
+use evidence::sort::OrderBy;
+use evidence::text::plain::one_line;
+use evidence::text::seconds;
 use serde::Serialize;
 
 use crate::coverage::situations::Observed;
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
 use crate::explain::AnomalyCase;
 use crate::explain::counterexample::{Counterexample, describe};
 use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Finding, Verdict};
-use crate::history::trace::{Role, Trace, TraceEvent};
-use crate::history::{Completion, Event, FaultPhase, NodeId, Operation, Outcome, Phase, Receipt, Time};
-use crate::text::plain::one_line;
-use crate::text::seconds;
 
 /// The maximum number of characters of a text. Values from a history can be megabytes long.
 const TEXT_MAX: usize = 300;
@@ -328,9 +329,9 @@ fn trace_events(evidence: &Evidence, trace: &Trace, (from, until): (Time, Time))
             events.push((distance, !is_important, at, short(&describe(event))));
         }
     }
-    events.sort_by_key(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
+    events.order_by(|(distance, is_minor, at, _)| (*distance, *is_minor, *at));
     events.truncate(EVENTS_MAX);
-    events.sort_by_key(|(_, _, at, _)| *at);
+    events.order_by(|(_, _, at, _)| *at);
     events.into_iter().map(|(_, _, at, text)| (ms(at), text)).collect()
 }
 
@@ -380,7 +381,7 @@ fn faults(evidence: &Evidence, last: Time, focus: (Time, Time)) -> Vec<ShownFaul
 }
 
 fn lines(receipt: &Receipt, prefix: &str) -> Vec<String> {
-    let line = |seen: &crate::history::Observation| match seen.node {
+    let line = |seen: &evidence::history::Observation| match seen.node {
         Some(node) => short(&format!("{prefix}{} ({node}): {}", seen.label(), seen.seen)),
         None => short(&format!("{prefix}{}: {}", seen.label(), seen.seen)),
     };
@@ -419,7 +420,7 @@ fn operations(
         let others = others.map(|(_, operation)| operation).take(limit / 5);
         complete = Some((ms(all[near.start].invoked_at), ms(all[near.end - 1].invoked_at)));
         listed = all[near.clone()].iter().chain(others).collect();
-        listed.sort_by_key(|operation| operation.invoked_at);
+        listed.order_by(|operation| operation.invoked_at);
     }
     let (mut kinds, mut keys): (Vec<&'static str>, BTreeMap<String, usize>) = (Vec::new(), BTreeMap::new());
     let mut key_names = Vec::new();

@@ -1,8 +1,9 @@
 //! Collects the anomalies of a checker that judges the objects of a history one after the other.
 
+use evidence::history::{History, ONLY_KEY, Operation};
+use evidence::text::count;
+
 use super::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason};
-use crate::history::{History, ONLY_KEY, Operation};
-use crate::text::count;
 
 /// The maximum number of operations that an anomaly lists.
 const LISTED_MAX: usize = 8;

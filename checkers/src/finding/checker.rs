@@ -1,7 +1,8 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
+use evidence::{Evidence, Expectations, Observable, TraceCoverage, gaps};
+
 use super::{Budget, Finding, UnknownReason, Verdict};
-use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage, gaps};
 
 /// A checker for one property of a run.
 pub struct Checker {

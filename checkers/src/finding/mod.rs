@@ -15,11 +15,10 @@ mod verdict;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use evidence::Exception;
+use evidence::history::{EventRef, Time};
+use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
-
-use crate::evidence::Exception;
-use crate::history::{EventRef, Time};
-use crate::text::plain::message;
 
 pub use builder::FindingBuilder;
 pub use checker::{Checker, Suspect, Symptom};

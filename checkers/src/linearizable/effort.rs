@@ -1,13 +1,13 @@
 //! Tests that the linearizability search decides typical histories with little work. The tests measure work in
 //! configurations, not in time, so the result is the same on every machine.
 
+use evidence::history::{Op, Reply};
 use stateright::semantics::SequentialSpec;
 
 use super::reductions::Reductions;
 use super::search::{SearchOutcome, search};
 use super::{Call, ObjectJudgement, judge};
 use crate::finding::Budget;
-use crate::history::{Op, Reply};
 use crate::model::Register;
 
 /// The pseudo-random number generator SplitMix64.

@@ -11,9 +11,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::history::{History, Op, Operation, Phase, Reply};
+use evidence::sort::OrderBy;
+
 use super::decide::longest_order;
 use crate::finding::{Anomaly, AnomalyKind};
-use crate::history::{History, Op, Operation, Phase, Reply};
 use crate::model::{Call, Held, Model, Register, RegisterView, SequentialSpec};
 
 /// The maximum number of operations that the text of an anomaly lists. With this limit, the text has at most 15 lines,
@@ -466,7 +468,7 @@ impl Explanation<'_> {
     /// Formats the operations of the core as a table, in the order of their invocations.
     fn listing(&self) -> Vec<String> {
         let mut operations: Vec<&Operation> = self.core.iter().map(|call| self.operations[call.id]).collect();
-        operations.sort_by_key(|operation| operation.invoke_event);
+        operations.order_by(|operation| operation.invoke_event);
         let mut rows: Vec<String> =
             operations.iter().take(LISTED_MAX).map(|row| self.history.row(row)).collect();
         if operations.len() > LISTED_MAX {

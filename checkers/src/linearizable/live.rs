@@ -6,9 +6,10 @@
 
 use std::collections::HashMap;
 
+use evidence::history::{Completion, Event, Op, ProcessId, Time};
+
 use super::has_order;
 use crate::finding::Budget;
-use crate::history::{Completion, Event, Op, ProcessId, Time};
 use crate::model::{Call, Register};
 
 /// The time between two checks of a key, for each of its operations. A check takes about a twentieth of this time.

@@ -41,15 +41,16 @@ pub use decide::{has_order, judge};
 pub(crate) use hash::scatter;
 pub use live::LiveCheck;
 
-use crate::evidence::{Consistency, Evidence};
+use evidence::history::keys::for_each_key;
+use evidence::history::{History, Object, Operation, Reply, by_key};
+use evidence::text::{count, seconds};
+use evidence::{Consistency, Evidence};
+
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Clusters, Finding, FindingBuilder, Opportunities, Suspect,
     UnknownReason,
 };
-use crate::history::keys::for_each_key;
-use crate::history::{History, Object, Operation, Reply, by_key};
 use crate::model::{Election, List, Lock, Register};
-use crate::text::{count, seconds};
 
 /// The linearizability checker. All keys of a history have the same model.
 pub const CHECKER: Checker = Checker {

@@ -1,12 +1,13 @@
 //! Judges lists, queues, locks and elections with the same search as registers. A counterexample shows
 //! the longest valid order that the search found, and why this order cannot be continued.
 
+use evidence::history::{History, Operation};
+use evidence::text::count;
+
 use super::decide::{judge, longest_order};
 use super::{KeyResult, undecided};
 use crate::finding::{Anomaly, AnomalyKind, Budget};
-use crate::history::{History, Operation};
 use crate::model::{Call, ObjectJudgement, ObjectModel};
-use crate::text::count;
 
 /// The maximum number of operations that the text of a counterexample lists. With this limit, the text has at most 15
 /// lines, including the reasons.

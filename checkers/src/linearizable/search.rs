@@ -147,9 +147,9 @@ mod tests {
 
     use super::*;
     use crate::finding::Stop;
-    use crate::history::{Op, Reply};
     use crate::linearizable::replay::replay;
     use crate::model::Register;
+    use evidence::history::{Op, Reply};
 
     fn call(id: usize, op: Op, ret: Option<Reply>, invoked: u64, returned: Option<u64>) -> Call<Register> {
         Call { id, op, ret, invoked, returned }

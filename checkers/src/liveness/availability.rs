@@ -13,11 +13,12 @@
 //! The time for which a single node does not serve affects the verdict only if the run sets a limit, and only while the node
 //! is connected with every node that could lead.
 
-use crate::evidence::{Evidence, Exception, MajorityService};
+use evidence::history::{Event, History, Source, is_update};
+use evidence::text::{count, seconds};
+use evidence::{Evidence, Exception, MajorityService};
+
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason};
-use crate::history::{Event, History, Source, is_update};
 use crate::liveness::service::Service;
-use crate::text::{count, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "availability",

@@ -2,11 +2,12 @@
 //! after a partition must not raise the term. Without PreVote, a returning follower is expected to raise the term. If
 //! the term does not rise in a run without PreVote, the run proves nothing.
 
-use crate::evidence::{Bound, Evidence, overload};
+use evidence::history::{Event, FaultPhase, Outcome, Phase};
+use evidence::{Bound, Evidence, overload};
+
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Symptom, UnknownReason,
 };
-use crate::history::{Event, FaultPhase, Outcome, Phase};
 use crate::liveness::measures::measure;
 
 pub(crate) const CHECKER: Checker = Checker {

@@ -9,13 +9,14 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::{Evidence, Exception};
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::{Event, EventIndex, ExitIntent, NodeId, Time};
+use evidence::text::{identity, seconds};
+use evidence::{Evidence, Exception};
+
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason,
 };
-use crate::history::{Event, EventIndex, ExitIntent, NodeId, Time};
-use crate::text::{identity, seconds};
 
 /// The time that a node may need to stop after an error of its disk or a skew of its clock. It may print a backtrace first.
 pub const STOP_LIMIT_NS: Time = 5_000_000_000;

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::connectivity::StablePeriod;
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
-use crate::evidence::{Evidence, Exception, Expectations, TraceCoverage};
-use crate::history::trace::{PreVoteAnswer, TraceEvent};
-use crate::history::{FaultEffect, NodeId, Time};
+use evidence::connectivity::StablePeriod;
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{PreVoteAnswer, TraceEvent};
+use evidence::history::{FaultEffect, NodeId, Time};
+use evidence::leadership::{LeadershipInterval, leadership_intervals};
+use evidence::{Evidence, Exception, Expectations, TraceCoverage};
+
 use crate::raft::log_view::LogView;
 
 /// A disk hangs if a sync takes at least this number of election timeouts. Followers notice that, like a stopped leader.

@@ -4,19 +4,19 @@
 //! A measure is not a verdict. The measured time begins when the clients and the nemesis start, after the setup of the
 //! cluster.
 
+use evidence::Evidence;
+use evidence::Observable;
+use evidence::TraceCoverage;
+use evidence::disturbance::disturbances;
+use evidence::gaps;
+use evidence::history::trace::Place;
+use evidence::history::trace::{Role, TraceEvent};
+use evidence::history::{Completion, Phase, Time, is_write};
+use evidence::leadership::leadership_intervals;
 use serde::{Deserialize, Serialize};
 
 use crate::client::lost_writes::CHECKER as LOST_WRITES;
-use crate::evidence::Evidence;
-use crate::evidence::Observable;
-use crate::evidence::TraceCoverage;
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::gaps;
-use crate::evidence::leadership::leadership_intervals;
 use crate::finding::Budget;
-use crate::history::trace::Place;
-use crate::history::trace::{Role, TraceEvent};
-use crate::history::{Completion, Phase, Time, is_write};
 
 /// One number about a run.
 #[derive(Clone, Copy, Debug)]

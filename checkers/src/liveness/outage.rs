@@ -10,7 +10,7 @@
 //! cluster already serves other clients again. So a request without an answer proves only that the cluster did not
 //! answer promptly. If requests are rare, the time between two requests proves nothing about the service.
 
-use crate::history::{Completion, EventIndex, Operation, Time};
+use evidence::history::{Completion, EventIndex, Operation, Time};
 
 /// The times that clients wait for answers.
 #[derive(Clone, Copy, Debug)]

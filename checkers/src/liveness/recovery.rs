@@ -8,15 +8,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::leadership_intervals;
-use crate::evidence::overload::{counted_between, was_severe};
-use crate::evidence::{Evidence, Exception};
+use evidence::disturbance::disturbances;
+use evidence::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
+use evidence::leadership::leadership_intervals;
+use evidence::overload::{counted_between, was_severe};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Exception};
+
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, Symptom, UnknownReason,
 };
-use crate::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
-use crate::text::{count, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "recovery",

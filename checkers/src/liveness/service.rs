@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::connectivity::{StablePeriod, stable_periods};
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::overload::{counted, counted_between};
-use crate::evidence::{Evidence, MajorityService, ServiceTimes};
+use evidence::connectivity::{StablePeriod, stable_periods};
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
+use evidence::overload::{counted, counted_between};
+use evidence::text::{joined, seconds};
+use evidence::{Evidence, MajorityService, ServiceTimes};
+
 use crate::finding::{Anomaly, AnomalyKind};
-use crate::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
 use crate::liveness::exemption::{Exemption, Outage};
 use crate::liveness::outage::{ClientTimes, ServiceGap};
-use crate::text::{joined, seconds};
 
 const MILLISECOND: Time = 1_000_000;
 
@@ -216,26 +217,5 @@ impl<'a> Service<'a> {
             let what = format!("{node} served no {kind}");
             self.add(AnomalyKind::UnavailableForTooLong, &what, Vec::new(), &gap, limit);
         }
-    }
-}
-
-impl StablePeriod {
-    /// Returns whether the node runs and clients can reach it.
-    fn serves(&self, node: NodeId) -> bool {
-        self.running.contains(&node) && !self.unreachable.contains(&node)
-    }
-
-    /// Returns whether the node must serve clients: there is a connected majority, and the node is connected with every
-    /// node that could lead. A node that receives messages from a faulty node does not have to serve clients, because
-    /// the effect of these messages is unknown.
-    fn must_serve(&self, node: NodeId) -> bool {
-        let disturbs = |other: &NodeId| self.receives_from(node, *other);
-        self.settled
-            && self.serves(node)
-            && !self.running.intersection(&self.faulty).any(disturbs)
-            && self.running.iter().all(|&other| !self.has_impaired_link(other) || !disturbs(&other))
-            && !self.outside.contains(&node)
-            && self.possible_leaders().all(|leader| self.connected(node, leader))
-            && self.connected_majority().is_some()
     }
 }

@@ -1,9 +1,9 @@
 //! A counter that only increases.
 
+use evidence::history::{Op, Operation, Reply, Value};
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, Reply, Value};
 
 /// One counter. If its key does not exist, the counter has the value 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

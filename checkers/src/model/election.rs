@@ -16,10 +16,10 @@
 //! p2              elected 8 ── resigned
 //! ```
 
+use evidence::history::{Op, Operation, ProcessId, Reply, Value, Values};
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, ProcessId, Reply, Value, Values};
 
 /// One election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -1,10 +1,9 @@
 //! A list that is extended at its end and read as a whole. A write replaces the whole list by a single element.
 
+use evidence::history::{Op, Operation, Reply, Value};
 use stateright::semantics::SequentialSpec;
 
 use super::{ObjectModel, unsupported};
-
-use crate::history::{Op, Operation, Reply, Value};
 
 /// One list. Its [`Model`](super::Model) is in `linearizable::lists`, because it has a check without a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

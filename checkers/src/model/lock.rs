@@ -4,10 +4,10 @@
 //! and grant it to another client. According to the history, two clients then hold the lock. The checker reports this
 //! as a violation.
 
+use evidence::history::{Op, Operation, ProcessId, Reply, Values};
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, ProcessId, Reply, Values};
 
 /// One lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -16,13 +16,14 @@ mod set;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
-use crate::finding::Budget;
-use crate::history::{Op, Operation, Reply, Values};
+use evidence::history::{Op, Operation, Reply, Values};
 
-pub use crate::history::Object;
+use crate::finding::Budget;
+
 pub use call::{Call, ObjectJudgement};
 pub(crate) use counter::Counter;
 pub(crate) use election::Election;
+pub use evidence::history::Object;
 pub use list::List;
 pub(crate) use lock::Lock;
 pub(crate) use queue::Queue;

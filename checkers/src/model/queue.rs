@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use evidence::history::{Op, Operation, Reply, Value, Values};
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, Reply, Value, Values};
 
 /// One queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -1,9 +1,9 @@
 //! A register with compare-and-set and delete: one key of a key-value store.
 
+use evidence::history::{Op, Operation, Reply, Values};
 use stateright::semantics::SequentialSpec;
 
 use super::{Held, Model, ObjectModel, RegisterView, unsupported};
-use crate::history::{Op, Operation, Reply, Values};
 
 /// The state of one register. The model ignores the keys of operations, because each key has its own register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

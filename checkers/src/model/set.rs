@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use evidence::history::{Op, Operation, Reply, Value};
 use stateright::semantics::SequentialSpec;
 
 use super::{Model, ObjectModel, unsupported};
-use crate::history::{Op, Operation, Reply, Value};
 
 /// One set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

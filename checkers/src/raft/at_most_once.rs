@@ -4,11 +4,12 @@
 //! with each other, and clients notice only if the second execution changes a value that they read. Applying the same
 //! index again after a restart is correct.
 
+use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::{Anomalies, entry_map};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
-use crate::text::count;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "at-most-once",

@@ -3,14 +3,15 @@
 //! The end of a run does not show this, because a promotion, an election or a restart often repairs such a member. The
 //! limit is long enough for real processes, and the indexes come from a trace or from status responses.
 
+use evidence::connectivity::{StablePeriod, stable_periods};
+use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
+use evidence::history::{NodeId, Phase, Time};
+use evidence::overload::counted_between;
+use evidence::text::seconds;
+use evidence::{Evidence, receipts};
+
 use super::Anomalies;
-use crate::evidence::connectivity::{StablePeriod, stable_periods};
-use crate::evidence::overload::counted_between;
-use crate::evidence::{Evidence, receipts};
 use crate::finding::AnomalyKind;
-use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
-use crate::history::{NodeId, Phase, Time};
-use crate::text::seconds;
 
 /// The lowest limit, in election timeouts. After many failed requests, hashicorp/raft waits for ten until the next one.
 const TIMEOUTS_MIN: u64 = 30;

@@ -5,15 +5,16 @@
 
 use std::collections::BTreeSet;
 
+use evidence::connectivity::{Configurations, possible_voters};
+use evidence::history::trace::TraceEvent;
+use evidence::history::{NodeId, Time};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Exception};
+
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind, Tenure};
 use super::{Anomalies, when, without_settings};
-use crate::evidence::connectivity::{Configurations, possible_voters};
-use crate::evidence::{Evidence, Exception};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::trace::TraceEvent;
-use crate::history::{NodeId, Time};
-use crate::text::{count, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "check-quorum",

@@ -5,12 +5,13 @@
 
 use std::cell::OnceCell;
 
+use evidence::connectivity::{is_slight, stable_periods};
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::trace::{Trace, TraceEvent, TraceLine};
+use evidence::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
+use evidence::{Evidence, RaftSettings, gaps};
+
 use super::steps::{ClusterSteps, NodeStep, StepKind, Tenure};
-use crate::evidence::connectivity::{is_slight, stable_periods};
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::{Evidence, RaftSettings, gaps};
-use crate::history::trace::{Trace, TraceEvent, TraceLine};
-use crate::history::{Event, FaultPhase, NodeId, Operation, Phase, Time};
 
 pub(super) const MILLISECOND: Time = 1_000_000;
 pub(super) const SECOND: Time = 1000 * MILLISECOND;

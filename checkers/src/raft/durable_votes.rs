@@ -7,11 +7,11 @@
 use std::collections::VecDeque;
 
 use super::{Anomalies, is_wiped};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
-use crate::history::NodeId;
-use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
-use crate::text::count;
+use evidence::history::NodeId;
+use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {

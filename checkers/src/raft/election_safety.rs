@@ -9,14 +9,16 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
+use evidence::disturbance::disturbances;
+use evidence::history::NodeId;
+use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::restorations::restorations;
+use evidence::sort::OrderBy;
+use evidence::text::count;
+use evidence::{Evidence, Exception, TraceCoverage};
+
 use super::{Anomalies, when};
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::restorations::restorations;
-use crate::evidence::{Evidence, Exception, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
-use crate::history::NodeId;
-use crate::history::trace::{Place, Role, Term, TraceEvent};
-use crate::text::count;
 
 /// The checker for Raft's election safety property: at most one leader per term, over all nodes and restarts.
 pub const CHECKER: Checker = Checker {
@@ -72,7 +74,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     };
     let resets = LazyCell::new(|| places_of(TraceEvent::Reset).collect::<Vec<_>>());
     for places in leaders.values_mut().filter(|places| places.len() > 1) {
-        places.sort_by_key(Place::at_ns);
+        places.order_by(Place::at_ns);
         let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
             let is_between =
                 |place: &Place<'_>| place.at_ns() > earlier.at_ns() && place.at_ns() <= later.at_ns();

@@ -3,13 +3,15 @@
 //! A wrong election rarely leads to two leaders or a lost entry, but its own events already show the mistake. No rule
 //! here depends on timeouts or faults.
 
+use evidence::history::NodeId;
+use evidence::history::trace::{Role, Term, TraceEvent};
+use evidence::sort::OrderBy;
+use evidence::text::{count, names};
+use evidence::{Evidence, TraceCoverage};
+
 use super::Anomalies;
 use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::NodeId;
-use crate::history::trace::{Role, Term, TraceEvent};
-use crate::text::{count, names};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "elections",
@@ -23,7 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let steps = &ClusterSteps::new(evidence);
     let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
-    campaigns.sort_by_key(|step| step.term);
+    campaigns.order_by(|step| step.term);
     let mut judge = ElectionRules { steps, campaigns, anomalies: Anomalies::new(evidence) };
     for node in &steps.nodes {
         let mut log_at_term_start = None;

@@ -6,12 +6,13 @@
 //! by a snapshot. A leader that learns of a newer term records its new role before it changes its log. So in a correct
 //! trace, the log is never truncated during a leadership interval.
 
+use evidence::history::trace::{Role, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::Anomalies;
 use super::log_view::{Attachment, LogView};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
-use crate::history::trace::{Role, TraceEvent};
-use crate::text::count;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-append-only",

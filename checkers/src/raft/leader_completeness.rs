@@ -1,12 +1,13 @@
 //! Leader completeness: if an entry is committed in a given term, it is present in the logs of the leaders of
 //! all higher-numbered terms (Figure 3).
 
+use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::log_view::{Holding, LogView};
 use super::{Anomalies, entry_map};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
-use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
-use crate::text::count;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-completeness",

@@ -14,10 +14,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::evidence::Evidence;
-use crate::history::NodeId;
-use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
-use crate::text::names;
+use evidence::Evidence;
+use evidence::history::NodeId;
+use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use evidence::text::names;
 
 /// The index and the term of an entry.
 pub(super) type EntryId = (LogIndex, Term);

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::history::trace::{Place, Trace, TraceEvent, TraceLine};
+use evidence::history::{NodeId, Time};
+use evidence::text::seconds;
+use evidence::{Evidence, Exception, TraceCoverage};
+
 use super::conditions::{Conditions, SECOND, Window, affects_link};
 use super::{Anomalies, without_settings};
-use crate::evidence::{Evidence, Exception, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
-use crate::history::trace::{Place, Trace, TraceEvent, TraceLine};
-use crate::history::{NodeId, Time};
-use crate::text::seconds;
 
 /// The numbers of consecutive messages that are judged together. The larger ones outweigh snapshots and backlogs.
 const WINDOWS: [u64; 3] = [800, 3000, FLOOD];

@@ -32,11 +32,11 @@ pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod steps;
 
-use crate::evidence::{Evidence, Exception};
 use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason, listed};
-use crate::history::trace::Place;
-use crate::history::{Event, NodeId, Outcome, Time};
-use crate::text::joined;
+use evidence::history::trace::Place;
+use evidence::history::{Event, NodeId, Outcome, Time};
+use evidence::text::joined;
+use evidence::{Evidence, Exception};
 use rustc_hash::FxBuildHasher;
 use rustc_hash::FxHashMap;
 
@@ -75,7 +75,7 @@ fn label(evidence: &Evidence, place: Place<'_>) -> String {
 }
 
 fn time(evidence: &Evidence, place: Place<'_>) -> String {
-    crate::text::seconds(evidence.time(place))
+    evidence::text::seconds(evidence.time(place))
 }
 
 /// Returns whether this boot is the first one after a fault wiped the disk of the node. The loss of durable data then violates

@@ -9,14 +9,15 @@
 //! stores its term, and a node may log a term that it loses in a crash right afterwards. So a logged term must survive a
 //! restart only if the node has acknowledged a write in it: Raft stores a term before it answers in it (Figure 2).
 
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
+use evidence::history::{Time, is_write};
+use evidence::restorations::restorations;
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::{Anomalies, is_wiped, when};
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::restorations::restorations;
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect};
-use crate::history::trace::{LogIndex, Place, Progress, Term, Trace, TraceEvent};
-use crate::history::{Time, is_write};
-use crate::text::count;
 
 /// The time that a node gets to store a logged term, because it may forward a write without the help of its disk.
 const STORE_NS: Time = 200_000_000;

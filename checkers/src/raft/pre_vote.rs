@@ -3,14 +3,15 @@
 //! Mistakes in PreVote never violate safety. They depose working leaders or delay elections. Traces contain neither
 //! heartbeats nor the arrival of messages, so most rules apply only if [`Conditions`] rules out other explanations.
 
+use evidence::history::NodeId;
+use evidence::history::trace::{PreVoteAnswer, Role, Term};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Exception};
+
 use super::conditions::{Conditions, MILLISECOND, Window, affects_link};
 use super::steps::{NodeStep, Reason, StepKind};
 use super::{Anomalies, time, without_settings};
-use crate::evidence::{Evidence, Exception};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::NodeId;
-use crate::history::trace::{PreVoteAnswer, Role, Term};
-use crate::text::{count, names, seconds};
 
 /// The number of rounds for a passed term that is reported.
 const STALE_ROUNDS: usize = 3;

@@ -3,14 +3,15 @@
 //! A read without this support is stale only if another leader has committed a write to the same key in time, which is
 //! rare. This checker reports the missing support itself.
 
+use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, TraceCoverage};
+
 use super::check_quorum::lacking_voters;
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind};
 use super::{Anomalies, without_settings};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
-use crate::text::{count, names, seconds};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "read-quorum",

@@ -7,11 +7,12 @@
 //!
 //! A violation rarely causes a stale read that a client observes, but the trace of the node always shows it.
 
+use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::Anomalies;
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent, TransferPhase};
-use crate::text::count;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "reads",

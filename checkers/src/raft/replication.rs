@@ -4,14 +4,15 @@
 //! `availability` and `recovery` rarely notice it. A voter in a simulated run gets two election timeouts. Learners and
 //! real processes get the much longer limit of [`catch_up`].
 
+use evidence::Evidence;
+use evidence::history::Time;
+use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
+use evidence::text::{count, seconds};
+
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, Tenure};
 use super::{Anomalies, catch_up};
-use crate::evidence::Evidence;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::Time;
-use crate::history::trace::{LogIndex, TraceEvent, TraceLine};
-use crate::text::{count, seconds};
 
 /// The number of election timeouts within which a follower must make progress.
 const STALL_TIMEOUTS: u64 = 2;

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::{Evidence, receipts};
-use crate::evidence::{Observable, TraceCoverage};
+use evidence::history::NodeId;
+use evidence::history::trace::{Members, Place, ReportedSettings, TraceEvent};
+use evidence::text::{count, names};
+use evidence::{Evidence, receipts};
+use evidence::{Observable, TraceCoverage};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
 use crate::finding::{Logged, Opportunities, UnknownReason};
-use crate::history::NodeId;
-use crate::history::trace::{Members, Place, ReportedSettings, TraceEvent};
-use crate::text::{count, names};
 
 type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
 

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::evidence::Evidence;
-use crate::evidence::{Observable, TraceCoverage};
+use evidence::Evidence;
+use evidence::history::NodeId;
+use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
+use evidence::text::{count, joined, names};
+use evidence::{Observable, TraceCoverage};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
 use crate::finding::{Logged, Opportunities, UnknownReason};
-use crate::history::NodeId;
-use crate::history::trace::{Digest, LogIndex, Place, TraceEvent};
-use crate::text::{count, joined, names};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "same-states",

@@ -10,10 +10,10 @@ use std::cell::OnceCell;
 
 use super::lineage::{KnownMembers, Lineage};
 use super::{Anomalies, entry_map};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
-use crate::text::count;
+use evidence::history::trace::{Digest, LogIndex, Members, Place, SnapshotOrigin, Term, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {

@@ -4,13 +4,14 @@
 //! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
 //! processes, load can explain any timeout, so only simulated traces are judged here. `logged` has the rule for logs.
 
+use evidence::history::trace::{Place, PreVoteAnswer, Term};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
+
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
-use crate::history::trace::{Place, PreVoteAnswer, Term};
-use crate::text::count;
 
 /// A fault explains an event for this number of election timeouts.
 const EXPLAINED_TIMEOUTS: u64 = 2;

@@ -4,10 +4,10 @@
 //! `snapshot-matches-log` checks the content of snapshots.
 
 use super::{Anomalies, entry_map};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
-use crate::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
-use crate::text::count;
+use evidence::history::trace::{Digest, LogIndex, Place, Term, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {

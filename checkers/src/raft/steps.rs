@@ -1,8 +1,10 @@
 //! Reduces the trace of a node to the few events that concern elections, each with the state of the node.
 
-use crate::evidence::Evidence;
-use crate::history::trace::{LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase};
-use crate::history::{NodeId, Time};
+use evidence::Evidence;
+use evidence::history::trace::{
+    LogIndex, Place, PreVoteAnswer, Role, Term, Trace, TraceEvent, TransferPhase,
+};
+use evidence::history::{NodeId, Time};
 
 /// The last entry of a log. A greater value is more up-to-date (Raft paper, §5.4.1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

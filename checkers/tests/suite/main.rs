@@ -16,6 +16,7 @@ mod live;
 mod oracle;
 mod picture;
 mod random;
+mod restorations;
 mod situations;
 mod stories;
 #[allow(unreachable_pub, reason = "as for `histories`")]

@@ -18,7 +18,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use checkers::trace::TraceLine;
+use evidence::trace::TraceLine;
 
 use crate::raft::events::traced;
 pub use crate::raft::events::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};

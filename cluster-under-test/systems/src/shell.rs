@@ -11,7 +11,7 @@ pub fn quoted(word: impl AsRef<OsStr>) -> String {
         return String::from_utf8_lossy(bytes).into_owned();
     }
     match std::str::from_utf8(bytes) {
-        Ok(text) if checkers::plain::one_line(text) == text && !text.contains('\t') => {
+        Ok(text) if evidence::text::plain::one_line(text) == text && !text.contains('\t') => {
             format!("'{}'", text.replace('\'', r"'\''"))
         }
         // Of all shell quotes, only `$'…'` can represent control characters and invalid UTF-8 as printable text.

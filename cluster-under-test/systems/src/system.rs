@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
-use checkers::history::OpKind;
-use checkers::{Expectations, TraceCoverage};
+use evidence::history::OpKind;
+use evidence::{Expectations, TraceCoverage};
 
 use crate::description::actions::Action;
 use crate::description::{DescriptionFile, RunDefaults};

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{Completion, NodeId, Op, Phase};
+use checkers::sort::OrderBy;
 use checkers::{Consistency, overload};
 use nemesis::schedule::Schedule;
 use nemesis::{actor, mutant};
@@ -179,7 +180,7 @@ impl Driver {
             () = self.stop.wait() => Vec::new(),
         };
         // The order determines the seed of each process.
-        ready.sort_by_key(|process| process.id);
+        ready.order_by(|process| process.id);
         ready
     }
 

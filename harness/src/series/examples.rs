@@ -6,6 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use checkers::sort::OrderBy;
 use checkers::{Budget, CHECKERS, Timeline};
 
 use super::history::Night;
@@ -86,7 +87,7 @@ pub(super) fn investigate(runner: &SeriesRunner<'_>, earlier: &[Night]) -> Resul
     let mut new = BTreeMap::new();
     for (case, tally) in tallies.iter().enumerate().rev() {
         let mut groups = Vec::from_iter(tally.failures.iter().filter(is_new));
-        groups.sort_by_key(|group| {
+        groups.order_by(|group| {
             (
                 group.seeds.first(),
                 CHECKERS.iter().position(|checker| checker.name == group.signature.problem.checker),

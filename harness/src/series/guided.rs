@@ -12,6 +12,8 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use systems::System;
 
+use checkers::sort::OrderBy;
+
 use super::tally::{Covered, Dimension};
 use crate::error::Result;
 use crate::plan::consent::Admitted;
@@ -80,7 +82,7 @@ impl GuidedPlanner {
         }
         // A long tactic seldom fits into the run of another one, so these lead first.
         planner.leading.shuffle(rng);
-        planner.leading.sort_by_key(|tactic| is_short[&tactic.name]);
+        planner.leading.order_by(|tactic| is_short[&tactic.name]);
         // This explains why no tactic is possible.
         if planner.leading.is_empty() { plan(&planner.admitted, 0).map(|_| planner) } else { Ok(planner) }
     }

@@ -204,11 +204,12 @@ fn an_incomplete_last_line_makes_the_verdict_unknown() {
 #[apply(case)]
 fn workspace_members_have_only_allowed_dependencies() {
     let members = [
-        ("checkers", "checkers", &[][..]),
+        ("evidence", "checkers/evidence", &[][..]),
+        ("checkers", "checkers", &["evidence"]),
         ("history-import", "checkers/import", &["checkers"]),
-        ("raft-kv", "cluster-under-test/raft-kv", &["checkers"]),
-        ("nemesis", "nemesis", &["checkers"]),
-        ("systems", "cluster-under-test/systems", &["checkers", "nemesis", "raft-kv"]),
+        ("raft-kv", "cluster-under-test/raft-kv", &["evidence"]),
+        ("nemesis", "nemesis", &["evidence"]),
+        ("systems", "cluster-under-test/systems", &["evidence", "nemesis", "raft-kv"]),
         ("harness", "harness", &["checkers", "history-import", "nemesis", "raft-kv", "systems"]),
     ];
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");

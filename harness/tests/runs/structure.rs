@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-const CRATES: [&str; 6] = [
+const CRATES: [&str; 7] = [
     "checkers",
+    "checkers/evidence",
     "checkers/import",
     "nemesis",
     "cluster-under-test/raft-kv",

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use checkers::StablePeriod;
-use checkers::history::{FaultEffect, NodeId, Source, Time};
+use evidence::connectivity::StablePeriod;
+use evidence::history::{FaultEffect, NodeId, Source, Time};
 
 use super::injector::{Changes, Injector};
 use super::{Nemesis, NemesisError, WaitEnd};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use checkers::history::{FaultPhase, Source};
+use evidence::history::{FaultPhase, Source};
+use evidence::sort::OrderBy;
 
 use super::injector::{Ended, Injector, TaskState};
 use super::record::{FaultRecord, waited_for};
@@ -124,7 +125,7 @@ impl<'e, I: Injector> Nemesis<'_, 'e, I> {
         let now = self.pace.now();
         // Heals that are already in progress are completed last, because they may need nodes or links that other faults
         // still affect.
-        self.injections.sort_by_key(|injection| !injection.is_healing());
+        self.injections.order_by(|injection| !injection.is_healing());
         while let Some(mut injection) = self.injections.pop() {
             let (heal, state) = match injection.in_progress.take() {
                 Some((RunningTask::Heal(heal), task)) => (heal, TaskState::Waiting(task, Box::default())),

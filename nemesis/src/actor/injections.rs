@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use checkers::history::{FaultPhase, NodeId, Outcome, Source};
+use evidence::history::{FaultPhase, NodeId, Outcome, Source};
 
 use super::injector::{Changes, Ended, Injector, TaskState};
 use super::record::{FaultRecord, delayed_by, skipped};

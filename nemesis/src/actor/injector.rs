@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Receipt};
+use evidence::history::{FaultEffect, NodeId, Receipt};
 
 use crate::Rng;
 use crate::cluster::Signals;

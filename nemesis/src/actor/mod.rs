@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{FaultPhase, NodeId, Receipt};
+use evidence::history::{FaultPhase, NodeId, Receipt};
 
 use crate::cluster::{Cluster, Signals};
 use crate::faults::{Fault, FaultError, Params};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{
+use evidence::history::{
     Event, FaultEffect, FaultPhase, NodeId, Observation, Outcome, Receipt, Source, Time,
 };
 

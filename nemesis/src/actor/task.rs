@@ -18,7 +18,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::Scope;
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId};
+use evidence::history::{FaultEffect, NodeId};
 
 use super::injector::{self, Changes, Injector, Task, TaskState};
 use super::pace::TimeSource;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use checkers::history::Source;
+use evidence::history::Source;
 
 use super::injector::Injector;
 use super::record::waited_for;

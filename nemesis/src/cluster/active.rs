@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{Backup, FaultEffect, NodeId};
+use evidence::history::{Backup, FaultEffect, NodeId};
 
 use crate::clock::probe::ClockReading;
 use crate::clock::{Clock, ClockChange};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 use std::thread::Builder;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use checkers::history::{Backup, NodeId};
+use evidence::history::{Backup, NodeId};
 
 use crate::cluster::{Answer, ClusterError};
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::history::{NodeId, Op};
+use evidence::history::{NodeId, Op};
 
 /// The observed state of the cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

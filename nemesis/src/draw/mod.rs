@@ -21,6 +21,8 @@
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use evidence::sort::OrderBy;
+
 use crate::Rng;
 use crate::faults::Unknown;
 use crate::faults::selection::Choice;
@@ -200,7 +202,7 @@ pub fn draw(spec: &ScheduleSpec<'_>, seed: u64) -> Result<Schedule, DrawError> {
             overlaps = group.len() < spec.max_concurrent_faults && overlapping.random_bool(OVERLAP);
         }
         now_ms = group.iter().map(Step::end_ms).max().expect("the group contains its first step");
-        group.sort_by_key(|step| step.at_ms);
+        group.order_by(|step| step.at_ms);
         steps.extend(group);
     }
 }

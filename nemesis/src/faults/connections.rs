@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::mem::take;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{File, Nemesis, TcpInfo};
+use evidence::history::NodeId;
+use evidence::history::Source::{File, Nemesis, TcpInfo};
 
 use super::context::FaultContext;
 use super::error::FaultResult;

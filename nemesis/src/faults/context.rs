@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{Observation, Outcome, Receipt};
+use evidence::history::{Observation, Outcome, Receipt};
 
 use super::Needs;
 use super::error::FaultResult;

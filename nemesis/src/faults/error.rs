@@ -2,7 +2,7 @@
 
 use std::io;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 
 use super::Needs;
 use crate::cluster::ClusterError;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use checkers::history::Source::{DiskJournal, Nemesis};
-use checkers::history::{NodeId, Outcome, Receipt};
+use evidence::history::Source::{DiskJournal, Nemesis};
+use evidence::history::{NodeId, Outcome, Receipt};
 
 use super::context::FaultContext;
 use super::disk::rules::require_sound;

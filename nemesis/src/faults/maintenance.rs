@@ -5,8 +5,8 @@ use std::mem::take;
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::history::Source::{File, Nemesis, Response};
-use checkers::history::{Backup, NodeId};
+use evidence::history::Source::{File, Nemesis, Response};
+use evidence::history::{Backup, NodeId};
 use nix::unistd::Pid;
 
 use super::context::FaultContext;

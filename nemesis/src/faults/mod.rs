@@ -26,7 +26,7 @@ pub(crate) use clock::skews::level as clock_level;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome, Receipt};
+use evidence::history::{NodeId, Outcome, Receipt};
 use rand::RngExt;
 
 use crate::Rng;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 
 use crate::clock::{Clock, ClockChange};
 use crate::disk::{self, Mode, Pattern, Unsynced};

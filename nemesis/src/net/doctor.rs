@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::sys::utsname::uname;
 use nix::unistd::mkdtemp;
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use socket2::Socket;

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU16};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 

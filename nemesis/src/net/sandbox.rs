@@ -19,7 +19,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
 use nix::sys::prctl::{set_child_subreaper, set_name, set_pdeathsig};

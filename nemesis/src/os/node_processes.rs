@@ -18,6 +18,8 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
+use evidence::sort::OrderBy;
+
 use crate::os::{Pidfd, ProcessMark, proc};
 
 /// The interval at which [`NodeProcesses::kill`] calls `meanwhile` until the killed processes have ended.
@@ -91,7 +93,7 @@ impl NodeProcesses {
                 Err(error) => return Err(error),
             }
         }
-        found.sort_by_key(|process| process.pid);
+        found.order_by(|process| process.pid);
         Ok(found)
     }
 

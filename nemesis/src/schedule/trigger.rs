@@ -17,7 +17,7 @@
 
 use std::fmt;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Signals;
@@ -300,7 +300,7 @@ impl Condition {
 
 fn event_exists(event: &str) -> Result<(), String> {
     let roles = ["role follower", "role pre_candidate", "role candidate", "role leader", "packet", "sync"];
-    let events = [checkers::trace::EVENTS, &roles].concat();
+    let events = [evidence::trace::EVENTS, &roles].concat();
     if events.contains(&event) {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 
 use super::{StepProgress, Target};
 use crate::Rng;

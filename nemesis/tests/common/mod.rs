@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::{NodeId, Observation, Outcome, Receipt};
+use evidence::history::{NodeId, Observation, Outcome, Receipt};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster};
 use nemesis::faults::selection::parse;

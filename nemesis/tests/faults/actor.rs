@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{FaultPhase, NodeId, Outcome, Source};
+use evidence::history::{FaultPhase, NodeId, Outcome, Source};
 use nemesis::actor::{self, FaultRecord, NemesisError, NemesisStop, TimeSource, WaitEnd};
 use nemesis::faults::Params;
 use nemesis::schedule::trigger::Trigger;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::cluster::{
     ActiveFault, Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Maintenance, Membership,
     NodeSignals, Processes, Signals, Suffrage,

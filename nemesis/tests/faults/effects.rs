@@ -1,6 +1,6 @@
 //! Tests that the recorded effect of each fault equals the state of the cluster while the fault is active.
 
-use checkers::history::{FaultEffect, NodeId};
+use evidence::history::{FaultEffect, NodeId};
 use nemesis::cluster::{Cluster, Links, Processes};
 use nemesis::faults::{FAULTS, Needs};
 use nemesis::net::{Endpoint, Rule};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, Links};
 use nemesis::faults::{FAULTS, Fault, heal};
 use nemesis::net::{Link, Rule};

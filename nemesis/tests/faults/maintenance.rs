@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use checkers::history::{Backup, NodeId, Outcome};
+use evidence::history::{Backup, NodeId, Outcome};
 use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, VersionChange};
 
 use crate::cluster::{Flaw, TestCluster};

@@ -1,6 +1,6 @@
 //! Tests of the faults that need failpoints, membership changes or leadership transfers.
 
-use checkers::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{Processes, Suffrage};
 use nemesis::faults::{FaultError, Needs, heal};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Processes};
 use nemesis::faults::{FaultError, Needs, heal};
 use nemesis::os::proc;

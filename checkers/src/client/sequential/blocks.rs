@@ -18,9 +18,10 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use evidence::history::{Operation, ProcessId, Values};
+
 use super::super::graph::{CycleStep, Graph};
 use crate::finding::AnomalyKind;
-use crate::history::{Operation, ProcessId, Values};
 use crate::model::{Held, Model, Register, RegisterView};
 
 /// The judgement of one register.

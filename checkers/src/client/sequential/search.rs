@@ -9,8 +9,9 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use evidence::history::{Operation, ProcessId};
+
 use crate::finding::Budget;
-use crate::history::{Operation, ProcessId};
 use crate::model::{Held, Model, ObjectModel, RegisterView};
 
 /// The result of the search.

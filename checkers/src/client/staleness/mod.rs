@@ -19,12 +19,14 @@ mod by_node;
 
 use std::collections::BTreeMap;
 
-use crate::evidence::{Consistency, Evidence};
+use evidence::history::{History, Object, Operation, Time, by_key};
+use evidence::sort::OrderBy;
+use evidence::text::{count, seconds};
+use evidence::{Consistency, Evidence};
+
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
-use crate::history::{History, Object, Operation, Time, by_key};
 use crate::linearizable::{Call, ObjectJudgement, judge};
 use crate::model::{Held, Model, Register, RegisterView};
-use crate::text::{count, seconds};
 
 use by_node::ByNode;
 
@@ -208,7 +210,7 @@ impl<'a> Overwrites<'a> {
             .iter()
             .filter_map(|(value, writer)| Some((writer.invoked_at, *shown.get(value)?, *writer)))
             .collect();
-        by_invocation.sort_by_key(|&(invoked, shown, writer)| (invoked, shown, writer.index));
+        by_invocation.order_by(|&(invoked, shown, writer)| (invoked, shown, writer.index));
         let mut earliest: Vec<(Time, &Operation)> = Vec::with_capacity(by_invocation.len());
         for &(_, shown, writer) in by_invocation.iter().rev() {
             let best = earliest.last().copied().filter(|&(best, _)| best <= shown);

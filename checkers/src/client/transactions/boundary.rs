@@ -2,14 +2,15 @@
 
 use std::fmt;
 
+use evidence::level::Level;
+use evidence::text::count;
+
 use super::observed::Observations;
 use super::rules::LevelRules;
 use super::search::{OrderSearch, search};
 use super::transaction::Transactions;
 use super::work;
-use crate::evidence::level::Level;
 use crate::finding::Budget;
-use crate::text::count;
 
 /// The strongest levels that a history satisfies, and the weakest levels that it refutes.
 #[derive(Clone, Debug, PartialEq, Eq)]

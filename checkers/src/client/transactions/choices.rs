@@ -4,6 +4,8 @@
 
 use std::collections::HashMap;
 
+use evidence::history::Time;
+
 use super::candidate::Candidate;
 use super::cycles::{Cycle, shortened};
 use super::dependencies::Dependency;
@@ -11,7 +13,6 @@ use super::observed::{Observations, ReadId, VersionId};
 use super::solver::{Literal, Solver, Variable};
 use super::transaction::{Transaction, Transactions};
 use crate::client::graph::CycleStep;
-use crate::history::Time;
 
 pub(super) struct Choices<'a> {
     transactions: &'a Transactions,

@@ -1,6 +1,9 @@
 //! Explains anomalies of transactions in the style of Elle. The text shows which transactions must come before which
 //! other transactions, and why this is a contradiction.
 
+use evidence::history::{EventRef, History, Op, Operation, Reply, Time};
+use evidence::text::{count, seconds};
+
 use super::dependencies::Dependency;
 use super::names;
 use super::observed::{Observations, ReadAnomaly, ReadAnomalyKind, ReadId, ReadValue, Version, VersionId};
@@ -8,8 +11,6 @@ use super::search::CycleCase;
 use super::transaction::{NIL, TransactionId, Transactions, TxnStep as Access, Value};
 use crate::client::graph::CycleStep;
 use crate::finding::{Anomaly, AnomalyKind};
-use crate::history::{EventRef, History, Op, Operation, Reply, Time};
-use crate::text::{count, seconds};
 
 /// The data from which the texts of anomalies are built.
 pub(super) struct Explainer<'a> {

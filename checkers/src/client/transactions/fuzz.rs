@@ -4,13 +4,14 @@
 //! The environment variables `TRANSACTION_HISTORIES` and `TRANSACTION_SEED` set the number of histories and the first
 //! seed.
 
+use evidence::level::{Isolation, Level};
+
 use super::observed::Observations;
 use super::oracle;
 use super::rules::{LevelRules, RealTimeRule, Sees, SessionRule};
 use super::search::{OrderSearch, search};
 use super::serial::{self, Serial};
 use super::transaction::{CommitOutcome, NIL, Transaction, Transactions, TxnStep, Value};
-use crate::evidence::level::{Isolation, Level};
 use crate::finding::Budget;
 
 struct Dice(u64);

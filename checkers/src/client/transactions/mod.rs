@@ -31,15 +31,15 @@ mod serial;
 mod solver;
 mod transaction;
 
+use evidence::history::{History, Object, Op};
+use evidence::text::count;
+use evidence::{Consistency, Evidence};
 use rustc_hash::FxHashSet;
 
-use crate::evidence::{Consistency, Evidence};
 use crate::finding::{Budget, Checker, Clusters, Finding, Opportunities, Suspect, UnknownReason, Verdict};
-use crate::history::{History, Object, Op};
-use crate::text::count;
 
-pub use crate::evidence::level::Level;
 pub use boundary::Boundary;
+pub use evidence::level::Level;
 use transaction::Transactions;
 
 /// The checker of transactions. It treats a single operation on a register or a list as a transaction.

@@ -11,11 +11,12 @@
 //! The suffix `-process` or `-realtime` means that the cycle also contains the order of transactions in one process or in
 //! real time.
 
+use evidence::history::EventRef;
+
 use super::dependencies::Dependency;
 use super::observed::{Observations, VersionId};
 use crate::client::graph::CycleStep;
 use crate::finding::{Anomaly, AnomalyKind};
-use crate::history::EventRef;
 
 /// Creates the anomaly of a cycle. Its title is for example `G-single-realtime` or `G2-item (write skew)`.
 pub(super) fn of_cycle(

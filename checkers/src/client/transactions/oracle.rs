@@ -4,8 +4,9 @@
 //! committed, and every choice of their outcomes. For each order, it computes which transactions a transaction *sees*
 //! (Cerone, Bernardi and Gotsman 2015), or from which snapshot it can have read.
 
+use evidence::level::{Isolation, Level, Order};
+
 use super::transaction::{CommitOutcome, Key, Transactions, TxnStep, Value};
-use crate::evidence::level::{Isolation, Level, Order};
 
 /// Returns whether the transactions satisfy a level. The elements of each list must be unique.
 pub(super) fn satisfies(transactions: &Transactions, level: Level) -> bool {

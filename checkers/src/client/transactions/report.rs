@@ -1,5 +1,8 @@
 //! Judges transactions by one level and collects the anomalies, the most severe first.
 
+use evidence::history::History;
+use evidence::level::{Isolation, Level, Order};
+
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, shortened};
 use super::explain::Explainer;
@@ -9,9 +12,7 @@ use super::search::{OrderSearch, search};
 use super::serial::{self, Serial};
 use super::transaction::Transactions;
 use super::work;
-use crate::evidence::level::{Isolation, Level, Order};
 use crate::finding::{Anomaly, Budget, listed};
-use crate::history::History;
 
 /// The isolation levels whose cycles have different names, from the most severe cycles to the mildest.
 const REPORTED: &[Isolation] = &[

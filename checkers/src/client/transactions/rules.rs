@@ -14,7 +14,7 @@
 //! a transaction *sees* others. The edges through which it sees them are marked as visible. These levels are also violated
 //! if a read returned a version although the transaction sees a later version.
 
-use crate::evidence::level::{Isolation, Level, Order};
+use evidence::level::{Isolation, Level, Order};
 
 /// The edges of a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

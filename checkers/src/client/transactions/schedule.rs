@@ -7,11 +7,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use evidence::history::Time;
+
 use super::candidate::Candidate;
 use super::dependencies::Dependencies;
 use super::observed::{Observations, ReadId, VersionId};
 use super::transaction::{Key, TransactionId, Transactions};
-use crate::history::Time;
 
 /// The number of nodes that can pass a delayed write. After that, the write no longer waits.
 const PATIENCE: usize = 500;

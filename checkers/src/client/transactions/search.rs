@@ -4,6 +4,8 @@
 //! forbidden cycle, the solver excludes all guesses with this cycle, and the search tries again. So the search is exact,
 //! and it needs few guesses if the first one is nearly right.
 
+use evidence::level::{Isolation, Level, Order};
+
 use super::choices::Choices;
 use super::cycles::{Cycle, forbidden, in_graph};
 use super::dependencies::Dependencies;
@@ -12,7 +14,6 @@ use super::rules::{LevelRules, RealTimeRule, Sees};
 use super::schedule;
 use super::solver::{Literal, Solver};
 use super::transaction::Transactions;
-use crate::evidence::level::{Isolation, Level, Order};
 use crate::finding::Budget;
 
 /// The result of a search.

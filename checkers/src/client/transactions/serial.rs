@@ -5,12 +5,12 @@
 //! reads. With this rule, the future of a search depends only on the set of placed transactions (Biswas and Enea, OOPSLA
 //! 2019, section 4.1), so no set is tried twice. The search can miss an order, and [`super::search`] then decides.
 
+use evidence::history::Time;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::observed::{Effect, Observations, VersionId};
 use super::transaction::{Key, Transaction, TransactionId, Transactions, TxnStep};
 use crate::finding::Budget;
-use crate::history::Time;
 use crate::linearizable::scatter;
 
 /// The result of the search.

@@ -1,9 +1,9 @@
 //! Transactions over lists and registers.
 
+use evidence::history::{History, MicroOp, Op, Operation, Reply, Time};
 use rustc_hash::FxHashMap;
 
-pub(super) use crate::history::Value;
-use crate::history::{History, MicroOp, Op, Operation, Reply, Time};
+pub(super) use evidence::history::Value;
 
 /// The position of a transaction in [`Transactions::list`].
 pub(super) type TransactionId = usize;

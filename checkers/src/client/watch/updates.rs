@@ -11,9 +11,11 @@
 
 use std::collections::BTreeMap;
 
+use evidence::history::{History, Op, Operation, Revision, Time, Value};
+use evidence::sort::OrderBy;
+
 use super::{DUPLICATED, LOST, REORDERED, Violation, Watched, client, ended};
 use crate::finding::AnomalyKind;
-use crate::history::{History, Op, Operation, Revision, Time, Value};
 
 /// A write with the revision of its event.
 type Located<'h> = (Revision, &'h Operation);
@@ -148,7 +150,7 @@ struct RevisionOrder<'h> {
 
 impl<'h> RevisionOrder<'h> {
     fn of(mut writes: Vec<Located<'h>>) -> Self {
-        writes.sort_by_key(|(revision, _)| *revision);
+        writes.order_by(|(revision, _)| *revision);
         let (mut acknowledged, mut invoked) = (BTreeMap::new(), BTreeMap::new());
         for &(revision, write) in writes.iter().rev().filter(|(_, write)| write.reply().is_some()) {
             if acknowledged.first_key_value().is_none_or(|(time, _)| ended(write) < *time) {

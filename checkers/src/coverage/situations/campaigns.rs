@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 
+use evidence::history::trace::{Role, Term, TraceEvent};
+use evidence::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
+use evidence::{Observable, TraceCoverage};
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::{Observable, TraceCoverage};
-use crate::history::trace::{Role, Term, TraceEvent};
-use crate::history::{Completion, EventRef, NodeId, OpKind, Recorded, Time};
 
 /// A leader counts as working if an update succeeds that a client invoked after the campaign. A leader that is only
 /// alive does not count as working: a campaign against an isolated leader is necessary.

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::moment::{RunEvent, What};
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
-use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
-use crate::history::{
+use evidence::Evidence;
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
+use evidence::history::{
     Event, EventIndex, EventRef, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Recorded,
 };
+
+use super::moment::{RunEvent, What};
 use crate::raft::log_view::LogView;
 
 /// The state of all nodes.

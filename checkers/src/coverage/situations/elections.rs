@@ -2,13 +2,14 @@
 
 use std::slice::from_ref;
 
+use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
+use evidence::history::{EventRef, NodeId};
+use evidence::trace::TransferPhase;
+use evidence::{Observable, TraceCoverage};
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::{Observable, TraceCoverage};
-use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
-use crate::history::{EventRef, NodeId};
-use crate::trace::TransferPhase;
 
 /// A rejected PreVote shows that PreVote works: a returning node learns that there is a working leader, and does not
 /// start a campaign.

@@ -2,12 +2,13 @@
 
 use std::slice::from_ref;
 
+use evidence::TraceCoverage;
+use evidence::history::trace::TraceEvent;
+use evidence::history::{Event, FaultEffect};
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::TraceCoverage;
-use crate::history::trace::TraceEvent;
-use crate::history::{Event, FaultEffect};
 
 /// If no running node can exchange messages with a majority of the nodes, Raft guarantees safety, but not progress.
 pub(super) const QUORUM_LOST: Situation = Situation {

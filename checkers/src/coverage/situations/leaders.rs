@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use evidence::history::trace::{LogIndex, Role, Term, TraceEvent};
+use evidence::history::{Event, EventRef, FaultPhase, NodeId};
+use evidence::text::count;
+use evidence::{Observable, TraceCoverage};
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation, Stateless};
-use crate::evidence::{Observable, TraceCoverage};
-use crate::history::trace::{LogIndex, Role, Term, TraceEvent};
-use crate::history::{Event, EventRef, FaultPhase, NodeId};
-use crate::text::count;
 
 /// Two leaders at the same time are correct, because Raft guarantees at most one leader per *term*. But the replies of
 /// the older leader must still be correct.

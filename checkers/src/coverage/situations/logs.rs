@@ -2,11 +2,12 @@
 
 use std::slice::from_ref;
 
+use evidence::history::trace::{SnapshotOrigin, TraceEvent};
+use evidence::{Observable, TraceCoverage};
+
 use super::cluster::{ClusterState, NodeState};
 use super::moment::RunEvent;
 use super::{Sightings, Situation, Stateless};
-use crate::evidence::{Observable, TraceCoverage};
-use crate::history::trace::{SnapshotOrigin, TraceEvent};
 
 /// A follower that is too far behind receives a snapshot, because its leader no longer has the entries that the
 /// follower lacks.

@@ -15,6 +15,9 @@
 //!
 //! To add a situation, define it in a file of this directory, add it to [`SITUATIONS`], and require it in a scenario.
 
+use evidence::history::{EventRef, Phase, Recorded, Time};
+use evidence::{Evidence, Expectations, Observable, TraceCoverage};
+
 mod campaigns;
 mod cluster;
 mod elections;
@@ -23,9 +26,6 @@ mod leaders;
 mod logs;
 mod moment;
 mod reads;
-
-use crate::evidence::{Evidence, Expectations, Observable, TraceCoverage};
-use crate::history::{EventRef, Phase, Recorded, Time};
 
 use cluster::ClusterState;
 use moment::{RunEvent, What, moments};

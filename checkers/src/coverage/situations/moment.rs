@@ -2,9 +2,10 @@
 
 use std::iter;
 
-use crate::evidence::Evidence;
-use crate::history::trace::{Place, Trace, TraceEvent};
-use crate::history::{Event, EventIndex, EventRef, FaultPhase, History, NodeId, Recorded, Time};
+use evidence::Evidence;
+use evidence::history::trace::{Place, Trace, TraceEvent};
+use evidence::history::{Event, EventIndex, EventRef, FaultPhase, History, NodeId, Recorded, Time};
+use evidence::sort::OrderBy;
 
 /// One event of the history or of a trace.
 pub(super) struct RunEvent<'a> {
@@ -92,7 +93,7 @@ fn in_order(history: &History) -> impl Iterator<Item = RunEvent<'_>> {
     let incidents = history.incidents().iter().map(|(index, event)| (*index, Recorded::Incident(event)));
     let mut injections: Vec<_> =
         incidents.filter_map(|(index, event)| Some((began(event)?, index, event))).collect();
-    injections.sort_by_key(|&(began, ..)| began);
+    injections.order_by(|&(began, ..)| began);
     let mut injections = injections.into_iter().peekable();
     let mut others = history.recorded().filter(move |(_, recorded)| began(*recorded).is_none()).peekable();
     iter::from_fn(move || {

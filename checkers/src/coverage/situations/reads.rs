@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 
+use evidence::TraceCoverage;
+use evidence::history::trace::Term;
+use evidence::history::{Completion, EventRef, Op, Recorded, Reply};
+
 use super::cluster::ClusterState;
 use super::moment::RunEvent;
 use super::{Detector, Sightings, Situation};
-use crate::evidence::TraceCoverage;
-use crate::history::trace::Term;
-use crate::history::{Completion, EventRef, Op, Recorded, Reply};
 
 /// The old leader must not answer such a read from its own state.
 pub(super) const READ_AT_DEPOSED_LEADER: Situation = Situation {

@@ -6,12 +6,12 @@
 //! acknowledged, and empty where no write succeeded. The faults in force are shaded across all rows. All panels have
 //! the same linear time scale.
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::leadership::leadership_intervals;
-use crate::history::trace::{Role, Trace, TraceEvent};
-use crate::history::{NodeId, OpKind, Operation, Phase, Time};
-use crate::text::joined;
+use evidence::Evidence;
+use evidence::disturbance::{Disturbance, disturbances};
+use evidence::history::trace::{Role, Trace, TraceEvent};
+use evidence::history::{NodeId, OpKind, Operation, Phase, Time};
+use evidence::leadership::leadership_intervals;
+use evidence::text::joined;
 
 use super::svg::{Svg, width_of};
 use super::time_axis::{AxisSpan, TimeAxis};

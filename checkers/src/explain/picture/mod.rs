@@ -20,17 +20,18 @@ mod time_axis;
 use std::collections::BTreeMap;
 
 pub use self::leadership::{Panel, leadership};
+use evidence::Evidence;
+use evidence::disturbance::disturbances;
+use evidence::history::{Completion, NodeId, Operation, ProcessId, Time};
+use evidence::leadership::leadership_intervals;
+use evidence::text::{joined, seconds};
+
 use self::scale::Scale;
 use self::scene::{arrows, concurrent};
 pub use self::strips::{Group, Strip, strips};
 use self::svg::{Svg, width_of};
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::leadership_intervals;
 use crate::explain::counterexample::Counterexample;
 use crate::finding::{Anomaly, Finding, Verdict};
-use crate::history::{Completion, NodeId, Operation, ProcessId, Time};
-use crate::text::{joined, seconds};
 
 /// The maximum size of a picture, in bytes.
 pub const BYTES_MAX: usize = 200_000;

@@ -1,7 +1,7 @@
 //! The time axis of a counterexample. Operations take milliseconds, but can be seconds apart. So the distance between
 //! two events in the picture grows with the logarithm of the time between the events.
 
-use crate::history::Time;
+use evidence::history::Time;
 
 /// The maximum number of events outside the counterexample that get their own positions on the axis.
 const MOMENTS_MAX: usize = 60;

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 
-use crate::evidence::Evidence;
+use evidence::Evidence;
+use evidence::history::{Completion, Op, Operation, Reply, Time};
+
 use crate::explain::counterexample::{CoreOperation, Counterexample};
-use crate::history::{Completion, Op, Operation, Reply, Time};
 
 /// Returns the operations that are not part of the counterexample, but access the same keys and were open during the
 /// period of the picture.

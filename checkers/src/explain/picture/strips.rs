@@ -2,10 +2,10 @@
 //! leader and periods with two leaders. In all strips, time 0 is the start of the first fault, so many systems can be
 //! compared under the same fault.
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::{LeadershipInterval, leadership_intervals};
-use crate::history::{NodeId, Phase, Time};
+use evidence::Evidence;
+use evidence::disturbance::disturbances;
+use evidence::history::{NodeId, Phase, Time};
+use evidence::leadership::{LeadershipInterval, leadership_intervals};
 
 use super::svg::{Svg, width_of};
 use super::time_axis::{AxisSpan, SECOND_NS, TimeAxis};

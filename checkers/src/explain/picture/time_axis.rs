@@ -1,6 +1,6 @@
 //! A linear time axis that several runs share, so that the runs can be compared.
 
-use crate::history::Time;
+use evidence::history::Time;
 
 use super::svg::Svg;
 

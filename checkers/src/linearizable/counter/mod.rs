@@ -12,8 +12,9 @@
 mod bounds;
 mod search;
 
+use evidence::history::{History, Op, Operation, Reply, Value};
+
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
-use crate::history::{History, Op, Operation, Reply, Value};
 
 /// Checks the operations of one counter.
 pub(super) fn check(operations: &[&Operation], budget: Budget, report: &mut FindingBuilder<'_>) {

@@ -1,11 +1,12 @@
 //! Decides with the search whether a counter with different amounts, or with additions that return its value, is linearizable.
 
+use evidence::history::Operation;
+use evidence::text::count;
+
 use super::{Addition, CounterCalls};
 use crate::finding::{AnomalyKind, Budget, FindingBuilder};
-use crate::history::Operation;
 use crate::linearizable::judge;
 use crate::model::{Call, Model, ObjectJudgement, SequentialSpec};
-use crate::text::count;
 /// A counter without limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Sum(i128);

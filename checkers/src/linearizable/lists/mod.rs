@@ -25,8 +25,8 @@ use super::replay::replay;
 use super::search::{SearchOutcome, search};
 use super::zones::{Zones, zones};
 use crate::finding::Budget;
-use crate::history::{Op, Reply, Value, Values};
 use crate::model::{Call, List, Model, ObjectJudgement, Register};
+use evidence::history::{Op, Reply, Value, Values};
 use rustc_hash::FxBuildHasher;
 
 /// Judges the calls of a list that is empty at the beginning. Returns `None` if the fast check has no verdict.

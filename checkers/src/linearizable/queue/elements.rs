@@ -4,8 +4,9 @@
 //! elements in the queue. A dequeue with an unknown outcome may have taken one element.
 
 use crate::finding::{AnomalyKind, FindingBuilder};
-use crate::history::{Op, Operation, Reply, Value};
-use crate::text::count;
+use evidence::history::{Op, Operation, Reply, Value};
+use evidence::sort::OrderBy;
+use evidence::text::count;
 use rustc_hash::FxHashMap;
 
 /// An element and the operations on it.
@@ -68,7 +69,7 @@ impl<'a> QueueCalls<'a> {
             }
         }
         for element in &mut queue.elements {
-            element.dequeues.sort_by_key(|dequeue| dequeue.complete_event);
+            element.dequeues.order_by(|dequeue| dequeue.complete_event);
         }
         queue
     }

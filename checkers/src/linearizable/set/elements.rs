@@ -1,7 +1,7 @@
 //! The elements and reads of a set that only grows, as far as linearizable and eventually consistent sets share them.
 
 use crate::finding::{AnomalyKind, FindingBuilder};
-use crate::history::{History, Op, Operation, Reply, Time, Value};
+use evidence::history::{History, Op, Operation, Reply, Time, Value};
 use rustc_hash::FxHashMap;
 
 /// An element of a set.

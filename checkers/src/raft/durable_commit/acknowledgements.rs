@@ -3,9 +3,10 @@
 //! An older acknowledgement causes a wrong commit only if the entry at its index was replaced, which is rare. But a
 //! follower records a term before it sends a message in this term, so the traces show the mistake without such a commit.
 
-use crate::evidence::Evidence;
+use evidence::Evidence;
+use evidence::history::trace::TraceEvent;
+
 use crate::finding::AnomalyKind;
-use crate::history::trace::TraceEvent;
 use crate::raft::Anomalies;
 
 pub(super) fn judge(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {

@@ -6,10 +6,11 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use crate::evidence::Evidence;
+use evidence::Evidence;
+use evidence::history::NodeId;
+use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+
 use crate::finding::AnomalyKind;
-use crate::history::NodeId;
-use crate::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
 use crate::raft::Anomalies;
 use crate::raft::lineage::{EntryId, Lineage};
 

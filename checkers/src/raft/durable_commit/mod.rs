@@ -25,11 +25,11 @@ use std::collections::BTreeSet;
 use self::commits::{Commit, Commits};
 use super::log_view::LogView;
 use super::{Anomalies, entry_map, label, silent_nodes, when};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
-use crate::history::NodeId;
-use crate::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
-use crate::text::count;
+use evidence::history::NodeId;
+use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {

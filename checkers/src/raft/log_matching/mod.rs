@@ -15,10 +15,10 @@ use std::cell::OnceCell;
 use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, entry_map};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
-use crate::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
-use crate::text::count;
+use evidence::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 /// What the traces show about the entry with a given index and term.

@@ -5,8 +5,9 @@
 
 use std::cell::OnceCell;
 
+use evidence::history::trace::{LogIndex, Place, Term, TraceEvent};
+
 use crate::finding::AnomalyKind;
-use crate::history::trace::{LogIndex, Place, Term, TraceEvent};
 use crate::raft::Anomalies;
 use crate::raft::lineage::Lineage;
 use crate::raft::log_view::LogView;

@@ -5,8 +5,9 @@
 
 mod terms;
 
+use evidence::history::trace::{LogIndex, SnapshotOrigin, Term, TraceEvent};
+
 use self::terms::Terms;
-use crate::history::trace::{LogIndex, SnapshotOrigin, Term, TraceEvent};
 
 /// What a trace shows about the log at one moment.
 #[derive(Clone, Debug, Default)]

@@ -2,7 +2,7 @@
 //!
 //! The memory does not depend on the values of the indexes, which a trace can choose freely.
 
-use crate::history::trace::{LogIndex, Term};
+use evidence::history::trace::{LogIndex, Term};
 
 /// A map from indexes to terms that is fast for changes at its end.
 #[derive(Clone, Debug, Default)]

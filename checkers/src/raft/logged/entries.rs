@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use evidence::history::trace::{Place, Progress, Role, TraceEvent};
+use evidence::history::{Phase, Time};
+use evidence::overload::counted_between;
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Exception, Observable, TraceCoverage, receipts};
+
 use super::{NO_ENTRIES, clusters};
-use crate::evidence::overload::counted_between;
-use crate::evidence::{Evidence, Exception, Observable, TraceCoverage, receipts};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities, UnknownReason};
-use crate::history::trace::{Place, Progress, Role, TraceEvent};
-use crate::history::{Phase, Time};
 use crate::raft::Anomalies;
-use crate::text::{count, names, seconds};
 
 pub(in crate::raft) const APPEND_ONLY: Logged =
     Logged::new(TraceCoverage::Leadership, &[Observable::Truncation], append_only);

@@ -9,11 +9,13 @@ pub(super) mod pre_votes;
 pub(super) mod timers;
 pub(super) mod votes;
 
-use crate::evidence::Evidence;
-use crate::evidence::restorations::restorations;
+use evidence::Evidence;
+use evidence::history::trace::{Place, Role, TraceEvent};
+use evidence::history::{Event, NodeId, Phase, Time};
+use evidence::restorations::restorations;
+use evidence::sort::OrderBy;
+
 use crate::finding::Finding;
-use crate::history::trace::{Place, Role, TraceEvent};
-use crate::history::{Event, NodeId, Phase, Time};
 
 const NO_ENTRIES: &str = "a log does not show the entries of a node";
 const NOT_FIXED: &str = "the voters changed, and a log does not show which of them a node counts";
@@ -49,7 +51,7 @@ pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
             _ => {}
         }
     }
-    counts.sort_by_key(|(at, _)| *at);
+    counts.order_by(|(at, _)| *at);
     let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
     let changed =
         counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);

@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use evidence::disturbance::Disturbance;
+use evidence::history::Time;
+use evidence::history::trace::{PreVoteAnswer, Role, TraceEvent};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Exception, Observable, TraceCoverage};
+
 use super::timers::{Campaigns, Repeated};
 use super::{booted_at, while_fixed};
-use crate::evidence::disturbance::Disturbance;
-use crate::evidence::{Evidence, Exception, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
-use crate::history::Time;
-use crate::history::trace::{PreVoteAnswer, Role, TraceEvent};
 use crate::raft::check_quorum::lacking_voters;
 use crate::raft::conditions::{Conditions, SECOND, Window};
 use crate::raft::steps::{NodeStep, NodeSteps, Reason, StepKind, Tenure};
 use crate::raft::{Anomalies, without_settings};
-use crate::text::{count, names, seconds};
 
 pub(in crate::raft) const PRE_VOTE: Logged = Logged {
     unstated: |expected| {

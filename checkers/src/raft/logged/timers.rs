@@ -5,17 +5,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{Place, Role, Term};
+use evidence::history::{NodeId, Time};
+use evidence::sort::OrderBy;
+use evidence::text::count;
+use evidence::{Evidence, Exception, Observable, TraceCoverage};
+
 use super::{NOT_FIXED, booted_at, fixed_voters};
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::{Evidence, Exception, Observable, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
-use crate::history::trace::{Place, Role, Term};
-use crate::history::{NodeId, Time};
 use crate::raft::check_quorum;
 use crate::raft::conditions::{Conditions, SECOND, Window};
 use crate::raft::steps::{NodeStep, Reason, StepKind, Tenure};
 use crate::raft::{Anomalies, without_settings};
-use crate::text::count;
 
 pub(in crate::raft) const CHECK_QUORUM: Logged = Logged {
     unstated: |expected| {
@@ -49,7 +51,7 @@ impl<K> Repeated<'_, K> {
     /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them.
     pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
         let mut wrong = Vec::from_iter(self.wrong.into_values());
-        wrong.sort_by_key(|(place, _)| place.at_ns());
+        wrong.order_by(|(place, _)| place.at_ns());
         if wrong.len() >= REPETITIONS.max(2 * self.right + 1) {
             let (last, what) = &wrong[REPETITIONS - 1];
             let what = format!("{what}; this happened {}", count(wrong.len(), "time"));

@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::history::NodeId;
+use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::text::count;
+use evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
+
 use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters, while_fixed};
-use crate::evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
-use crate::history::NodeId;
-use crate::history::trace::{Place, Role, Term, TraceEvent};
 use crate::raft::Anomalies;
 use crate::raft::conditions::SECOND;
-use crate::text::count;
 
 pub(in crate::raft) const ONE_VOTE: Logged = Logged {
     needs_times: false,

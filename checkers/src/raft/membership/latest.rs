@@ -3,8 +3,9 @@
 //! A boot, an append, a truncation and the installation of a snapshot each consist of several events, between which the
 //! log and the configuration may disagree. So they are compared at the next event that begins another action.
 
+use evidence::history::trace::{LogIndex, Place, Trace, TraceEvent};
+
 use crate::finding::AnomalyKind;
-use crate::history::trace::{LogIndex, Place, Trace, TraceEvent};
 use crate::raft::Anomalies;
 use crate::raft::lineage::{EntryId, KnownMembers, Lineage};
 

@@ -12,13 +12,14 @@
 
 mod latest;
 
+use evidence::history::NodeId;
+use evidence::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
+use evidence::text::{count, names};
+use evidence::{Evidence, TraceCoverage};
+
 use super::Anomalies;
 use super::lineage::{KnownMembers, Lineage};
-use crate::evidence::{Evidence, TraceCoverage};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
-use crate::history::NodeId;
-use crate::history::trace::{LogIndex, Place, Role, Term, Trace, TraceEvent};
-use crate::text::{count, names};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "membership",

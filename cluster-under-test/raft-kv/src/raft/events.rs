@@ -1,7 +1,7 @@
 //! The events that a node reports in its [trace](crate::trace). The checkers define them, because they specify the format.
 
-pub(crate) use checkers::trace::Members as MemberIds;
-pub use checkers::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
+pub(crate) use evidence::trace::Members as MemberIds;
+pub use evidence::trace::{Digest, PreVoteAnswer, SnapshotOrigin, TraceEvent, TransferPhase};
 
 use super::{Entry, Member, NodeId, Payload, RequestId, Suffrage};
 use crate::hash::Hasher;
@@ -36,8 +36,8 @@ pub(crate) fn entry_digest(entry: &Entry) -> Digest {
 }
 
 /// Converts the id of a node to the id that traces use, which has 16 bits.
-pub(crate) fn traced(node: NodeId) -> checkers::history::NodeId {
-    checkers::history::NodeId(u16::try_from(node).unwrap_or(u16::MAX))
+pub(crate) fn traced(node: NodeId) -> evidence::history::NodeId {
+    evidence::history::NodeId(u16::try_from(node).unwrap_or(u16::MAX))
 }
 
 /// Returns the voters and the learners of a configuration.

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use checkers::history::trace::TraceEvent;
+use evidence::history::trace::TraceEvent;
 use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, Failpoint};
 use serde_json::json;
 

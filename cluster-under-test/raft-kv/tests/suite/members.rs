@@ -1,6 +1,6 @@
 //! Tests of membership changes and leadership transfers in clusters of real processes.
 
-use checkers::history::trace::TraceEvent;
+use evidence::history::trace::TraceEvent;
 use serde_json::{Value, json};
 
 use crate::support::{Cluster, Node, encode, until};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::Output;
 
-use checkers::history::trace::{Role, SnapshotOrigin, TraceEvent, TraceLine};
+use evidence::history::trace::{Role, SnapshotOrigin, TraceEvent, TraceLine};
 use serde_json::json;
 
 use crate::support::{Cluster, text, until};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::support::{Cluster, encode, until};
-use checkers::history::trace::TraceEvent;
+use evidence::history::trace::TraceEvent;
 use serde_json::{Value, json};
 
 /// Returns the status code with which a leader answers a request after both followers have crashed. CheckQuorum is off,

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use checkers::history::NodeId;
-use checkers::history::trace::{Trace, TraceLine};
+use evidence::history::NodeId;
+use evidence::history::trace::{Trace, TraceLine};
 use serde_json::{Value, json};
 
 /// A timeout that no passing test reaches.

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use checkers::TraceCoverage;
-use checkers::history::OpKind;
+use evidence::TraceCoverage;
+use evidence::history::OpKind;
 
 use super::raft_kv::{CLIENT_PORT, node_command};
 use crate::description::MAIN_PROCESS;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use checkers::TraceCoverage;
-use checkers::history::{NodeId, OpKind};
+use evidence::TraceCoverage;
+use evidence::history::{NodeId, OpKind};
 
 use super::SYSTEMS;
 use crate::description::http_kv::HttpKv;

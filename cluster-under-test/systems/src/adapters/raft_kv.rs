@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use checkers::history::OpKind;
+use evidence::history::OpKind;
 use raft_kv::bugs::BUGS;
 use raft_kv::failpoint::{EXIT_FAILPOINT, FAILPOINTS, USUAL};
 use raft_kv::node::Tuning;

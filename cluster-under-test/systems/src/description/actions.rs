@@ -8,9 +8,9 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use checkers::history::{NodeId, Op};
-use checkers::log_lines::printable;
-use checkers::trace::{Digest, LogIndex, Progress};
+use evidence::history::{NodeId, Op};
+use evidence::text::log_lines::printable;
+use evidence::trace::{Digest, LogIndex, Progress};
 use nemesis::cluster::{Compacted, Suffrage};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserializer};

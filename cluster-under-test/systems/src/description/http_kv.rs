@@ -17,8 +17,8 @@ use std::net::SocketAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use checkers::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
-use checkers::log_lines::is_error;
+use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
+use evidence::text::log_lines::is_error;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

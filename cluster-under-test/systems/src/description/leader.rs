@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use checkers::{Observable, TraceCoverage};
+use evidence::{Observable, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use super::Description;

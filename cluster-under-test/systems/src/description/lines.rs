@@ -21,9 +21,9 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use checkers::history::{Completion, FailureReason, MicroOp, Op, OpKind};
-use checkers::model::Object;
-use checkers::trace::SecondResponse;
+use evidence::history::Object;
+use evidence::history::{Completion, FailureReason, MicroOp, Op, OpKind};
+use evidence::trace::SecondResponse;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -291,7 +291,7 @@ impl Client for LinesClient {
 mod tests {
     use std::time::Duration;
 
-    use checkers::history::Reply;
+    use evidence::history::Reply;
 
     use super::*;
     use crate::node::settings::Reads;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use checkers::Exception;
+use evidence::Exception;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};

@@ -6,7 +6,7 @@
 use std::io;
 use std::process::Command;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::CommandArgument;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use checkers::log_lines::printable;
+use evidence::text::log_lines::printable;
 
 use super::pattern::{Pattern, Subject};
 use super::values::Placeholders;

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use checkers::log_lines::without_colours;
-use checkers::trace::{
+use evidence::text::log_lines::without_colours;
+use evidence::trace::{
     Digest, PreVoteAnswer, Progress, Role, SnapshotOrigin, Term, TraceEvent, TransferPhase,
 };
 use regex::Regex;

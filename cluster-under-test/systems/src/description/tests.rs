@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use checkers::history::{Completion, NodeId, Op, Reply};
-use checkers::model::Object;
-use checkers::trace::{Role, TraceEvent};
+use evidence::history::Object;
+use evidence::history::{Completion, NodeId, Op, Reply};
+use evidence::trace::{Role, TraceEvent};
 
 use super::*;
 use crate::{ClientOptions, Guard, NodeSpec, Observe, Reads, Translator};

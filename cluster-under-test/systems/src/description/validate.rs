@@ -1,6 +1,6 @@
 //! Checks what the types of a description do not: placeholders, ranges, and fields that depend on each other.
 
-use checkers::Exception;
+use evidence::Exception;
 use nemesis::clock::SPEED_MAX;
 use std::fmt;
 

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::calculation::Condition;

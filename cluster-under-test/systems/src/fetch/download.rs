@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use checkers::log_lines::printable;
+use evidence::text::log_lines::printable;
 
 use super::tool::{cannot_run, create_directory, entries, failure};
 use crate::error::{Error, Result};

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use checkers::log_lines::printable;
+use evidence::text::log_lines::printable;
 
 use crate::error::{Error, Result};
 

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use parking_lot::Mutex;
 
 use crate::node::program::Program;

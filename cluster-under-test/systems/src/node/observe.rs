@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use checkers::history::NodeId;
-use checkers::trace::{Digest, LogIndex, TraceEvent};
+use evidence::history::NodeId;
+use evidence::trace::{Digest, LogIndex, TraceEvent};
 
 /// The digest of a node's state, as the node reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use checkers::history::FailureReason;
-use checkers::history::{Completion, MicroOp, Op, Value};
-use checkers::model::Object;
-use checkers::trace::SecondResponse;
+use evidence::history::FailureReason;
+use evidence::history::Object;
+use evidence::history::{Completion, MicroOp, Op, Value};
+use evidence::trace::SecondResponse;
 
 use crate::node::settings::Reads;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 use checkers::history::NodeId;
 use checkers::plain::{lines, one_line};
 use checkers::situations::Observed;
+use checkers::sort::OrderBy;
 use checkers::timeline::{ShownFault, ShownFinding, period};
 use checkers::{Diagnosis, Evidence, Finding, Timeline, Verdict};
 use maud::{Markup, html};
@@ -113,7 +114,7 @@ impl RunPage<'_> {
         let causes = self.diagnosis.map(Diagnosis::sentences);
         let not_checked = checkers::finding::not_checked(self.findings);
         let mut findings = timeline.findings.iter().enumerate().collect::<Vec<_>>();
-        findings.sort_by_key(|(_, finding)| Reverse(finding.verdict));
+        findings.order_by(|(_, finding)| Reverse(finding.verdict));
         html! {
             header id="summary" class=(verdict.to_string()) {
                 p.run { (one_line(&about)) " · harness " (plan.harness) }
@@ -222,7 +223,7 @@ impl RunPage<'_> {
         let period = (ns(from - 1000.0), ns(until + 500.0));
         let logs = ["stderr.log", "stdout.log"].map(|name| self.run.node(node).join(name));
         let mut written = logs.iter().flat_map(|path| logs::timed_lines(path, period)).collect::<Vec<_>>();
-        written.sort_by_key(|(at, _)| *at);
+        written.order_by(|(at, _)| *at);
         let excess = written.len().saturating_sub(LOG_LINES_MAX);
         let shown = written.split_off(excess).into_iter().map(|(at, line)| {
             let at = (at.saturating_sub(origin_ns) / 1000) as f64 / 1000.0;

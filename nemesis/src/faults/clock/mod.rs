@@ -14,8 +14,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::history::Source::{ClockProbe, File, Nemesis};
+use evidence::history::NodeId;
+use evidence::history::Source::{ClockProbe, File, Nemesis};
 
 use super::context::{FaultContext, Proof};
 use super::error::{FaultError, FaultResult};

@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{DiskJournal, Mount, Nemesis, Processes};
+use evidence::history::NodeId;
+use evidence::history::Source::{DiskJournal, Mount, Nemesis, Processes};
 use rand::RngExt;
 
 use super::power::lose_power;

@@ -18,8 +18,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Nemesis, Processes, UnusedDisk};
+use evidence::history::NodeId;
+use evidence::history::Source::{Nemesis, Processes, UnusedDisk};
 
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};

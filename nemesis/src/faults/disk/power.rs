@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{DiskJournal, DiskLoss, Mount};
+use evidence::history::NodeId;
+use evidence::history::Source::{DiskJournal, DiskLoss, Mount};
 
 use super::{DISK, MODE, NTH, PATH, View, arm, changes, disk, from_nth, look, mode, operation};
 use crate::Rng;
@@ -29,7 +29,7 @@ use crate::faults::{Fault, Mechanism, Param, Params};
 use crate::faults::{FaultError, Needs};
 use crate::net::Resets;
 use crate::target::Target;
-use checkers::history::Source::File;
+use evidence::history::Source::File;
 
 /// The time limit within which the chosen operation must occur. A cluster with clients syncs many times per second. But
 /// files are renamed only with snapshots, which are several seconds apart.

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{DiskJournal, DiskProbe, Nemesis};
+use evidence::history::NodeId;
+use evidence::history::Source::{DiskJournal, DiskProbe, Nemesis};
 use nix::errno::Errno;
 use rand::RngExt;
 

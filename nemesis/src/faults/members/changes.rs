@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use checkers::history::Source::MemberList;
-use checkers::history::{NodeId, Observation};
+use evidence::history::Source::MemberList;
+use evidence::history::{NodeId, Observation};
 
 use crate::cluster::{Answer, Cluster, ClusterError, Membership, Suffrage};
 use crate::faults::Needs;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{MemberList, Nemesis, Processes};
+use evidence::history::NodeId;
+use evidence::history::Source::{MemberList, Nemesis, Processes};
 
 use super::context::FaultContext;
 use super::error::{FaultError, FaultResult};

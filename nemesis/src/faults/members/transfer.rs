@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Nemesis, Response, Traces};
+use evidence::history::NodeId;
+use evidence::history::Source::{Nemesis, Response, Traces};
 use rand::seq::SliceRandom;
 
 use super::changes::membership;

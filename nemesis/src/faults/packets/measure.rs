@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use checkers::history::Source::{self, LinkProbe, SwitchCounters};
+use evidence::history::Source::{self, LinkProbe, SwitchCounters};
 
 use crate::faults::Needs;
 use crate::faults::context::{FaultContext, Proof};

@@ -10,8 +10,8 @@ use std::mem::take;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::history::Source::{LinkProbe, Nemesis, SwitchRules};
+use evidence::history::NodeId;
+use evidence::history::Source::{LinkProbe, Nemesis, SwitchRules};
 
 use super::context::FaultContext;
 use super::error::FaultResult;

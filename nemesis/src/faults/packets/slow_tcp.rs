@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Nemesis, TcpInfo};
+use evidence::history::NodeId;
+use evidence::history::Source::{Nemesis, TcpInfo};
 
 use crate::Rng;
 use crate::cluster::{ActiveFault, ClusterError, Links};

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use rand::seq::IndexedRandom;
 
 use super::{ExpectedService, all_links, cut, nodes_outside_core, touches};

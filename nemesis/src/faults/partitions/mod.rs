@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::history::Source::{LinkProbe, Nemesis, Shape, SwitchCounters};
+use evidence::history::NodeId;
+use evidence::history::Source::{LinkProbe, Nemesis, Shape, SwitchCounters};
 
 use super::context::{FaultContext, Proof};
 use super::error::FaultResult;

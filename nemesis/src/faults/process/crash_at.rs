@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Processes, Waitid};
+use evidence::history::NodeId;
+use evidence::history::Source::{Processes, Waitid};
 use rand::seq::SliceRandom;
 
 use super::{all_running, require_ended, running_target};

@@ -3,8 +3,8 @@
 use std::mem::take;
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Processes, Waitid};
+use evidence::history::NodeId;
+use evidence::history::Source::{Processes, Waitid};
 use nix::sys::signal::Signal;
 
 use super::named::{self, NAMED_PROCESS};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use checkers::history::Source::{File, Nemesis, Processes};
-use checkers::history::{NodeId, Observation};
+use evidence::history::Source::{File, Nemesis, Processes};
+use evidence::history::{NodeId, Observation};
 use nix::unistd::Pid;
 
 use super::context::{FaultContext, Proof};

@@ -2,8 +2,8 @@
 
 use std::mem::take;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{File, Nemesis, Processes};
+use evidence::history::NodeId;
+use evidence::history::Source::{File, Nemesis, Processes};
 use nix::sys::signal::Signal;
 
 use super::look;

@@ -6,8 +6,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::history::Source::{File, Processes};
+use evidence::history::NodeId;
+use evidence::history::Source::{File, Processes};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use checkers::history::NodeId;
-use checkers::history::Source::{Nemesis, SwitchCounters};
+use evidence::history::NodeId;
+use evidence::history::Source::{Nemesis, SwitchCounters};
 
 use crate::Rng;
 use crate::cluster::{ActiveFault, Cluster};

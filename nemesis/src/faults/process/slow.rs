@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
-use checkers::history::Source::{File, Nemesis, Processes};
+use evidence::history::NodeId;
+use evidence::history::Source::{File, Nemesis, Processes};
 
 use super::pause::resume;
 use super::{PROCESS, all_running, heal_each, in_stat, running, running_target};

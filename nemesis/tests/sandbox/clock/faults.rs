@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
-use checkers::history::{FaultEffect, NodeId, Outcome};
+use evidence::history::{FaultEffect, NodeId, Outcome};
 use nemesis::clock::probe::ProbeProcess;
 use nemesis::clock::{Child, Clock, ClockChange, ClockLevel, NodeClock};
 use nemesis::cluster::{Clocks, Cluster, ClusterError, Links, Processes};

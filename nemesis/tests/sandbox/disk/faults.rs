@@ -10,7 +10,7 @@ use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Disks, Links, Processes};
 use nemesis::disk::{

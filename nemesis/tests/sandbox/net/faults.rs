@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use checkers::history::{NodeId, Outcome};
+use evidence::history::{NodeId, Outcome};
 use nemesis::cluster::{ActiveFault, Cluster, ClusterError, Links, Processes};
 use nemesis::faults::FAULTS;
 use nemesis::net::{

@@ -12,7 +12,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::net::{NetworkOptions, Request, Sandbox, doctor, enter};
 use nemesis::os::{NodeProcess, NodeProcesses, proc};
 use nix::sys::prctl::set_child_subreaper;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use checkers::history::NodeId;
+use evidence::history::NodeId;
 use nemesis::net::{Endpoint, LinkCounters, Network, NetworkOptions, Rule, Sandbox};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, sendto, socket,

@@ -4,8 +4,10 @@
 mod lists;
 mod registers;
 
+use evidence::level::Isolation;
+use evidence::sort::OrderBy;
+
 use super::transaction::{CommitOutcome, Key, TransactionId, Transactions, Value};
-use crate::evidence::level::Isolation;
 
 /// The position of a version in [`Observations::versions`].
 pub(super) type VersionId = usize;
@@ -129,8 +131,8 @@ impl Observations {
         let rules = ReadRules::of(isolation);
         lists::observe(&mut observed, transactions, &writes, rules);
         registers::observe(&mut observed, transactions, &writes, rules);
-        observed.reads.sort_by_key(|read| (read.reader, read.step));
-        observed.anomalies.sort_by_key(|anomaly| (anomaly.kind, anomaly.reader));
+        observed.reads.order_by(|read| (read.reader, read.step));
+        observed.anomalies.order_by(|anomaly| (anomaly.kind, anomaly.reader));
         observed
     }
 }

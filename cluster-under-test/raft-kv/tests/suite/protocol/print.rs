@@ -95,7 +95,7 @@ impl Printer {
             Output::Transferred { .. } | Output::Members(_) => return None,
             Output::AckEarly { .. } => "does not wait for the commit".to_owned(),
             Output::Trace(TraceEvent::Members { voters, learners, .. }) => {
-                let nodes = |ids: &[checkers::history::NodeId]| {
+                let nodes = |ids: &[evidence::history::NodeId]| {
                     nodes(&ids.iter().map(|id| id.0.into()).collect::<Vec<NodeId>>())
                 };
                 let mut what = format!("uses voters {}", nodes(voters));

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{Completion, Reply, Value};
+use evidence::history::{Completion, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -209,8 +209,8 @@ impl EtcdGateway {
 
 #[cfg(test)]
 mod tests {
-    use checkers::history::Op;
-    use checkers::model::Object;
+    use evidence::history::Object;
+    use evidence::history::Op;
 
     use super::super::tests::{Script, client, gateway, list_at};
     use super::*;

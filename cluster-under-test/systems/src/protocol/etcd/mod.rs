@@ -37,8 +37,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 
-use checkers::history::{Completion, FailureReason, MicroOp, Op, OpKind, Reply, Value};
-use checkers::model::Object;
+use evidence::history::Object;
+use evidence::history::{Completion, FailureReason, MicroOp, Op, OpKind, Reply, Value};
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

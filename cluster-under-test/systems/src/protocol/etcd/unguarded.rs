@@ -3,8 +3,8 @@
 //! The `version` of a key is the number of puts that were applied to it, so a read shows a put that was applied twice.
 //! A counter is the version of its key. A list has one key per element, and the revisions give the order.
 
-use checkers::history::{Reply, Value};
-use checkers::model::Object;
+use evidence::history::Object;
+use evidence::history::{Reply, Value};
 
 use super::{EtcdGateway, OpResult, PUT, RANGE, fail, wire};
 use serde_json::Value as Json;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use checkers::history::{Reply, Revision, WatchEvent};
+use evidence::history::{Reply, Revision, WatchEvent};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value as Json, json};

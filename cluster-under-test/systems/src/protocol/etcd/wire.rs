@@ -5,7 +5,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use checkers::history::{Revision, Value};
+use evidence::history::{Revision, Value};
 use serde_json::{Value as Json, json};
 
 fn encode(text: &str) -> String {

@@ -33,8 +33,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use checkers::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
-use checkers::model::Object;
+use evidence::history::Object;
+use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -14,8 +14,8 @@
 //! elected client was the leader in ZooKeeper's state at some moment during its campaign. If a client loses the
 //! leadership later, it notices the loss when it resigns.
 
-use checkers::history::FailureReason;
-use checkers::history::{Completion, Reply, Value};
+use evidence::history::FailureReason;
+use evidence::history::{Completion, Reply, Value};
 
 use super::session::SessionError;
 use super::wire::{Rejection, ZkRequest};

@@ -39,8 +39,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 
-use checkers::history::{Completion, FailureReason, MicroOp, Op, Reply, Value};
-use checkers::model::Object;
+use evidence::history::Object;
+use evidence::history::{Completion, FailureReason, MicroOp, Op, Reply, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;

@@ -17,7 +17,7 @@ pub fn counted(length: Time, overloaded: Time) -> Time {
 }
 
 /// Returns how much of the time between `from` and `until` counts towards a time limit.
-pub(crate) fn counted_between(history: &History, from: Time, until: Time) -> Time {
+pub fn counted_between(history: &History, from: Time, until: Time) -> Time {
     let overlaps = history.incidents().iter().map(|(_, event)| match *event {
         Event::Overload { time, began, .. } => time.min(until).saturating_sub(began.max(from)),
         _ => 0,
@@ -29,7 +29,7 @@ pub(crate) fn counted_between(history: &History, from: Time, until: Time) -> Tim
 const SEVERE_SLOWDOWN: u32 = 3 * SLOWDOWN;
 
 /// Whether the overload was severe for at least half of the time after `from`. Fast clocks multiply the slowdown by `speed`.
-pub(crate) fn was_severe(history: &History, from: Time, speed: u32) -> bool {
+pub fn was_severe(history: &History, from: Time, speed: u32) -> bool {
     let mut severe: Time = 0;
     for (_, event) in history.incidents() {
         if let Event::Overload { time, began, slowdown } = *event

@@ -13,7 +13,7 @@ use crate::history::json::{self, Line, Malformed, Warning};
 use crate::history::{Completion, EventRef, NodeId, Op};
 
 /// The version of the trace format.
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 
 /// A Raft term, counted from 1; 0 means "before the first election".
 pub type Term = u64;
@@ -422,7 +422,7 @@ impl TraceEvent {
     }
 
     /// Returns whether the event concerns the term, the role, the vote, the log, the members or the state of the node.
-    pub(crate) fn changes_state(&self) -> bool {
+    pub fn changes_state(&self) -> bool {
         use TraceEvent::{Append, Apply, Commit, Durable, Members, Restore, Snapshot, Truncate, Vote};
         self.entered_term().is_some()
             || matches!(self, Vote { .. } | Append { .. } | Truncate { .. } | Durable { .. } | Commit { .. })
@@ -430,7 +430,7 @@ impl TraceEvent {
     }
 
     /// Returns the term of the node, if the event is a boot, a new term or a new role.
-    pub(crate) fn entered_term(&self) -> Option<Term> {
+    pub fn entered_term(&self) -> Option<Term> {
         match *self {
             Self::Boot { term, .. } | Self::Term { term } | Self::Role { term, .. } => Some(term),
             _ => None,
@@ -438,7 +438,7 @@ impl TraceEvent {
     }
 
     /// Returns whether the event shows that the process of the node has ended, which can happen between any two events.
-    pub(crate) fn ends_process(&self) -> bool {
+    pub fn ends_process(&self) -> bool {
         matches!(self, Self::Boot { .. } | Self::Exit | Self::Failpoint { .. })
     }
 }
@@ -572,17 +572,17 @@ impl Trace {
     }
 
     /// Returns whether the trace contains a [`TraceEvent::Exit`].
-    pub(crate) fn records_exits(&self) -> bool {
+    pub fn records_exits(&self) -> bool {
         self.lines.iter().any(|line| matches!(line.event, TraceEvent::Exit))
     }
 
     /// Returns the events with their places in the trace.
-    pub(crate) fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
+    pub fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         self.lines.iter().enumerate().map(|(index, line)| (Place { trace: self, index }, &line.event))
     }
 
     /// Returns the events at the given places, with their places.
-    pub(crate) fn named(&self, places: &[&EventRef]) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
+    pub fn named(&self, places: &[&EventRef]) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         let lines = lines_of(&self.name, places);
         self.events().filter(move |(place, _)| lines.contains(&place.line()))
     }
@@ -590,34 +590,34 @@ impl Trace {
 
 /// The place of an event in a trace.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place<'a> {
+pub struct Place<'a> {
     trace: &'a Trace,
     index: usize,
 }
 
 impl Place<'_> {
     /// Returns the node that recorded the event.
-    pub(crate) fn node(&self) -> NodeId {
+    pub fn node(&self) -> NodeId {
         self.trace.node
     }
 
     /// Returns the time of the event, on the clock of the trace.
-    pub(crate) fn at_ns(&self) -> u64 {
+    pub fn at_ns(&self) -> u64 {
         self.trace.lines[self.index].at_ns
     }
 
     /// Returns the file and the line of the event.
-    pub(crate) fn locate(&self) -> EventRef {
+    pub fn locate(&self) -> EventRef {
         EventRef { file: self.trace.name.clone(), line: self.line() }
     }
 
     /// Returns the line of a log from which the event was derived.
-    pub(crate) fn source(&self) -> Option<&LogSource> {
+    pub fn source(&self) -> Option<&LogSource> {
         self.trace.sources.get(&self.index)
     }
 
     /// Quotes this line and its patterns, because a pattern that matches too much looks like a bug of the system.
-    pub(crate) fn quote(&self) -> Vec<String> {
+    pub fn quote(&self) -> Vec<String> {
         let Some(source) = self.source() else { return Vec::new() };
         vec![
             format!("{} logged: {}", self.node(), source.line),
@@ -626,17 +626,17 @@ impl Place<'_> {
     }
 
     /// Returns the place of the previous event of the same trace.
-    pub(crate) fn previous(&self) -> Option<Self> {
+    pub fn previous(&self) -> Option<Self> {
         Some(Self { index: self.index.checked_sub(1)?, ..*self })
     }
 
     /// Returns the earlier events of the same trace, beginning with the latest.
-    pub(crate) fn preceding(&self) -> impl Iterator<Item = &TraceEvent> {
+    pub fn preceding(&self) -> impl Iterator<Item = &TraceEvent> {
         self.trace.lines[..self.index].iter().rev().map(|line| &line.event)
     }
 
     /// Returns the later events of the same trace.
-    pub(crate) fn following(&self) -> impl Iterator<Item = &TraceEvent> {
+    pub fn following(&self) -> impl Iterator<Item = &TraceEvent> {
         self.trace.lines[self.index + 1..].iter().map(|line| &line.event)
     }
 

@@ -149,12 +149,12 @@ impl History {
     }
 
     /// Returns the value of every register or counter at the beginning.
-    pub(crate) fn initial(&self) -> Option<Value> {
+    pub fn initial(&self) -> Option<Value> {
         self.initial.first().copied()
     }
 
     /// Returns the elements of every set at the beginning.
-    pub(crate) fn initial_elements(&self) -> &[Value] {
+    pub fn initial_elements(&self) -> &[Value] {
         &self.initial
     }
 
@@ -174,12 +174,12 @@ impl History {
     }
 
     /// Returns false if another tool recorded only the order of the events. Each event then takes a nanosecond.
-    pub(crate) fn has_times(&self) -> bool {
+    pub fn has_times(&self) -> bool {
         !self.is_imported() || self.last_time() > self.events.count as Time + 1_000_000
     }
 
     /// Returns the name of the file, relative to the run directory.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.name
     }
 
@@ -473,7 +473,7 @@ fn contains_results(op: &Op) -> bool {
 }
 
 /// Returns whether the operation is acknowledged and has changed the state.
-pub(crate) fn is_write(operation: &Operation) -> bool {
+pub fn is_write(operation: &Operation) -> bool {
     match (&operation.op, operation.reply()) {
         (Op::Read { .. } | Op::Watch { .. }, _)
         | (_, None | Some(Reply::NotSwapped { .. } | Reply::Mismatch | Reply::Dequeue { value: None })) => {
@@ -487,7 +487,7 @@ pub(crate) fn is_write(operation: &Operation) -> bool {
 /// Returns whether the operation changes the state and succeeds whenever the cluster serves clients. Operations on
 /// locks and elections are excluded, because a client may have to wait for another client. Dequeues are excluded,
 /// because they can drain a backlog although the queue accepts no element.
-pub(crate) fn is_update(operation: &Operation) -> bool {
+pub fn is_update(operation: &Operation) -> bool {
     match &operation.op {
         Op::Read { .. }
         | Op::Dequeue { .. }

@@ -12,19 +12,19 @@ impl Operation {
 
 impl Op {
     /// Names the key for the end of a phrase: ` on x`. Empty for an operation without a key.
-    pub(crate) fn on_key(&self) -> String {
+    pub fn on_key(&self) -> String {
         self.key().map(|key| format!(" on {key}")).unwrap_or_default()
     }
 }
 
 impl History {
     /// Describes the request of an operation with its result.
-    pub(crate) fn result(&self, operation: &Operation) -> String {
+    pub fn result(&self, operation: &Operation) -> String {
         self.values().result(&operation.op, operation.completion.as_ref())
     }
 
     /// Describes an operation with its values, for example `p0's read of 1`.
-    pub(crate) fn phrase(&self, operation: &Operation) -> String {
+    pub fn phrase(&self, operation: &Operation) -> String {
         let (process, values, label) = (operation.process.0, self.values(), operation.label());
         match (&operation.op, operation.reply()) {
             (_, Some(Reply::Read { value } | Reply::Dequeue { value })) => {
@@ -47,7 +47,7 @@ impl History {
     }
 
     /// Formats an operation as a table row: process, node, request and result, period, and lines in the history.
-    pub(crate) fn row(&self, operation: &Operation) -> String {
+    pub fn row(&self, operation: &Operation) -> String {
         let node = operation.node.map_or_else(|| "-".to_owned(), |node| node.to_string());
         let what = match operation.completion.as_ref().filter(|_| !operation.is_uncertain()) {
             None => self.values().request(&operation.op),
@@ -62,7 +62,7 @@ impl History {
     }
 
     /// Formats the period of an operation, followed by two spaces. Empty if there is nothing to show.
-    pub(crate) fn period(&self, operation: &Operation) -> String {
+    pub fn period(&self, operation: &Operation) -> String {
         let end = operation.completed_at.filter(|_| !operation.is_uncertain());
         match (self.has_times(), end) {
             (true, Some(end)) => format!("{} – {}  ", seconds(operation.invoked_at), seconds(end)),
@@ -73,7 +73,7 @@ impl History {
     }
 
     /// Names the lines of an operation: `lines 2, 3`.
-    pub(crate) fn lines(&self, operation: &Operation) -> String {
+    pub fn lines(&self, operation: &Operation) -> String {
         let invoke = self.line(operation.invoke_event);
         match operation.complete_event.map(|event| self.line(event)).filter(|line| *line != invoke) {
             Some(complete) => format!("lines {invoke}, {complete}"),
@@ -82,12 +82,12 @@ impl History {
     }
 
     /// Says when an operation began: `at 1.204 s`, or `in line 7` if the history has no times.
-    pub(crate) fn start(&self, operation: &Operation) -> String {
+    pub fn start(&self, operation: &Operation) -> String {
         self.moment(operation.invoked_at, operation.invoke_event)
     }
 
     /// Says when an operation was completed, like [`History::start`].
-    pub(crate) fn end(&self, operation: &Operation) -> String {
+    pub fn end(&self, operation: &Operation) -> String {
         let completed = operation.completed_at.zip(operation.complete_event);
         completed.map_or_else(|| "at an unknown time".to_owned(), |(time, event)| self.moment(time, event))
     }

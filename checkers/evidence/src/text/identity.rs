@@ -7,7 +7,7 @@ const LAST_WORDS: usize = 4;
 /// Removes what differs between runs, nodes, builds and machines: numbers, identifiers, addresses and directories.
 ///
 /// ```
-/// use history_checker::text::identity;
+/// use history_evidence::text::identity;
 ///
 /// assert_eq!(identity("n2 lacks entries [7 8] at /ci/src/log.rs:12:5"), "N lacks entries [N] at log.rs:N");
 /// ```

@@ -57,13 +57,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Level {
-    pub(crate) isolation: Isolation,
-    pub(crate) order: Order,
+    /// The conditions on dependencies.
+    pub isolation: Isolation,
+    /// The additional order.
+    pub order: Order,
 }
 
 /// The conditions on the dependencies between transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Isolation {
+#[allow(missing_docs, reason = "`ISOLATIONS` describes each level")]
+pub enum Isolation {
     ReadUncommitted,
     ReadCommitted,
     MonotonicAtomicView,
@@ -82,7 +85,8 @@ pub(crate) enum Isolation {
 
 /// The order between transactions that a level must respect in addition to the dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Order {
+pub enum Order {
+    /// No additional order.
     None,
     /// The order of the transactions of each process.
     Session,
@@ -255,7 +259,7 @@ impl Level {
     }
 
     /// Returns whether the level is a session guarantee, which other levels include.
-    pub(crate) fn is_guarantee(self) -> bool {
+    pub fn is_guarantee(self) -> bool {
         use Isolation as I;
         matches!(
             self.isolation,

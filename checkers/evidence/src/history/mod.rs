@@ -3,9 +3,9 @@
 
 mod edn;
 mod effect;
-pub(crate) mod event_ref;
-pub(crate) mod json;
-pub(crate) mod keys;
+pub mod event_ref;
+pub mod json;
+pub mod keys;
 mod object;
 mod operation;
 mod receipt;
@@ -25,15 +25,15 @@ pub use event_ref::EventRef;
 pub use keys::{ONLY_KEY, by_key};
 pub use object::Object;
 pub use operation::{EventIndex, History, HistoryBuilder, Operation, Recorded};
-pub(crate) use operation::{is_update, is_write};
+pub use operation::{is_update, is_write};
 pub use receipt::{Observation, Outcome, Receipt, Source};
 pub use text::{Header, HistoryReader, write_line};
 pub use values::Values;
-pub(crate) use watch_event::revisions;
+pub use watch_event::revisions;
 pub use watch_event::{Revision, WatchEvent};
 
 /// The version of the history format.
-pub(crate) const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 1;
 
 /// Nanoseconds since the start of the run ([`Header::origin_ns`]). All times come from the same clock, which no fault
 /// changes.

@@ -88,7 +88,7 @@ pub struct Backup {
 
 impl FaultEffect {
     /// Returns the delay of packets or syncs, if the fault does nothing else.
-    pub(crate) fn delay(&self) -> Option<Time> {
+    pub fn delay(&self) -> Option<Time> {
         self.packet_delay_ms.or(self.sync_delay_ms).map(|delay_ms| delay_ms.saturating_mul(1_000_000))
     }
 

@@ -1,17 +1,17 @@
 //! The input of the checkers: the history of a run, the traces of its nodes, and what the run was expected to
 //! exercise.
 
-pub(crate) mod connectivity;
-pub(crate) mod disturbance;
+pub mod connectivity;
+pub mod disturbance;
 mod exception;
-pub(crate) mod gaps;
-pub(crate) mod leadership;
-pub(crate) mod level;
+pub mod gaps;
+pub mod leadership;
+pub mod level;
 mod observable;
 pub mod overload;
-pub(crate) mod receipts;
-pub(crate) mod restorations;
-pub(crate) mod summary;
+pub mod receipts;
+pub mod restorations;
+pub mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -50,35 +50,35 @@ impl Evidence {
     }
 
     /// Returns the trace events of all nodes, grouped by node.
-    pub(crate) fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
+    pub fn events(&self) -> impl Iterator<Item = (Place<'_>, &TraceEvent)> {
         self.traces.iter().flat_map(Trace::events)
     }
 
     /// Returns the events of one trace with their times on the clock of the history.
-    pub(crate) fn timed<'a>(&self, trace: &'a Trace) -> impl Iterator<Item = (Time, &'a TraceEvent)> {
+    pub fn timed<'a>(&self, trace: &'a Trace) -> impl Iterator<Item = (Time, &'a TraceEvent)> {
         trace.events().map(|(place, event)| (self.time(place), event))
     }
 
     /// Returns the trace events of one node with their times on the clock of the history.
-    pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = (Time, &TraceEvent)> {
+    pub fn of_node(&self, node: NodeId) -> impl Iterator<Item = (Time, &TraceEvent)> {
         self.traces.iter().filter(move |trace| trace.node() == node).flat_map(|trace| self.timed(trace))
     }
 
     /// Returns the times at which a node voted for itself. Role changes would not show all campaigns, because a candidate that
     /// times out campaigns again in the same role.
-    pub(crate) fn campaigns(&self, node: NodeId) -> Vec<Time> {
+    pub fn campaigns(&self, node: NodeId) -> Vec<Time> {
         let is_own =
             |event: &TraceEvent| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node);
         self.of_node(node).filter(|(_, event)| is_own(event)).map(|(at, _)| at).collect()
     }
 
     /// Returns whether there are traces that show which nodes led.
-    pub(crate) fn shows_leaders(&self) -> bool {
+    pub fn shows_leaders(&self) -> bool {
         self.expectations.trace_coverage != TraceCoverage::Nothing && !self.traces.is_empty()
     }
 
     /// Returns the time of a trace event on the clock of the history.
-    pub(crate) fn time(&self, place: Place<'_>) -> Time {
+    pub fn time(&self, place: Place<'_>) -> Time {
         place.at_ns().saturating_sub(self.history.header().origin_ns)
     }
 }
@@ -262,7 +262,8 @@ impl TraceCoverage {
         }
     }
 
-    pub(crate) fn is_everything(&self) -> bool {
+    /// Returns whether the traces contain all kinds of events.
+    pub fn is_everything(&self) -> bool {
         *self == TraceCoverage::Everything
     }
 }

@@ -25,7 +25,7 @@ pub fn by_key<'h>(
 }
 
 /// Applies `work` to each key, in parallel on all cores. Returns the results in the order of the keys.
-pub(crate) fn for_each_key<R: Send + Sync>(
+pub fn for_each_key<R: Send + Sync>(
     keys: &BTreeMap<&str, Vec<&Operation>>,
     work: impl Fn(&str, &[&Operation]) -> R + Sync,
 ) -> Vec<R> {

@@ -5,29 +5,32 @@
 
 use std::collections::BTreeSet;
 
-use crate::evidence::Evidence;
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, EventIndex, FaultEffect, FaultPhase, NodeId, Outcome, Phase, Time};
+use crate::run::Evidence;
 use crate::text::joined;
 
 /// A fault or the death of a node, with its start and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Disturbance {
+pub struct Disturbance {
     /// The name of the fault; `death` for a node that exited on its own.
-    pub(crate) fault: String,
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) began: Time,
+    pub fault: String,
+    /// The targets of the fault.
+    pub nodes: Vec<NodeId>,
+    /// The earliest time at which the disturbance may have had an effect.
+    pub began: Time,
     /// The end of the disturbance; `None` if no event shows the end.
-    pub(crate) ended: Option<Time>,
+    pub ended: Option<Time>,
     /// Whether the evidence shows that the fault was in force.
-    pub(crate) shown: bool,
-    pub(crate) effect: FaultEffect,
+    pub shown: bool,
+    /// What the fault did to nodes and links.
+    pub effect: FaultEffect,
     /// The event that records the beginning of the disturbance.
-    pub(crate) event: EventIndex,
+    pub event: EventIndex,
     /// The number of the injection; see [`Event::Fault`].
     injection: Option<usize>,
     /// The event of the heal that ended the fault; `None` if the history contains no such event.
-    pub(crate) heal: Option<EventIndex>,
+    pub heal: Option<EventIndex>,
     /// The end of the injection.
     pub(crate) injected: Time,
     /// The start and the end of the heal. Only a change of members without proof lasts longer.
@@ -36,7 +39,7 @@ pub(crate) struct Disturbance {
 
 impl Disturbance {
     /// Returns whether the disturbance was in force at any time between `from` and `until`.
-    pub(crate) fn touches(&self, from: Time, until: Time) -> bool {
+    pub fn touches(&self, from: Time, until: Time) -> bool {
         self.began <= until && self.ended.is_none_or(|ended| ended >= from)
     }
 
@@ -49,12 +52,12 @@ impl Disturbance {
     }
 
     /// Names the fault and its nodes: `kill of n1+n2`.
-    pub(crate) fn label(&self) -> String {
+    pub fn label(&self) -> String {
         format!("{} of {}", self.fault, joined(&self.nodes, "+"))
     }
 
     /// Returns true for the death of a node, and false for a fault.
-    pub(crate) fn is_death(&self) -> bool {
+    pub fn is_death(&self) -> bool {
         self.fault == DEATH
     }
 }
@@ -62,7 +65,7 @@ impl Disturbance {
 const DEATH: &str = "death";
 
 /// Returns all faults that were or may have been in force, and all deaths of nodes, ordered by their start.
-pub(crate) fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
+pub fn disturbances(evidence: &Evidence) -> Vec<Disturbance> {
     let mut all: Vec<Disturbance> = Vec::new();
     for &(index, ref event) in evidence.history.incidents() {
         match event {

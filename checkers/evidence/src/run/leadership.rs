@@ -1,29 +1,32 @@
 //! Leadership intervals: the periods in which a node considered itself leader, according to its trace.
 
-use crate::evidence::Evidence;
-use crate::evidence::disturbance::disturbances;
 use crate::history::trace::{Role, Term, Trace, TraceEvent};
 use crate::history::{NodeId, Time};
+use crate::run::Evidence;
+use crate::run::disturbance::disturbances;
 
 /// A period in which a node considered itself leader.
-pub(crate) struct LeadershipInterval {
-    pub(crate) node: NodeId,
-    pub(crate) term: Term,
-    pub(crate) from: Time,
+pub struct LeadershipInterval {
+    /// The leader.
+    pub node: NodeId,
+    /// The term in which it led.
+    pub term: Term,
+    /// The start of the period.
+    pub from: Time,
     /// The end of the period; [`Time::MAX`] if no event shows the end.
-    pub(crate) until: Time,
+    pub until: Time,
 }
 
 impl LeadershipInterval {
     /// Returns whether the node led at any time between `from` and `until`.
-    pub(crate) fn touches(&self, from: Time, until: Time) -> bool {
+    pub fn touches(&self, from: Time, until: Time) -> bool {
         self.from <= until && self.until >= from
     }
 }
 
 /// Returns all leadership intervals in the traces, ordered by their start. A leadership interval ends when the node
 /// records another role or term, or when its process ends for any reason.
-pub(crate) fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
+pub fn leadership_intervals(evidence: &Evidence) -> Vec<LeadershipInterval> {
     let mut intervals = Vec::new();
     for trace in &evidence.traces {
         let ends = recorded_ends(evidence, trace);

@@ -51,7 +51,7 @@ impl Observable {
 
 impl Expectations {
     /// Returns whether the trace or the log shows this kind of event.
-    pub(crate) fn shows(&self, observable: Observable) -> bool {
+    pub fn shows(&self, observable: Observable) -> bool {
         self.lacks(TraceCoverage::Nothing, &[observable]).is_none()
     }
 

@@ -22,6 +22,6 @@ impl fmt::Display for EventRef {
 
 /// Returns the line numbers of the given places that are in `file`. Comparing line numbers is much faster than building
 /// an [`EventRef`] for each event.
-pub(crate) fn lines_of(file: &str, places: &[&EventRef]) -> HashSet<usize> {
+pub fn lines_of(file: &str, places: &[&EventRef]) -> HashSet<usize> {
     places.iter().filter(|place| place.file == file).map(|place| place.line).collect()
 }

@@ -21,11 +21,11 @@ pub fn count(number: usize, noun: &str) -> String {
 }
 
 /// Formats nodes for a report: `n1 n2`.
-pub(crate) fn names(nodes: &[impl ToString]) -> String {
+pub fn names(nodes: &[impl ToString]) -> String {
     joined(nodes, " ")
 }
 
 /// Formats items with a separator between them.
-pub(crate) fn joined(items: &[impl ToString], separator: &str) -> String {
+pub fn joined(items: &[impl ToString], separator: &str) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(separator)
 }

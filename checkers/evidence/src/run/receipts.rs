@@ -9,7 +9,7 @@ use crate::text::seconds;
 
 /// Only probes count, because they do not involve the system. If a node does not start again, the heal is
 /// indeterminate as well, but the cause may be a bug of the system.
-pub(crate) fn failed_heal(event: &Event) -> Option<String> {
+pub fn failed_heal(event: &Event) -> Option<String> {
     let Event::Fault { receipt, .. } = event else { return None };
     heal(event).filter(|_| contrary(receipt).is_some_and(|seen| seen.source.is_probe()))
 }
@@ -17,7 +17,7 @@ pub(crate) fn failed_heal(event: &Event) -> Option<String> {
 /// Reports a heal if the evidence does not show that the heal worked, because the fault may still have been in force.
 /// An uncertain heal can also mean that the fault was incomplete. For example, the packets that passed through a cut
 /// link are counted only when the link is healed.
-pub(crate) fn heal(event: &Event) -> Option<String> {
+pub fn heal(event: &Event) -> Option<String> {
     let Event::Fault { time, fault, phase: FaultPhase::Heal, receipt, .. } = event else { return None };
     (receipt.outcome == Outcome::Indeterminate).then(|| {
         format!("the harness could not prove the end of {fault} at {}: {}", seconds(*time), reason(receipt))
@@ -25,7 +25,7 @@ pub(crate) fn heal(event: &Event) -> Option<String> {
 }
 
 /// Reports an injection of the fault `name` if it was skipped, or if the evidence does not show its effect.
-pub(crate) fn injection(event: &Event, name: &str) -> Option<String> {
+pub fn injection(event: &Event, name: &str) -> Option<String> {
     let Event::Fault { fault, phase: FaultPhase::Inject, receipt, .. } = event else { return None };
     match receipt.outcome {
         _ if fault != name => None,
@@ -40,7 +40,7 @@ pub(crate) fn injection(event: &Event, name: &str) -> Option<String> {
 }
 
 /// Reports a disk fault on a node that keeps its data elsewhere.
-pub(crate) fn unused_disk(event: &Event) -> Option<String> {
+pub fn unused_disk(event: &Event) -> Option<String> {
     let Event::Fault { fault, receipt, .. } = event else { return None };
     let node = receipt.evidence.iter().find(|seen| seen.source == Source::UnusedDisk)?.node?;
     Some(format!(

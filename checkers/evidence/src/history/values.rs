@@ -97,7 +97,7 @@ impl Values {
     }
 
     /// Formats the steps of a transaction, for example `append x 1, r y [1, 2]`.
-    pub(crate) fn steps(&self, ops: &[MicroOp]) -> String {
+    pub fn steps(&self, ops: &[MicroOp]) -> String {
         let step = |op: &MicroOp| match op {
             MicroOp::Append { key, value } => format!("append {key} {}", self.show(*value)),
             MicroOp::Write { key, value } => format!("w {key} {}", self.show(*value)),
@@ -136,7 +136,7 @@ impl Values {
     }
 
     /// Names a value and the number of further values: `7`, or `7 and 2 more` if there are 3 values in all.
-    pub(crate) fn and_more(&self, first: Value, all: usize) -> String {
+    pub fn and_more(&self, first: Value, all: usize) -> String {
         if all > 1 { format!("{} and {} more", self.show(first), all - 1) } else { self.show(first) }
     }
 }

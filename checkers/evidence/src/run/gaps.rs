@@ -20,7 +20,7 @@ const WRITTEN_WITHIN: Time = 250 * MILLISECOND;
 const REACTS_WITHIN_TIMEOUTS: u64 = 6;
 
 /// Describes the first program or timer that has not followed the speed of the run.
-pub(crate) fn real_time(evidence: &Evidence) -> Option<String> {
+pub fn real_time(evidence: &Evidence) -> Option<String> {
     let speed = evidence.expectations.speed?;
     evidence.events().find_map(|(place, event)| match event {
         TraceEvent::RealTime { what } => {
@@ -31,7 +31,7 @@ pub(crate) fn real_time(evidence: &Evidence) -> Option<String> {
 }
 
 /// Describes the first sign that a log is late or silent.
-pub(crate) fn in_logs(evidence: &Evidence) -> Option<String> {
+pub fn in_logs(evidence: &Evidence) -> Option<String> {
     // Only in Raft does every write need the leader that the log shows.
     if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
         return None;

@@ -74,7 +74,7 @@ impl Object {
     }
 
     /// Returns the reason why the model of this object cannot judge the history; `None` if the model can judge it.
-    pub(crate) fn unsupported_reason(self, history: &History) -> Option<String> {
+    pub fn unsupported_reason(self, history: &History) -> Option<String> {
         let operation = self.first_unsupported(history)?;
         let line = history.locate(operation.invoke_event);
         let what = operation.op.name();
@@ -83,7 +83,7 @@ impl Object {
 
     /// Returns the first operation that this kind of object does not support. Failed operations are ignored, and so are transactions, because they do
     /// not belong to a single object.
-    pub(crate) fn first_unsupported(self, history: &History) -> Option<&Operation> {
+    pub fn first_unsupported(self, history: &History) -> Option<&Operation> {
         history.operations().iter().find(|operation| {
             !operation.failed()
                 && !matches!(operation.op, Op::Txn { .. })

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::evidence::disturbance::disturbances;
-use crate::evidence::leadership::leadership_intervals;
-use crate::evidence::{Evidence, Observable, TraceCoverage};
 use crate::history::trace::{Role, SnapshotOrigin, Term, Trace, TraceEvent};
 use crate::history::{Completion, Event, FaultPhase, History, Outcome, Time, is_write};
+use crate::run::disturbance::disturbances;
+use crate::run::leadership::leadership_intervals;
+use crate::run::{Evidence, Observable, TraceCoverage};
 
 /// The numbers that show what a run exercised.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::evidence::disturbance::{Disturbance, disturbances};
-use crate::evidence::{Evidence, MajorityService};
 use crate::history::trace::TraceEvent;
 use crate::history::{Event, FaultEffect, FaultPhase, NodeId, Outcome, Time};
+use crate::run::disturbance::{Disturbance, disturbances};
+use crate::run::{Evidence, MajorityService};
 
 /// The maximum number of node sets that the search for a connected majority tries. For common partitions, the search
 /// needs at most as many sets as there are nodes.
@@ -19,15 +19,15 @@ const SETS_MAX: usize = 10_000;
 
 /// Returns whether packets and syncs with this delay leave Raft enough time: a round trip takes an order of magnitude less
 /// than the election timeout (Raft paper, §5.6).
-pub(crate) fn is_slight(delay: Time, election: Time) -> bool {
+pub fn is_slight(delay: Time, election: Time) -> bool {
     delay <= election / 20
 }
 
 /// The voters of each configuration that may be in use.
-pub(crate) type Configurations = BTreeSet<BTreeSet<NodeId>>;
+pub type Configurations = BTreeSet<BTreeSet<NodeId>>;
 
 /// Returns the configurations that these faults make possible between `from` and `until`.
-pub(crate) fn possible_voters<'a>(
+pub fn possible_voters<'a>(
     nodes: &[NodeId],
     faults: impl Iterator<Item = &'a Disturbance>,
     from: Time,
@@ -55,20 +55,22 @@ pub(crate) fn possible_voters<'a>(
 /// A period in which no fault, node or configuration changed.
 #[derive(Clone, Debug, Default)]
 pub struct StablePeriod {
-    pub(crate) from: Time,
-    pub(crate) until: Time,
+    /// The start of the period.
+    pub from: Time,
+    /// The end of the period.
+    pub until: Time,
     /// Whether no fault was being installed or healed during the period.
-    pub(crate) settled: bool,
+    pub settled: bool,
     /// Whether a fault was in force.
-    pub(crate) disturbed: bool,
+    pub disturbed: bool,
     /// Nodes whose processes run.
-    pub(crate) running: BTreeSet<NodeId>,
+    pub running: BTreeSet<NodeId>,
     /// Nodes with a skewed clock, a faulty disk, lost data or too little processor time.
-    pub(crate) faulty: BTreeSet<NodeId>,
+    pub faulty: BTreeSet<NodeId>,
     /// The faulty nodes, once for each of their faults.
     faults: Vec<NodeId>,
     /// The nodes with a faulty disk, each with the delay of its syncs in milliseconds; `None` for a disk that fails.
-    pub(crate) disks: BTreeMap<NodeId, Option<u64>>,
+    pub disks: BTreeMap<NodeId, Option<u64>>,
     /// Nodes that clients cannot reach.
     pub(crate) unreachable: BTreeSet<NodeId>,
     /// Links that carry no packets, as pairs of sender and receiver.
@@ -76,17 +78,17 @@ pub struct StablePeriod {
     /// Links that lose packets, or delay them more than slightly.
     impaired_links: BTreeSet<(NodeId, NodeId)>,
     /// The sum of the [slight](is_slight) delays, which make no node or link faulty.
-    pub(crate) slight_delay: Time,
+    pub slight_delay: Time,
     /// Nodes that a fault has removed from the voters, or may have removed.
     removed: BTreeSet<NodeId>,
     /// Those of them that may not even be learners.
-    pub(crate) outside: BTreeSet<NodeId>,
+    pub outside: BTreeSet<NodeId>,
     /// The voters of each configuration that a running node may use; several during a membership change.
     configurations: Configurations,
 }
 
 /// Finds the periods that last longer than `length`.
-pub(crate) fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePeriod> {
+pub fn stable_periods(evidence: &Evidence, length: Time) -> Vec<StablePeriod> {
     let faults = disturbances(evidence);
     let traced = Traced::of(evidence);
     let changing = changing(evidence, &faults);
@@ -191,19 +193,19 @@ impl StablePeriod {
     }
 
     /// Returns whether both nodes run and receive each other's packets.
-    pub(crate) fn connected(&self, one: NodeId, other: NodeId) -> bool {
+    pub fn connected(&self, one: NodeId, other: NodeId) -> bool {
         self.receives_from(one, other) && self.receives_from(other, one)
     }
 
     /// Returns whether both nodes are connected by links that are not impaired.
-    pub(crate) fn well_connected(&self, one: NodeId, other: NodeId) -> bool {
+    pub fn well_connected(&self, one: NodeId, other: NodeId) -> bool {
         self.connected(one, other)
             && !self.impaired_links.contains(&(one, other))
             && !self.impaired_links.contains(&(other, one))
     }
 
     /// Returns whether the node sends or receives packets over an impaired link.
-    pub(crate) fn has_impaired_link(&self, node: NodeId) -> bool {
+    pub fn has_impaired_link(&self, node: NodeId) -> bool {
         self.impaired_links
             .iter()
             .any(|&(from, to)| (from == node || to == node) && self.receives_from(to, from))
@@ -215,18 +217,18 @@ impl StablePeriod {
     }
 
     /// Returns whether both nodes run and `node` receives the packets of `from`.
-    pub(crate) fn receives_from(&self, node: NodeId, from: NodeId) -> bool {
+    pub fn receives_from(&self, node: NodeId, from: NodeId) -> bool {
         self.running.contains(&node) && self.running.contains(&from) && !self.cut.contains(&(from, node))
     }
 
     /// Returns whether the given nodes are a majority of the voters in every configuration in use.
-    pub(crate) fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let of = |voters: &BTreeSet<NodeId>| 2 * voters.intersection(nodes).count() > voters.len();
         self.configurations.iter().all(of)
     }
 
     /// Returns whether the node votes in every configuration in use. A removed node may not know of its removal.
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+    pub fn is_voter(&self, node: NodeId) -> bool {
         self.configurations.iter().all(|voters| voters.contains(&node))
     }
 
@@ -239,24 +241,24 @@ impl StablePeriod {
     }
 
     /// Like [`Self::could_lead`], but a majority in one of the configurations suffices.
-    pub(crate) fn possible_leaders(&self) -> impl Iterator<Item = NodeId> {
+    pub fn possible_leaders(&self) -> impl Iterator<Item = NodeId> {
         self.running.iter().copied().filter(|&node| !self.lacks_majority(node))
     }
 
     /// Returns whether the node is not connected with a majority in any configuration in use.
-    pub(crate) fn lacks_majority(&self, node: NodeId) -> bool {
+    pub fn lacks_majority(&self, node: NodeId) -> bool {
         self.configurations.iter().all(|voters| {
             2 * voters.iter().filter(|&&voter| self.connected(node, voter)).count() <= voters.len()
         })
     }
 
     /// Returns whether the disk of the node is its only fault.
-    pub(crate) fn has_only_faulty_disk(&self, node: NodeId) -> bool {
+    pub fn has_only_faulty_disk(&self, node: NodeId) -> bool {
         self.disks.contains_key(&node) && self.faults.iter().filter(|&&faulty| faulty == node).count() == 1
     }
 
     /// Returns whether two nodes that are cut off from each other both exchange packets with a third node.
-    pub(crate) fn is_partially_partitioned(&self) -> bool {
+    pub fn is_partially_partitioned(&self) -> bool {
         let linked = |one, other| self.receives_from(one, other) || self.receives_from(other, one);
         self.cut
             .iter()
@@ -265,7 +267,7 @@ impl StablePeriod {
 
     /// Returns a node that is connected with all voters, if no node is faulty. It receives the entries of any leader, so
     /// its log is up to date, and it can be elected.
-    pub(crate) fn centre(&self) -> Option<NodeId> {
+    pub fn centre(&self) -> Option<NodeId> {
         if !self.faulty.is_empty() || !self.impaired_links.is_empty() {
             return None;
         }
@@ -278,13 +280,13 @@ impl StablePeriod {
     }
 
     /// Returns all running nodes, if one of them is a [centre](Self::centre).
-    pub(crate) fn star(&self) -> Option<BTreeSet<NodeId>> {
+    pub fn star(&self) -> Option<BTreeSet<NodeId>> {
         self.centre().map(|_| self.running.clone())
     }
 
     /// Returns a connected majority of the voters: all its nodes run, are connected with each other, and have no other
     /// fault. Returns `None` if the search finds no connected majority.
-    pub(crate) fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
+    pub fn connected_majority(&self) -> Option<BTreeSet<NodeId>> {
         let free = self.running.difference(&self.faulty).copied().filter(|node| !self.removed.contains(node));
         let free = free.filter(|node| self.configurations.iter().any(|voters| voters.contains(node)));
         let mut sets = 0;
@@ -306,6 +308,25 @@ impl StablePeriod {
         let with = nodes.iter().copied().filter(|&other| self.well_connected(worst, other)).collect();
         let without = nodes.iter().copied().filter(|&other| other != worst).collect();
         self.connected_among(with, sets).or_else(|| self.connected_among(without, sets))
+    }
+
+    /// Returns whether the node runs and clients can reach it.
+    pub fn serves(&self, node: NodeId) -> bool {
+        self.running.contains(&node) && !self.unreachable.contains(&node)
+    }
+
+    /// Returns whether the node must serve clients: there is a connected majority, and the node is connected with every
+    /// node that could lead. A node that receives messages from a faulty node does not have to serve clients, because
+    /// the effect of these messages is unknown.
+    pub fn must_serve(&self, node: NodeId) -> bool {
+        let disturbs = |other: &NodeId| self.receives_from(node, *other);
+        self.settled
+            && self.serves(node)
+            && !self.running.intersection(&self.faulty).any(disturbs)
+            && self.running.iter().all(|&other| !self.has_impaired_link(other) || !disturbs(&other))
+            && !self.outside.contains(&node)
+            && self.possible_leaders().all(|leader| self.connected(node, leader))
+            && self.connected_majority().is_some()
     }
 }
 

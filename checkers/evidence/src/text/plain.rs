@@ -21,7 +21,7 @@ pub fn lines(text: &str) -> Cow<'_, str> {
 const WORD_MAX: usize = 120;
 
 /// Escapes a message like [`one_line`], and shortens long words: a key can have a megabyte.
-pub(crate) fn message(text: &str) -> String {
+pub fn message(text: &str) -> String {
     let text = one_line(text);
     if text.len() <= WORD_MAX || text.split(' ').all(|word| word.len() <= WORD_MAX) {
         return text.into_owned();

@@ -1,0 +1,16 @@
+//! What a run records: its [`history`], the [traces](trace) of its nodes, and what it was expected to exercise.
+//!
+//! Nodes, clients and the nemesis write these types, and the crate `history-checker` judges them. This crate also derives
+//! facts from them, such as the [`connectivity`] of the nodes, but it makes no verdict.
+
+pub mod history;
+mod run;
+pub mod sort;
+pub mod text;
+
+pub use history::trace;
+pub use run::{
+    Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
+    RaftSettings, ServiceTimes, TraceCoverage, connectivity, disturbance, gaps, leadership, level, overload,
+    receipts, restorations, summary,
+};
