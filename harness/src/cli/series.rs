@@ -96,7 +96,8 @@ impl SeriesArgs {
 
 /// Prints the result. An error of the output does not hide a violation.
 pub(super) fn print(finished: &Finished, is_json: bool) -> Result<ExitCode> {
-    match super::print(if is_json { &finished.json } else { &finished.text }) {
+    let printed = if is_json { super::print(&finished.json) } else { super::print_wrapped(&finished.text) };
+    match printed {
         Err(error) if finished.status != 1 => Err(error),
         _ => Ok(ExitCode::from(finished.status)),
     }

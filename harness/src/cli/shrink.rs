@@ -47,7 +47,7 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     }
     let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
     plan.check_machine(&args.locations.tun)?;
-    super::print(&local.to_text())?;
+    super::print_wrapped(&local.to_text())?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let name =
         failed.path().file_name().ok_or_else(|| Error::usage("the root directory is not a run directory"))?;
@@ -56,7 +56,8 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<ExitCode> {
     let tries = args.runs.unwrap_or(6);
     let effort = Effort { tries, confirmations: 2 * tries, budget: args.budget.into() };
     let shrunk = shrink(&failed, &plan, &directory, &runner, effort)?;
-    let mut text = shrunk.to_text() + &plan.left_out.to_text();
+    super::print_wrapped(&(shrunk.to_text() + &plan.left_out.to_text()))?;
+    let mut text = String::new();
     let file = |name| super::path_argument(&directory.join(name));
     let mut suggest = |label, command| text += &format!("  {label:<13}{} {command}\n", super::program());
     suggest("run scenario", format!("test --scenario {} {}", file("scenario.toml"), options(shrunk.plan())));
@@ -89,8 +90,7 @@ fn simulated(failed: &RunDir, plan: &Plan, args: &ShrinkArgs) -> Result<ExitCode
     let run = simulation::save_in(&args.locations.results.join("shrink"), &smallest)?;
     let (program, run) = (super::program(), super::path_argument(run.path()));
     let (smallest, left_out) = (smallest.summary(), plan.left_out.to_text());
-    super::print(&format!(
-        "  smallest {smallest}\n  search   {end}\n{left_out}  explain  {program} explain {run}\n"
-    ))?;
+    super::print_wrapped(&format!("  smallest {smallest}\n  search   {end}\n{left_out}"))?;
+    super::print(&format!("  explain  {program} explain {run}\n"))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -88,7 +88,8 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
                 format!("{}; {about}", case.expect).trim_end_matches("; ")
             )
         });
-        return super::print(&(lines.collect::<Vec<_>>().join("\n") + "\n")).map(|()| ExitCode::SUCCESS);
+        return super::print_wrapped(&(lines.collect::<Vec<_>>().join("\n") + "\n"))
+            .map(|()| ExitCode::SUCCESS);
     }
     let has_seeds = args.series.seed.is_some() || suite.entries.iter().all(|entry| entry.seed.is_some());
     super::refuse_unused("with fixed seeds", &[("--night", has_seeds && args.night.is_some())])?;

@@ -7,10 +7,15 @@ const TEXT_COLUMN: usize = 11;
 /// A narrower terminal breaks the lines itself.
 const WIDTH_MIN: usize = 40;
 
-/// Wraps the text for this stream. Files and pipes get whole lines, unless `COLUMNS` is set.
-pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
+/// Returns the columns of this stream. Files and pipes get whole lines, unless `COLUMNS` is set.
+pub(crate) fn width(stream: impl AsFd) -> Option<usize> {
     let width = terminal_size::terminal_size_of(stream).map(|(width, _)| usize::from(width.0));
-    match width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).filter(|&width| width >= WIDTH_MIN) {
+    width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).filter(|&width| width >= WIDTH_MIN)
+}
+
+/// Wraps the text at the [`width`] of this stream.
+pub(crate) fn for_stream(text: &str, stream: impl AsFd) -> String {
+    match width(stream) {
         Some(width) => Vec::from_iter(text.split('\n').map(|line| wrap(line, width))).join("\n"),
         None => text.to_owned(),
     }

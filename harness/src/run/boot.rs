@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_error, printable};
-use nemesis::net::{Endpoint, Network};
+use nemesis::net::{Endpoint, Network, foreign};
 use systems::{Action, Client, ClientEndpoint, NodeSpec};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, ErrorOrigin, Result};
@@ -46,7 +45,7 @@ pub async fn boot(
     stop: &StopRequest,
 ) -> Result<RunningCluster> {
     let cluster = RunningCluster::new(plan, run, network)?;
-    refuse_foreign_server(&cluster).await?;
+    check_client_port(&cluster)?;
     let workload = workload::find(&plan.workload)?;
     let began = Instant::now();
     let in_order = cluster.system().facts().starts_in_order;
@@ -81,18 +80,15 @@ pub async fn boot(
     Ok(cluster)
 }
 
-/// Without namespaces, a server of this machine that listens on all addresses would get the writes of the clients.
-async fn refuse_foreign_server(cluster: &RunningCluster) -> Result<()> {
-    let address = cluster.network().address(Endpoint::Harness);
-    if let Some(port) = cluster.system().facts().client_endpoint.map(ClientEndpoint::port)
-        && TcpStream::connect((address, port)).await.is_ok()
-    {
-        return Err(Error::harness(format!(
-            "the nodes need port {port}, on which another program listens at all addresses"
-        ))
-        .help("stop that program, or let it listen only on 127.0.0.1"));
-    }
-    Ok(())
+/// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and less clearly.
+fn check_client_port(cluster: &RunningCluster) -> Result<()> {
+    let Some(port) = cluster.system().facts().client_endpoint.map(ClientEndpoint::port) else {
+        return Ok(());
+    };
+    foreign::check_port((cluster.network().address(Endpoint::Harness), port).into()).map_err(|error| {
+        Error::harness(format!("the nodes cannot listen on port {port}: {error}"))
+            .help("use another port, from 1024; or let the program that has it listen only on 127.0.0.1")
+    })
 }
 
 async fn wait_until_serving(

@@ -1,9 +1,12 @@
 //! A report as a list of blocks, and its three forms: for the terminal, in Markdown, and as a web page.
 
+use std::io;
+
 use checkers::plain::one_line;
 use maud::html;
 
 use super::summary::SeriesVerdict;
+use crate::os::wrap;
 use crate::report::page::frame::{self, table_head};
 
 const PAGE_STYLE: &str = "h2 { margin-top: 32px; } h3 { margin: 16px 0 0; font-size: 14px; } ul { margin: 4px 0; } \
@@ -37,13 +40,7 @@ pub(super) fn text(blocks: &[ReportBlock], directory: &str) -> String {
         ReportBlock::Heading(text) => vec![String::new(), text.clone()],
         ReportBlock::Text(text) => vec![text.clone()],
         ReportBlock::Table(rows) => {
-            let width =
-                |column: usize| rows.iter().map(|(_, row)| row[column].chars().count()).max().unwrap_or(0);
-            let widths = (0..rows[0].1.len()).map(width).collect::<Vec<_>>();
-            let line = |(_, row): &(_, Vec<String>)| {
-                row.iter().zip(&widths).map(|(cell, width)| format!("  {cell:<width$}")).collect()
-            };
-            rows.iter().map(line).collect()
+            table_lines(rows, wrap::width(io::stdout()).map_or(usize::MAX, |width| width - 2))
         }
         ReportBlock::Item(name, lines, example) => {
             let example = example.iter().map(|path| format!("example: {directory}/{path}"));
@@ -59,6 +56,24 @@ pub(super) fn text(blocks: &[ReportBlock], directory: &str) -> String {
         .flat_map(lines)
         .map(|line| format!("  {}", one_line(&line)).trim_end().to_owned() + "\n")
         .collect()
+}
+
+/// Columns that do not fit into `space` characters follow as a further table, which repeats the first column.
+fn table_lines(rows: &[(Option<SeriesVerdict>, Vec<String>)], space: usize) -> Vec<String> {
+    let column = |nth: usize| -> Vec<String> {
+        let width = rows.iter().map(|(_, row)| row[nth].chars().count()).max().unwrap_or(0);
+        rows.iter().map(|(_, row)| format!("  {:<width$}", row[nth])).collect()
+    };
+    let (mut lines, mut part) = (Vec::new(), column(0));
+    for nth in 1..rows[0].1.len() {
+        let cells = column(nth);
+        if nth > 1 && part[0].chars().count() + cells[0].chars().count() > space {
+            lines.extend(std::mem::replace(&mut part, column(0)));
+            lines.push(String::new());
+        }
+        part.iter_mut().zip(cells).for_each(|(line, cell)| *line += &cell);
+    }
+    [lines, part].concat()
 }
 
 pub(super) fn markdown(blocks: &[ReportBlock]) -> String {

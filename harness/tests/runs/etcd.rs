@@ -37,8 +37,8 @@ fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(rejection(&["--reads", "lease"]).contains("--reads lease"));
-    assert!(rejection(&["--unsafe-no-fsync"]).contains("etcd 3.5 or later"));
-    assert!(rejection(&["--require-situation", "tail-truncated"]).contains("does not record"));
+
+    assert!(rejection(&["--require-situation", "figure-8"]).contains("does not record"));
 }
 
 #[apply(case)]

@@ -37,6 +37,7 @@ pub use burst::{Arrival, Burst, BurstResult};
 pub use capture::CaptureState;
 pub(crate) use namespace::become_root_of;
 pub use network::{Network, NetworkError, NetworkOptions};
+pub use relay::foreign;
 pub(crate) use relay::intercept;
 pub use rule::{Flap, Rule, Spread};
 pub use rules::{Endpoint, Link, LinkCounters, UnroutedPackets};

@@ -17,6 +17,7 @@
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use evidence::history::NodeId;
@@ -246,6 +247,7 @@ pub(super) fn enter_as(kind: SandboxKind, request: &Request) -> Result<Sandbox, 
                 become_init(&alive)?
             } else {
                 become_guardian(&alive, mark).step(SetupStep::Fork)?;
+                mark.apply().step(SetupStep::Mark)?;
                 Vec::new()
             };
             mask.thread_set_mask().step(SetupStep::Fork)?;
@@ -293,12 +295,24 @@ fn become_guardian(parent_alive: &OwnedFd, mark: ProcessMark) -> io::Result<()> 
         // The guardian must survive a SIGKILL for the process group of the harness, or for its name.
         setpgid(Pid::this(), Pid::this())?;
         set_name(c"guardian")?;
+        let _keeps_its_arguments = erase_arguments();
         supervise::leave_with(child, Some(mark));
     }
     set_pdeathsig(Signal::SIGKILL)?;
     // Yama lets a process read the memory only of its descendants, so nodes that run in the background must remain such.
-    set_child_subreaper(true)?;
-    mark.apply()
+    Ok(set_child_subreaper(true)?)
+}
+
+/// Removes the command line of this process from `/proc`, where `pkill -f` reads it.
+fn erase_arguments() -> io::Result<()> {
+    let stat = std::fs::read_to_string("/proc/self/stat")?;
+    // These are the fields 48 and 49 of proc_pid_stat(5). The name in field 2 has no space.
+    let mut bounds = stat.split(' ').skip(47).map(str::parse::<u64>);
+    let (Some(Ok(start)), Some(Ok(end))) = (bounds.next(), bounds.next()) else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let memory = std::fs::File::options().write(true).open("/proc/self/mem")?;
+    memory.write_all_at(&vec![0; (end - start) as usize], start)
 }
 
 pub(super) fn single_threaded() -> Result<(), SandboxError> {

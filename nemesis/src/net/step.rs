@@ -23,6 +23,9 @@ pub enum SetupStep {
     /// Starting the processes of the sandbox.
     #[error("fork")]
     Fork,
+    /// Marking the processes of a sandbox without namespaces.
+    #[error("set the limit on file locks, which marks the processes of a run")]
+    Mark,
     /// Making mounts private.
     #[error("make mounts private")]
     MountPrivate,
@@ -94,7 +97,7 @@ impl StepError {
                 "run `sudo chmod 666 /dev/net/tun`, name another device with --tun PATH, or run as root"
             }
             SetupStep::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
-                "run `sudo modprobe tun`, name another device with --tun PATH, or start the container with --privileged"
+                "start a container with --privileged; elsewhere run `sudo modprobe tun`, or name a device with --tun"
             }
             SetupStep::AttachTun if errno == Errno::EBUSY => {
                 "another network of this process still uses tun0: drop it before creating the next one"
@@ -109,6 +112,7 @@ impl StepError {
             SetupStep::Tcp if errno == Errno::EROFS => {
                 "--tcp-slow-start-after-idle off needs a writable /proc/sys"
             }
+            SetupStep::Mark => "remove this hard limit (`ulimit -Hx`); Linux does not enforce it",
             SetupStep::Intercept => {
                 "allow seccomp notifications, and set the sysctl kernel.yama.ptrace_scope below 2"
             }

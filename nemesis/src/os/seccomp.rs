@@ -144,13 +144,20 @@ impl CallListener {
 }
 
 impl SystemCall {
-    /// The link in `/proc` to a descriptor of the caller.
+    /// The link in `/proc` to a descriptor of the caller's process. It outlasts the calling thread.
     pub(crate) fn descriptor(&self, number: i32) -> PathBuf {
-        format!("/proc/{}/fd/{number}", self.thread).into()
+        let status = fs::read_to_string(format!("/proc/{}/status", self.thread)).unwrap_or_default();
+        let process = status.lines().find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok());
+        format!("/proc/{}/fd/{number}", process.unwrap_or(self.thread)).into()
+    }
+
+    /// The link in `/proc` to the working directory of the caller.
+    pub(crate) fn directory(&self) -> PathBuf {
+        format!("/proc/{}/cwd", self.thread).into()
     }
 
     /// The file in the first argument: a path, or a name such as `socket:[4711]`.
     pub(crate) fn file(&self) -> io::Result<PathBuf> {
-        fs::read_link(self.descriptor(self.arguments[0] as i32))
+        fs::read_link(format!("/proc/{}/fd/{}", self.thread, self.arguments[0] as i32))
     }
 }

@@ -173,14 +173,11 @@ struct Options {
     runs_ignored: bool,
     runs_others: bool,
     captures: bool,
-    in_parallel: usize,
+    threads: Option<usize>,
 }
 
 impl Options {
     fn parse(arguments: &[String]) -> Self {
-        // Tests spend most of their time waiting, so the default is more tests than CPU cores. `RUST_TEST_THREADS` is
-        // ignored, because this variable is intended for test programs that use libtest.
-        let default = 3 * thread::available_parallelism().map_or(1, usize::from).min(4);
         let mut options = Self {
             filters: Vec::new(),
             skipped: Vec::new(),
@@ -189,7 +186,7 @@ impl Options {
             runs_ignored: false,
             runs_others: true,
             captures: true,
-            in_parallel: default,
+            threads: None,
         };
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
@@ -203,15 +200,20 @@ impl Options {
                 "--list" => options.is_list = true,
                 "--nocapture" | "--no-capture" => options.captures = false,
                 "--skip" => options.skipped.extend(value()),
-                "--test-threads" => {
-                    options.in_parallel = value().and_then(|text| text.parse().ok()).unwrap_or(default);
-                }
+                "--test-threads" => options.threads = value().and_then(|text| text.parse().ok()),
                 // Ignore the other options of libtest.
                 other if other.starts_with('-') => {}
                 _ => options.filters.push(argument.clone()),
             }
         }
         options
+    }
+
+    /// Tests spend most of their time waiting, so there are more at once than processors. The ignored ones run clusters of
+    /// heavy systems, which need two processors each. `RUST_TEST_THREADS` is meant for the programs that use libtest.
+    fn in_parallel(&self) -> usize {
+        let processors = thread::available_parallelism().map_or(1, usize::from).min(4);
+        self.threads.unwrap_or(if self.runs_ignored { processors.div_ceil(2) } else { 3 * processors })
     }
 
     fn selects(&self, name: &str) -> bool {
@@ -263,25 +265,23 @@ fn run(options: &Options, limit: Duration) -> ExitCode {
                     ignored.fetch_add(1, Ordering::Relaxed);
                 }
                 Outcome::Failed(output) => {
-                    println!("test {name} ... FAILED ({:.2?})", began.elapsed());
-                    failed.lock().expect("no thread panics").push((name, output));
+                    println!("test {name} ... FAILED ({:.2?})\n{output}", began.elapsed());
+                    failed.lock().expect("no thread panics").push(name);
                 }
             }
         }
     };
     thread::scope(|scope| {
-        for _ in 0..options.in_parallel {
+        for _ in 0..options.in_parallel() {
             scope.spawn(work);
         }
     });
 
     let (failed, ignored) = (failed.into_inner().expect("no thread panics"), ignored.into_inner());
-    for (name, output) in &failed {
-        println!("\n---- {name} ----\n{output}");
-    }
+
     if !failed.is_empty() {
         println!("\nfailures:");
-        failed.iter().for_each(|(name, _)| println!("    {name}"));
+        failed.iter().for_each(|name| println!("    {name}"));
     }
     println!(
         "\ntest result: {}. {} passed; {} failed; {ignored} ignored; 0 measured; {} filtered out; finished in {:.2?}\n",

@@ -269,6 +269,7 @@ impl System for Described {
             Protocol::Lines(lines) => {
                 let (file, node) = (self.file, node.clone());
                 Box::new(LinesClient::new(
+                    node.address,
                     Box::new(move || client_command(Placeholders::new(file, &node), lines)),
                     options,
                 ))

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -64,6 +65,7 @@ const LATE_MAX: usize = 2;
 
 /// A client that runs the user's client program for one node.
 pub(crate) struct LinesClient {
+    node: Ipv4Addr,
     start: Start,
     options: ClientOptions,
     running: Option<Running>,
@@ -108,8 +110,9 @@ enum Notice {
 }
 
 impl LinesClient {
-    pub(crate) fn new(start: Start, options: ClientOptions) -> Self {
+    pub(crate) fn new(node: Ipv4Addr, start: Start, options: ClientOptions) -> Self {
         Self {
+            node,
             start,
             options,
             running: None,
@@ -125,7 +128,8 @@ impl LinesClient {
         // A program that gives up by itself a little earlier need not be replaced.
         command.env("HARNESS_TIMEOUT_MS", (self.options.timeout.as_millis() * 9 / 10).to_string());
         let program = command.get_program().display().to_string();
-        let mut running = Self::start(command)
+        let mut running = self
+            .spawn(command)
             .map_err(|error| format!("cannot start the client program {program}: {error}"))?;
         let first_line = timeout(START_LIMIT, running.output.next_line()).await.map_err(|_| {
             format!("the client program {program} did not write {READY} within {} s", START_LIMIT.as_secs())
@@ -143,8 +147,9 @@ impl LinesClient {
         }
     }
 
-    fn start(mut command: Command) -> io::Result<Running> {
-        let mut child = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    fn spawn(&self, mut command: Command) -> io::Result<Running> {
+        command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = nemesis::net::foreign::spawn_client(command, self.node)?;
         let input = OwnedFd::from(child.stdin.take().expect("the stream is a pipe"));
         let output = OwnedFd::from(child.stdout.take().expect("the stream is a pipe"));
         let output = BufReader::new(Receiver::from_owned_fd(output)?).lines();
@@ -305,6 +310,7 @@ mod tests {
             Ok(command)
         });
         LinesClient::new(
+            Ipv4Addr::LOCALHOST,
             start,
             ClientOptions {
                 timeout,

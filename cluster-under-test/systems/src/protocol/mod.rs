@@ -148,3 +148,10 @@ pub struct RequestError {
     /// The cause, for the history.
     pub reason: String,
 }
+
+/// Opens a connection to a node, and never to another server of this machine.
+async fn connect(address: impl Into<std::net::SocketAddr>) -> std::io::Result<tokio::net::TcpStream> {
+    let address = address.into();
+    nemesis::net::foreign::check_port(address)?;
+    tokio::net::TcpStream::connect(address).await
+}

@@ -13,7 +13,7 @@ use nemesis::target::Target;
 use systems::{NodeSpec, Observe, System};
 
 use crate::cli::locations::Locations;
-use crate::cli::{print, short_path};
+use crate::cli::{print_wrapped, short_path};
 use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
 use crate::plan::{Plan, RunConfig, plan_with};
@@ -35,7 +35,6 @@ const OPERATIONS: [(&str, OpKind); 5] = [
     ("leases", OpKind::Renew),
 ];
 const EXAMPLE_CHARS: usize = 72;
-const LINE_CHARS: usize = 105;
 
 pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
@@ -124,14 +123,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
 }
 
 fn line(label: &str, text: &str) -> Result<()> {
-    let (mut lines, mut length) = (format!("  {label:<10}"), 0);
-    for item in text.split_inclusive(", ").map(str::trim_end) {
-        if length > 0 && length + item.len() > LINE_CHARS {
-            (lines, length) = (format!("{lines}\n{:15}", ""), 0);
-        }
-        (lines, length) = (format!("{lines} {item}"), length + item.len() + 1);
-    }
-    print(&(lines + "\n"))
+    print_wrapped(&format!("  {label:<10} {text}\n"))
 }
 
 fn system_of(plan: &Plan) -> Result<&'static dyn System> {
@@ -220,7 +212,7 @@ fn patterns(system: &dyn System, plan: &Plan, ran: &RunResult) -> Result<()> {
         let example = printable(&found.example.unwrap_or_default(), usize::MAX).chars().collect::<Vec<_>>();
         let cut = example.len().saturating_sub(EXAMPLE_CHARS);
         let end = (cut > 0).then_some(&'…').into_iter().chain(&example[cut..]).collect::<String>();
-        print(&format!(
+        print_wrapped(&format!(
             "  {:<10} {:<24} {:>9}  {end}\n",
             std::mem::take(&mut label),
             found.field,

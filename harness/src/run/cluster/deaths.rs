@@ -10,6 +10,7 @@ use checkers::Exception;
 use checkers::history::{Event, ExitIntent, NodeId};
 use nemesis::cluster::{ClusterError, Processes};
 use nemesis::disk::FaultyDisk;
+use nemesis::net::SandboxKind;
 use nix::sys::signal::Signal;
 use parking_lot::MutexGuard;
 use regex::Regex;
@@ -39,6 +40,11 @@ static REMOVAL: LazyLock<Regex> = LazyLock::new(|| {
         r"(not|no longer) (\w+ ){0,2}member\b",
     ];
     Regex::new(&format!("(?i){}", ways.join("|"))).expect("a test compiles the pattern")
+});
+
+/// The ways in which a program reports `EINTR`.
+static INTERRUPTION: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?i)interrupted system call|\bEINTR\b").expect("a test compiles the pattern")
 });
 
 /// The end of a node that was not killed by the harness.
@@ -157,13 +163,19 @@ impl RunningCluster {
                 "an unknown status, while running in the background (its main process had ended with {status_seen})"
             );
         }
+        let cause = cause(status, logged);
+        // A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
+        let may_be_ours = self.network().kind() == SandboxKind::Loopback && INTERRUPTION.is_match(&cause);
+        if may_be_ours {
+            status_seen += ", perhaps because of the relay (repeat the run with namespaces)";
+        }
         let death = Death {
             node,
             status: status_seen,
-            crash,
+            crash: crash && !may_be_ours,
             intent,
             after_disk_error: may_abort,
-            cause: cause(status, logged),
+            cause,
             log: Vec::new(),
         };
         // Read the log later: the caller holds the lock on the processes, and the nemesis also needs this lock.

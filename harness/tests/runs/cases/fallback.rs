@@ -1,6 +1,7 @@
 //! Runs on a machine without namespaces. Each test takes them away from its own process, as a container does.
 
 use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
@@ -99,13 +100,59 @@ fn daemons_get_partitions_delays_resets_kills_and_pauses() {
 }
 
 #[apply(case)]
-fn a_partition_that_datagrams_bypass_is_not_installed() {
+fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     let checkout = in_container("bypass");
-    let text =
-        checkout.run(2, &format!("{DAEMONS} --param mode=udp --faults partition:follower --time-limit 6"));
-    assert!(text.contains("left out UDP"), "{text}");
-    assert_eq!(faults(&checkout, "installed"), "");
-    assert_eq!(faults(&checkout, "indeterminate"), "partition");
+    for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {
+        let text = checkout
+            .run(2, &format!("{DAEMONS} --param mode={mode} --faults partition:follower --time-limit 6"));
+        assert!(text.contains(&format!("left out {means}")), "{text}");
+        assert_eq!(faults(&checkout, "installed"), "");
+        assert_eq!(faults(&checkout, "indeterminate"), "partition");
+    }
+}
+
+#[apply(case)]
+fn no_client_program_and_no_node_reaches_another_server_of_the_machine() {
+    let checkout = in_container("foreign");
+    // The server takes its port at all addresses, but is reachable only through loopback.
+    let server = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM.nonblocking(), None)
+        .expect("a socket");
+    server.bind_device(Some(b"lo")).expect("every user may");
+    server.bind(&SocketAddr::from(([0; 4], 0)).into()).and_then(|()| server.listen(8)).expect("a free port");
+    let server = TcpListener::from(server);
+    let port = server.local_addr().expect("it is bound").port();
+    checkout.write("foreign.toml", &checkout.read("foreign.toml").replace("PORT", &port.to_string()));
+    nix::unistd::mkfifo(&checkout.path("tried"), nix::sys::stat::Mode::S_IRWXU).expect("a temporary file");
+    let text = checkout.run(255, "test --system foreign.toml --nodes 1 --faults none");
+    assert!(text.contains("left out a port"), "{text}");
+    assert!(server.accept().is_err());
+}
+
+#[apply(case)]
+fn a_crash_that_the_relay_may_have_caused_is_unknown_and_another_one_is_invalid() {
+    let checkout = in_container("interrupted");
+    let store = checkout.read("store.py");
+    for (errno, status) in [(libc::EINTR, 2), (libc::EINVAL, 1)] {
+        let failing = format!("if starts == 2:\n    raise OSError({errno}, os.strerror({errno}))");
+        checkout.write("store.py", &store.replace("if starts == 2:", &failing));
+        let text = checkout
+            .run(status, "test --system store.toml --scenario one-kill.toml --param flaw=none --rate 50");
+        assert_eq!(text.contains("because of the relay"), status == 2, "{text}");
+    }
+}
+
+#[apply(case)]
+fn the_report_of_a_comparison_fits_the_terminal() {
+    let checkout = Checkout::without_python("narrow");
+    let mut command = checkout.command(
+        "compare --a pre-vote=off --b pre-vote=on --scenario highest-node-flaps --simulated --runs 2",
+    );
+    let text = String::from_utf8(command.env("COLUMNS", "80").output().expect("the harness starts").stdout)
+        .expect("text");
+    assert!(
+        text.matches("term_rise").count() > 1 && text.lines().all(|line| line.chars().count() <= 80),
+        "{text}"
+    );
 }
 
 #[apply(case)]

@@ -109,6 +109,7 @@ pub(super) fn restore(cx: &mut FaultContext<'_>, others: &ActiveFault) -> FaultR
             false => cx.proof.note(Nemesis.saw(format!("{link} stays affected by other faults"))),
         }
     }
+    require_no_bypass(cx)?;
     require_clear(cx, &sample(clear, MEASURED_MAX), &own)
 }
 

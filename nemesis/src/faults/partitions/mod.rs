@@ -148,7 +148,7 @@ pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
     let nodes = cx.cluster.nodes();
     let links = cx.cluster.links().ok_or(Needs::Links)?;
     if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
-        cx.proof.require(false, SwitchCounters.saw("traffic such as UDP bypasses the relay").of(link));
+        cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").of(link));
     }
     Ok(())
 }

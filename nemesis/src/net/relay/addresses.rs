@@ -44,6 +44,12 @@ impl Subnet {
         Err(io::ErrorKind::AddrInUse.into())
     }
 
+    /// Whether the address belongs to the subnet of any run.
+    pub(super) fn any_contains(address: IpAddr) -> bool {
+        let IpAddr::V4(address) = address.to_canonical() else { return false };
+        address.to_bits().wrapping_sub(FIRST.to_bits()) >> SUBNET_BITS < SUBNETS
+    }
+
     pub(in crate::net) fn address(&self, kind: AddressKind, host: u8) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.first | (kind as u32) << 8 | u32::from(host))
     }

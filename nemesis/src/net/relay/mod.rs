@@ -10,6 +10,9 @@
 //! hidden addresses, and [`stream`] applies the rules.
 
 mod addresses;
+mod bypass;
+pub mod foreign;
+mod memory;
 mod sockets;
 mod stream;
 
@@ -20,6 +23,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::io::Interest;
@@ -64,6 +68,7 @@ struct RelayState {
     stop: mpsc::UnboundedSender<()>,
     /// The ports at which the relay listens for each endpoint.
     ports: Mutex<HashMap<(usize, u16), PublicPort>>,
+    direct: Mutex<bypass::DirectSockets>,
     /// What nodes have tried and the relay cannot provide, with the reason.
     unsupported: Mutex<BTreeSet<(&'static str, &'static str)>>,
 }
@@ -91,6 +96,7 @@ impl Relay {
             runtime: runtime.handle().clone(),
             stop,
             ports: Mutex::default(),
+            direct: Mutex::default(),
             unsupported: Mutex::default(),
         });
         let thread = thread::Builder::new().name("relay".into()).spawn(move || {
@@ -188,6 +194,10 @@ impl RelayState {
         Some((kind, self.hosts.iter().position(|&known| known == host)?))
     }
 
+    fn note(&self, what: &'static str, reason: &'static str) {
+        self.unsupported.lock().insert((what, reason));
+    }
+
     /// Ends the relay, and so the run. A relay that lacks descriptors or ports would inject faults that the history lacks.
     fn fail(&self, error: &io::Error) {
         tracing::error!(%error, "the relay has failed");
@@ -199,6 +209,8 @@ impl RelayState {
         let socket = TcpSocket::new_v4()?;
         socket.set_reuseaddr(true)?;
         socket.set_nodelay(true)?;
+        // `connect` finds a free port faster than `bind`, which must pass all recently closed connections.
+        setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
         socket.bind((self.address(AddressKind::Public, endpoint), port).into())?;
         Ok(socket)
     }

@@ -9,33 +9,34 @@
 //! | localhost | the node's own localhost | the same |
 //! | another address of the machine | an error | an error |
 //!
-//! Datagrams do not pass the relay. They are counted as *bypassed*, and a fault on their link is then not installed. This
-//! is no security boundary: it directs programs that do not try to escape.
+//! Datagrams and Unix sockets [bypass](super::bypass) the relay. This is no security boundary: it directs programs that do not
+//! try to escape.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use socket2::{SockAddr, Socket, Type};
 
 use super::AddressKind::{self, Hidden, Local, LocalV6, Public};
-use super::RelayState;
+use super::memory::{read_address, read_destination, read_unix_name, write_address};
+use super::{RelayState, foreign};
 use crate::os::seccomp::CallAnswer::{self, Continue, Return};
 use crate::os::seccomp::Intercepted::{Always, IfSet};
 use crate::os::seccomp::{CallListener, SystemCall};
 
 /// With more copies than this, those of closed sockets are searched.
 const COPIES_MAX: usize = 64;
-/// The sizes of `sockaddr_in` and `sockaddr_in6`.
-const V4_BYTES: usize = 16;
-const V6_BYTES: usize = 28;
+
+/// A socket, with the link in `/proc` to the node's descriptor of it.
+type SocketCopy = (Socket, PathBuf);
 
 /// Installs the filter for the current thread and for all processes that it starts.
 pub(crate) fn intercept() -> io::Result<CallListener> {
@@ -58,8 +59,12 @@ struct NodeSockets {
     relay: Arc<RelayState>,
     endpoint: usize,
     listener: Arc<CallListener>,
-    /// The sockets that do not have their addresses yet, each with the link to the node's descriptor.
-    copies: HashMap<PathBuf, (Socket, PathBuf)>,
+    /// The sockets that do not have their addresses yet.
+    copies: HashMap<PathBuf, SocketCopy>,
+    /// The sockets that another thread has failed to connect. The node may try them again.
+    refused: Arc<Mutex<Vec<(PathBuf, SocketCopy)>>>,
+    /// The unused sockets that their process no longer has. Its children may still have them.
+    abandoned: HashSet<PathBuf>,
     /// The address to which the node believes that it has bound each socket.
     bound: HashMap<PathBuf, SocketAddr>,
     /// The TCP sockets whose connections pass the relay, or stay within the node.
@@ -75,6 +80,8 @@ pub(super) fn serve(relay: Arc<RelayState>, endpoint: usize, listener: CallListe
         endpoint,
         listener: Arc::new(listener),
         copies: HashMap::new(),
+        refused: Arc::default(),
+        abandoned: HashSet::new(),
         bound: HashMap::new(),
         connected: HashSet::new(),
         ports: HashSet::new(),
@@ -89,6 +96,10 @@ pub(super) fn serve(relay: Arc<RelayState>, endpoint: usize, listener: CallListe
 impl NodeSockets {
     /// Returns `None` if another thread answers the call.
     fn perform(&mut self, call: &SystemCall) -> io::Result<Option<CallAnswer>> {
+        for (name, copy) in self.refused.lock().drain(..) {
+            self.connected.remove(&name);
+            self.copies.insert(name, copy);
+        }
         match call.number {
             libc::SYS_socket => return self.create(call).map(Some),
             // No filter sees the requests in a ring. Programs then use ordinary calls, as in a container.
@@ -98,7 +109,7 @@ impl NodeSockets {
         let name = match call.file() {
             Ok(name) => name,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                self.note("other users", "without CAP_SYS_PTRACE, the relay cannot serve a process that has changed its user or is not dumpable");
+                self.relay.note("other users", "without CAP_SYS_PTRACE, the relay cannot serve a process that has changed its user or is not dumpable");
                 return Err(error);
             }
             Err(_) => return Err(Errno::EBADF.into()),
@@ -114,9 +125,18 @@ impl NodeSockets {
             libc::SYS_bind | libc::SYS_connect => match read_address(&memory, second, third) {
                 Some(address) if call.number == libc::SYS_bind => self.bind(&name, address)?,
                 Some(address) => return self.connect(call, &name, address),
-                None => Continue,
+                None => {
+                    match read_unix_name(call, &memory, second, third) {
+                        Some(unix) if call.number == libc::SYS_bind => {
+                            self.relay.bound_unix(self.endpoint, unix)
+                        }
+                        Some(unix) => self.relay.addressed_unix(self.endpoint, &unix),
+                        None => {}
+                    }
+                    Continue
+                }
             },
-            libc::SYS_sendto => self.send(&name, read_address(&memory, fifth, sixth))?,
+            libc::SYS_sendto => self.send(call, &name, &memory, (fifth, sixth))?,
             _ => {
                 let messages = if call.number == libc::SYS_sendmmsg {
                     (third as u32).min(libc::UIO_MAXIOV as u32)
@@ -125,7 +145,7 @@ impl NodeSockets {
                 };
                 for nth in 0..u64::from(messages) {
                     let message = second.wrapping_add(nth * size_of::<libc::mmsghdr>() as u64);
-                    self.send(&name, read_destination(&memory, message))?;
+                    self.send(call, &name, &memory, read_destination(&memory, message).unwrap_or_default())?;
                 }
                 Continue
             }
@@ -153,7 +173,10 @@ impl NodeSockets {
 
     /// Closes the copies of the sockets that the node has closed unused.
     fn drop_closed(&mut self) {
-        self.copies.retain(|name, (_, descriptor)| fs::read_link(descriptor).is_ok_and(|file| file == *name));
+        let closed = self
+            .copies
+            .extract_if(|name, (_, descriptor)| !fs::read_link(descriptor).is_ok_and(|file| file == *name));
+        self.abandoned.extend(closed.map(|(name, _)| name));
     }
 
     fn bind(&mut self, name: &Path, mut wanted: SocketAddr) -> io::Result<CallAnswer> {
@@ -181,12 +204,23 @@ impl NodeSockets {
         if wanted.is_ipv6() {
             socket.set_only_v6(false)?;
         }
-        socket.bind(&self.moved(wanted, kind, self.endpoint))?;
+        socket.bind(&self.moved(wanted, kind, self.endpoint)).inspect_err(|_| {
+            if self.is_foreign(wanted.port()) {
+                self.relay.note(
+                    "a port",
+                    "a node needs one that is privileged, or that another program uses at all addresses",
+                );
+            }
+        })?;
         wanted.set_port(local_address(socket)?.port());
         self.bound.insert(name.to_owned(), wanted);
         self.ports.insert((kind, wanted.port()));
         if !is_stream {
             self.copies.remove(name);
+            self.relay.bound_udp((self.endpoint, wanted.port()));
+        } else if kind == Hidden && ip.is_unspecified() {
+            // On a real machine, this succeeds only after the socket at localhost has been closed.
+            self.ports.remove(&(Local, wanted.port()));
         }
         Ok(Return(0))
     }
@@ -202,6 +236,11 @@ impl NodeSockets {
     }
 
     fn listen(&mut self, name: &Path, backlog: i32) -> io::Result<CallAnswer> {
+        // The kernel would bind it to all addresses of the machine.
+        if self.abandoned.contains(name) {
+            self.relay.note("inherited sockets", "a process passed a socket on before it listened");
+            return Err(Errno::EINVAL.into());
+        }
         self.bind_if_unbound(name)?;
         let Some((socket, _)) = self.copies.remove(name) else { return Ok(Continue) };
         socket.listen(backlog)?;
@@ -218,48 +257,80 @@ impl NodeSockets {
         name: &Path,
         wanted: SocketAddr,
     ) -> io::Result<Option<CallAnswer>> {
-        // A signal has interrupted the first call, or the program asks for its result.
+        // A signal has interrupted the first call, or the program asks for its result, or tries again.
         if self.connected.contains(name) {
-            return Ok(Some(Continue));
+            return if self.is_foreign(wanted.port()) {
+                Err(Errno::ECONNREFUSED.into())
+            } else {
+                Ok(Some(Continue))
+            };
         }
         if !self
             .copies
             .get(name)
             .is_some_and(|(socket, _)| socket.r#type().is_ok_and(|kind| kind == Type::STREAM))
         {
-            let sent = self.send(name, Some(wanted));
+            let to = self.address_directly(name, wanted)?;
+            self.relay.connected_udp(self.endpoint, (to, wanted.port()));
             self.bound.remove(name);
-            return sent.map(Some);
+            return Ok(Some(Continue));
         }
+        let copy = self.copies.remove(name).expect("it was just found");
         let (kind, to) = self.destination(wanted)?;
-        let links = [self.relay.table.link(self.endpoint, to), self.relay.table.link(to, self.endpoint)];
-        if self.relay.table.rule(links[0]).refuse {
-            return Err(Errno::ECONNREFUSED.into());
-        }
-        // A connection to the relay would succeed, and a node could take that for a sign of life.
-        if links.into_iter().any(|link| self.relay.is_cut(link)) {
-            return Err(Errno::EHOSTUNREACH.into());
-        }
-        let (socket, _) = self.copies.remove(name).expect("it was just found");
-        if self.bound.remove(name).is_none() {
-            if wanted.is_ipv6() {
+        let socket = &copy.0;
+        self.bound.remove(name);
+        if local_address(socket)?.ip().is_unspecified() {
+            if wanted.is_ipv6() && socket.only_v6()? {
                 socket.set_only_v6(false)?;
             }
             // A connection to localhost comes from 127.0.0.1, which many servers trust.
             if kind == Public {
-                setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
+                setsockopt(socket, sockopt::IpBindAddressNoPort, &true)?;
                 socket.bind(&self.moved(SocketAddr::new(wanted.ip(), 0), Hidden, self.endpoint))?;
             }
         }
+        let is_moved = self.relay.locate(wanted.ip()) != Some((kind, to));
+        if let Some(errno) = self.obstacle(to, wanted.port()) {
+            // A copy would keep a socket in the epoll set of a node that has closed it. It is needed only to move a retry.
+            if is_moved {
+                self.copies.insert(name.to_owned(), copy);
+            } else {
+                self.connected.insert(name.to_owned());
+            }
+            return Err(errno.into());
+        }
         self.connected.insert(name.to_owned());
-        if self.relay.locate(wanted.ip()) == Some((kind, to)) {
+        if !is_moved {
             return Ok(Some(Continue));
         }
         // The socket may block, and the other calls of the node must not wait for it.
-        let (listener, call, address) = (Arc::clone(&self.listener), *call, self.moved(wanted, kind, to));
-        std::thread::Builder::new()
-            .spawn(move || listener.answer(&call, socket.connect(&address).map(|()| Return(0))))?;
+        let (listener, refused) = (Arc::clone(&self.listener), Arc::clone(&self.refused));
+        let (call, name, address) = (*call, name.to_owned(), self.moved(wanted, kind, to));
+        std::thread::Builder::new().spawn(move || {
+            let result = copy.0.connect(&address);
+            match &result {
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                    refused.lock().push((name, copy))
+                }
+                _ => drop(copy),
+            }
+            listener.answer(&call, result.map(|()| Return(0)));
+        })?;
         Ok(None)
+    }
+
+    /// Returns why a connection to a port of an endpoint must fail at once.
+    fn obstacle(&self, to: usize, port: u16) -> Option<Errno> {
+        let links = [self.relay.table.link(self.endpoint, to), self.relay.table.link(to, self.endpoint)];
+        if self.relay.table.rule(links[0]).refuse || self.is_foreign(port) {
+            return Some(Errno::ECONNREFUSED);
+        }
+        // A connection to the relay would succeed, and a node could take that for a sign of life.
+        links.into_iter().any(|link| self.relay.is_cut(link)).then_some(Errno::EHOSTUNREACH)
+    }
+
+    fn is_foreign(&self, port: u16) -> bool {
+        foreign::check_port((self.relay.address(Public, self.endpoint), port).into()).is_err()
     }
 
     /// Returns the address at which the node reaches what it has asked for.
@@ -273,26 +344,40 @@ impl NodeSockets {
                 Ok((if self.ports.contains(&(local, wanted.port())) { local } else { Hidden }, self.endpoint))
             }
             _ => {
-                self.note("other addresses", "a node tried to reach an address of no node");
+                self.relay.note("other addresses", "a node tried to reach an address of no node");
                 Err(Errno::ENETUNREACH.into())
             }
         }
     }
 
-    /// Counts traffic that does not pass the relay. Of a connected socket, only the `connect` is seen.
-    fn send(&mut self, name: &Path, destination: Option<SocketAddr>) -> io::Result<CallAnswer> {
-        let Some(destination) = destination.filter(|_| !self.connected.contains(name)) else {
-            return Ok(Continue);
-        };
-        let (_, to) = self.destination(destination)?;
+    /// Counts a message with a destination, given by its place and length in the memory of the node.
+    fn send(
+        &mut self,
+        call: &SystemCall,
+        name: &Path,
+        memory: &File,
+        (at, length): (u64, u64),
+    ) -> io::Result<CallAnswer> {
+        if let Some(destination) = read_address(memory, at, length).filter(|_| !self.connected.contains(name))
+        {
+            let to = self.address_directly(name, destination)?;
+            self.relay.bypassed(self.endpoint, to, "UDP");
+        } else if let Some(unix) = read_unix_name(call, memory, at, length) {
+            self.relay.addressed_unix(self.endpoint, &unix);
+        }
+        Ok(Continue)
+    }
+
+    /// Prepares a socket whose traffic does not pass the relay, and returns the endpoint of its destination.
+    fn address_directly(&mut self, name: &Path, destination: SocketAddr) -> io::Result<usize> {
+        let (kind, to) = self.destination(destination)?;
+        if matches!(kind, Local | LocalV6) {
+            self.relay.note("UDP at localhost", "such datagrams do not reach the node that has sent them");
+        }
         self.bind_if_unbound(name)?;
         // TCP Fast Open connects in this way, and a copy would keep the connection open.
         self.copies.remove(name);
-        if to != self.endpoint {
-            self.relay.table.counted(self.relay.table.link(self.endpoint, to)).bypassed += 1;
-            self.note("UDP", "nodes sent datagrams to each other, which the relay can neither cut nor delay");
-        }
-        Ok(Continue)
+        Ok(to)
     }
 
     /// Returns an address of an endpoint, with the port and in the family of `original`.
@@ -301,53 +386,8 @@ impl NodeSockets {
         let ip = if original.is_ipv6() { ip.to_ipv6_mapped().into() } else { ip.into() };
         SocketAddr::new(ip, original.port()).into()
     }
-
-    fn note(&self, what: &'static str, reason: &'static str) {
-        self.relay.unsupported.lock().insert((what, reason));
-    }
 }
 
 fn local_address(socket: &Socket) -> io::Result<SocketAddr> {
     Ok(socket.local_addr()?.as_socket().expect("only IP sockets have copies"))
-}
-
-fn read<const N: usize>(memory: &File, at: u64) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
-    memory.read_exact_at(&mut bytes, at).ok().map(|()| bytes)
-}
-
-/// Reads a `sockaddr_in` or a `sockaddr_in6` (ip(7), ipv6(7)). The kernel handles or refuses everything else.
-fn read_address(memory: &File, at: u64, length: u64) -> Option<SocketAddr> {
-    if (length as u32 as usize) < V4_BYTES {
-        return None;
-    }
-    let ip = match i32::from(u16::from_ne_bytes(read(memory, at)?)) {
-        libc::AF_INET => Ipv4Addr::from(read::<4>(memory, at + 4)?).into(),
-        libc::AF_INET6 => Ipv6Addr::from(read::<16>(memory, at + 8)?).into(),
-        _ => return None,
-    };
-    Some(SocketAddr::new(ip, u16::from_be_bytes(read(memory, at + 2)?)))
-}
-
-/// Reads the address in a `msghdr`, which begins with a pointer to it and its length.
-fn read_destination(memory: &File, at: u64) -> Option<SocketAddr> {
-    read_address(
-        memory,
-        u64::from_ne_bytes(read(memory, at)?),
-        u32::from_ne_bytes(read(memory, at + 8)?).into(),
-    )
-}
-
-/// Writes the results of getsockname(2).
-fn write_address(memory: &File, at: u64, length_at: u64, address: SocketAddr) -> io::Result<CallAnswer> {
-    let (family, ip, length) = match address.ip() {
-        IpAddr::V4(ip) => (libc::AF_INET, ip.octets().to_vec(), V4_BYTES),
-        IpAddr::V6(ip) => (libc::AF_INET6, [&[0; 4][..], &ip.octets()].concat(), V6_BYTES),
-    };
-    let mut bytes = [&(family as u16).to_ne_bytes()[..], &address.port().to_be_bytes(), &ip].concat();
-    let space = u32::from_ne_bytes(read(memory, length_at).ok_or(Errno::EFAULT)?);
-    bytes.resize(length.min(space as usize), 0);
-    memory.write_all_at(&bytes, at)?;
-    memory.write_all_at(&(length as u32).to_ne_bytes(), length_at)?;
-    Ok(Return(0))
 }

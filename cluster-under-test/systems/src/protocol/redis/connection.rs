@@ -32,7 +32,7 @@ pub(super) struct RedisConnection {
 
 impl RedisConnection {
     pub(super) async fn open(address: SocketAddr, deadline: Instant) -> Result<Self, String> {
-        let connected = timeout_at(deadline, TcpStream::connect(address)).await;
+        let connected = timeout_at(deadline, crate::protocol::connect(address)).await;
         let stream = connected.map_err(|_| format!("timeout while connecting to {address}"))?;
         let stream = stream.map_err(|error| format!("{address}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;

@@ -181,7 +181,7 @@ impl ZkConnection {
         timeout_ms: i32,
         known: &SessionId,
     ) -> io::Result<(Self, Option<SessionId>)> {
-        let stream = TcpStream::connect(server).await?;
+        let stream = crate::protocol::connect(server).await?;
         stream.set_nodelay(true)?;
         let mut connection = Self { stream, received: Vec::new() };
         connection.send(&wire::connect(timeout_ms, known)).await?;
