@@ -85,9 +85,9 @@ jobs:
         if: ${{ !cancelled() }}
         run: sudo apt-get update && sudo apt-get install --yes debian-archive-keyring
       # As root, for the same reason as in ci.yml.
-      - name: Runs of released systems, which are downloaded
+      - name: Long sweeps, and runs of released systems, which are downloaded
         if: ${{ !cancelled() }}
-        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored --test-threads 2
+        run: sudo -E env "PATH=$PATH" "HOME=$HOME" cargo test --workspace --locked --test runs -- --ignored
         env:
           HARNESS_TESTS_REQUIRE: links packets disks clocks
 

@@ -193,7 +193,8 @@ fn a_message_storm_ends_the_run_with_a_finding() {
 }
 
 #[apply(case)]
-fn the_kill_matrix_finds_every_bug_without_a_false_alarm() {
+#[ignore = "a long sweep; runs every night"]
+fn sweep_of_the_kill_matrix_finds_every_bug_without_a_false_alarm() {
     let scratch = Scratch::new("kill-matrix");
     let args = ["suite", "bugs", "exposing", "--simulated", "--json"];
     let output = harness(scratch.path(), &args).output().expect("the harness starts");

@@ -44,7 +44,8 @@ fn a_fault_on_the_leader_waits_for_its_successor_on_fast_clocks() {
 }
 
 #[apply(case)]
-fn the_search_finds_bugs_in_voting_from_the_log_alone() {
+#[ignore = "a long sweep; runs every night"]
+fn sweep_of_the_search_finds_bugs_in_voting_from_the_log_alone() {
     let scratch = Scratch::new("tactics-search");
     let bugs = [
         ("forget-vote", false),
@@ -65,7 +66,8 @@ fn the_search_finds_bugs_in_voting_from_the_log_alone() {
 }
 
 #[apply(case)]
-fn every_tactic_runs_without_an_alarm() {
+#[ignore = "a long sweep; runs every night"]
+fn sweep_of_all_tactics_causes_no_alarm() {
     let scratch = Scratch::new("tactics-correct");
     let summary = run(scratch.path(), "test --system black-box --simulated --seed 1 --runs 60 --jobs 1", 0);
     let covered = &summary["cases"][0]["covered"];
