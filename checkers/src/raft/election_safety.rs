@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use evidence::disturbance::disturbances;
 use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
-use evidence::restorations::restorations;
+use evidence::restorations::clusters;
 use evidence::sort::OrderBy;
 use evidence::text::count;
 use evidence::{Evidence, Exception, TraceCoverage};
@@ -34,9 +34,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("this variant of Raft allows several leaders in a term");
     }
     let has_terms = evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
-    // A cluster that was restored from a backup counts its terms from the beginning.
-    let restorations = restorations(&evidence.history);
-    let cluster = |place| restorations.partition_point(|restored| restored.began <= evidence.time(place));
+    let cluster = clusters(evidence);
     let mut leaders: BTreeMap<(usize, RaftGroup<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
     // The term that each leader currently leads. If a leader records the same role and term again, this is not a
     // second election.

@@ -38,7 +38,7 @@ stories! {
         queue_first_in_first_out, read_from_the_future, reads_go_back, refused_for_no_reason,
         same_value_twice, set_in_any_order, set_lost_element, stale_read, stale_read_of_few_values,
         swapped_away, value_from_nowhere, wrong_object;
-    elections: logged_vote_before_exit,
+    elections: logged_vote_before_exit, logged_restoration,
         logged_outdated_log, logged_fewer_voters, logged_no_majority, early_transfer, no_majority, outdated_log, second_campaign, term_of_a_pre_vote,
         vote_durable_late, vote_of_an_old_term;
     pre_vote: logged_undeclared_resignations,
@@ -53,7 +53,7 @@ stories! {
         newer_term_missed, newer_term_out_of_reach, no_second_round, refusal_counted, refused_without_leader,
         round_and_transfer, tally_kept, timer_reset;
     read_quorum: isolated, lease, restart;
-    replication: stuck_learner, logged_removed_node, logged_stuck_learner, logged_slow_voter,
+    replication: stuck_learner, logged_removed_node, logged_stuck_learner, logged_slow_voter, logged_restoration,
         logged_stale_removal, logged_stuck_voter, cut_off, stalled, stalled_snapshot;
     check_quorum: silent_logs, described_trace,
         logged_slight_delay, logged_smaller_majority, logged_leader_with_a_learner,
@@ -91,7 +91,8 @@ stories! {
         overwritten_in_a_register, seen_through_one_node;
     membership: before_a_commit_of_the_term, forgotten_at_a_restart, kept_after_the_entry, latest_in_use,
         one_at_a_time, rolled_back_too_far, snapshot_ignored, two_at_once, two_voters;
-    leader_completeness: logged_late_winner, logged_short_log, held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
+    leader_completeness: logged_restoration,
+        logged_late_winner, logged_short_log, held, long_log_at_boot, nothing_committed, overwritten, short_log_elected;
     recovery: node_serves_and_dies, followers_forward_after_all, reads_on_an_overloaded_machine,
         never_after_a_short_overload, never_under_severe_overload, empty_dequeues, one_node_only_writes,
         after_a_slow_boot, all_serve, cut_short, no_recovery_phase, one_node_silent, reads_only,

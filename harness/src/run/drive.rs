@@ -95,6 +95,7 @@ impl Driver {
         if let Consistency::StaleWithinMs(bound_ms) = plan.expectations.consistency {
             stop.sleep(Duration::from_millis(bound_ms.min(plan.time_limit_ms.max(limit_ms)))).await;
         }
+        self.wait_for_a_status().await;
         progress.phase("read", "reading every key through every node");
         recorder.phase(Phase::FinalReads);
         let (unresponsive, ()) = tokio::join!(self.final_reads(), self.wait_for_laggards());
@@ -266,6 +267,19 @@ impl Driver {
         // If a probe is aborted here, its last operation has no completion in the history, so the outcome of this operation
         // is unknown.
         probes.shutdown().await;
+    }
+
+    /// Waits until some node has reported an index that the others must reach. A cluster that has just been restored has none.
+    async fn wait_for_a_status(&self) {
+        if self.cluster.system().facts().action(Action::Status).is_none() {
+            return;
+        }
+        let (observer, nodes, is_late) =
+            (self.cluster.observer(), self.cluster.node_ids(), self.recovery_timer());
+        while nodes.iter().all(|&node| observer.reached(node).is_none())
+            && !is_late()
+            && self.stop.sleep(PROBE_PERIOD).await
+        {}
     }
 
     /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has

@@ -9,6 +9,8 @@
 //! restored cluster   ok        info      fail       info            ok
 //! ```
 
+use super::Evidence;
+use crate::history::trace::{Place, TraceEvent};
 use crate::history::{Completion, Event, FaultPhase, History, Operation, Time};
 use crate::text::seconds;
 
@@ -40,6 +42,24 @@ pub fn restorations(history: &History) -> Vec<Restored> {
         }
     }
     all
+}
+
+/// Returns a function that numbers the cluster of a trace event, from 0. Terms and indexes begin again after a restoration.
+pub fn clusters(evidence: &Evidence) -> impl Fn(Place<'_>) -> usize {
+    let restorations = restorations(&evidence.history);
+    move |place| {
+        let at = evidence.time(place);
+        // During a restoration, a node of the old cluster can still respond, and its last lines are still being read.
+        let has_booted = |since| {
+            let boot = evidence
+                .of_node(place.node())
+                .find(|(at, event)| *at >= since && matches!(event, TraceEvent::Boot { .. }));
+            boot.is_some_and(|(booted, _)| booted <= at)
+        };
+        restorations.partition_point(|restored| {
+            restored.ended <= at || restored.began <= at && has_booted(restored.began)
+        })
+    }
 }
 
 impl Restored {

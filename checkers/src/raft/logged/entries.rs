@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use evidence::history::trace::{Place, Progress, Role, TraceEvent};
 use evidence::history::{Phase, Time};
 use evidence::overload::counted_between;
+use evidence::restorations::{clusters, restorations};
 use evidence::text::{count, names, seconds};
 use evidence::{Evidence, Exception, Observable, TraceCoverage, receipts};
 
-use super::{NO_ENTRIES, clusters};
+use super::NO_ENTRIES;
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities, UnknownReason};
 use crate::raft::Anomalies;
 
@@ -165,8 +166,11 @@ fn catch_up(evidence: &Evidence, _budget: Budget) -> Finding {
     if let Some(doubt) = history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
         return Finding::skipped(&doubt);
     }
+    let (cluster, last_cluster) = (clusters(evidence), restorations(history).len());
     let reports = || {
-        progress(evidence).filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
+        progress(evidence)
+            .filter(|(place, _)| cluster(*place) == last_cluster)
+            .filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
     };
     let before = reports().filter(|(_, (_, place))| evidence.time(*place) < from).collect::<BTreeMap<_, _>>();
     let Some(&(target, ahead)) = before.values().max_by_key(|(index, _)| *index) else {

@@ -10,9 +10,8 @@ pub(super) mod timers;
 pub(super) mod votes;
 
 use evidence::Evidence;
-use evidence::history::trace::{Place, Role, TraceEvent};
+use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Event, NodeId, Phase, Time};
-use evidence::restorations::restorations;
 use evidence::sort::OrderBy;
 
 use crate::finding::Finding;
@@ -23,12 +22,6 @@ const NOT_FIXED: &str = "the voters changed, and a log does not show which of th
 /// Returns the time at which the boot was over. Before it, the cluster may have had fewer members.
 fn booted_at(evidence: &Evidence) -> Time {
     evidence.history.phase_start(Phase::Drive).unwrap_or(0)
-}
-
-/// Returns a function that numbers the cluster of an event. Terms and indexes begin again after a restoration.
-fn clusters(evidence: &Evidence) -> impl Fn(Place<'_>) -> usize {
-    let restorations = restorations(&evidence.history);
-    move |place| restorations.partition_point(|restored| restored.began <= evidence.time(place))
 }
 
 /// Returns all nodes of a system without a trace, and the time until which they were its voters.

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::NodeId;
 use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::restorations::clusters;
 use evidence::text::count;
 use evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
 
-use super::{NO_ENTRIES, NOT_FIXED, booted_at, clusters, fixed_voters, while_fixed};
+use super::{NO_ENTRIES, NOT_FIXED, booted_at, fixed_voters, while_fixed};
 use crate::finding::{AnomalyKind, Budget, Finding, Logged, Opportunities};
 use crate::raft::Anomalies;
 use crate::raft::conditions::SECOND;
@@ -125,7 +126,7 @@ fn kept_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
     compared
 }
 
-/// Reports a vote that a node shows although nobody has asked for it, or that a candidate counts although it was not cast.
+/// Reports a vote that a node shows although no candidate has asked for it, or that a candidate counts although it was not cast.
 /// A crash can swallow the last lines of a log, so the vote of a node that ended at that time may be missing.
 fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
     let votes = evidence.events().filter_map(|(place, event)| match *event {
@@ -133,13 +134,23 @@ fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
         _ => None,
     });
     let votes = BTreeSet::from_iter(votes);
+    // The tool that restores a cluster writes its first term. That of etcd also writes a vote for the first member.
+    let cluster = clusters(evidence);
+    let is_restored = |place, term| {
+        let is_election = |(other, event): (Place<'_>, &TraceEvent)| {
+            matches!(*event, TraceEvent::Vote { term: voted, .. } if voted <= term)
+                && cluster(other) == cluster(place)
+        };
+        cluster(place) > 0 && !evidence.events().any(is_election)
+    };
     let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
     for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
         match *event {
             TraceEvent::VoteShown { term, vote: Some(candidate) }
                 if evidence.expectations.observables.contains(&Observable::Candidate)
                     && !votes.contains(&(candidate, term, candidate))
-                    && !votes.contains(&(place.node(), term, candidate)) =>
+                    && !votes.contains(&(place.node(), term, candidate))
+                    && !is_restored(place, term) =>
             {
                 let what = format!(
                     "showed a vote for {candidate} in term {term}, in which {candidate} had not campaigned"

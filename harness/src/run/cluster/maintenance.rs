@@ -72,7 +72,7 @@ impl Maintenance for RunningCluster {
     }
 
     fn restore(&mut self, node: NodeId, backup: Backup) -> Answer<()> {
-        self.observer().forget_terms();
+        self.observer().forget_cluster();
         let (cluster, file) = (self.clone(), self.backup_file(backup.began_ns));
         self.request("restore", node, move |api, spec| {
             api.maintain(Action::Restore, spec, Some(&file))?;

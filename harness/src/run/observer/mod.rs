@@ -203,11 +203,11 @@ impl Observer {
         Some((seen.role.clone()?, seen.term))
     }
 
-    /// Forgets the observed terms, because a restored cluster counts its terms from the beginning. All nodes must be down.
-    pub fn forget_terms(&self) {
+    /// Forgets the observed terms and indexes, because a restored cluster counts them from the beginning. All nodes must be down.
+    pub fn forget_cluster(&self) {
         let mut view = self.traces.view.lock();
         view.newest = view.newest.map(|(_, leader)| (0, leader));
-        view.nodes.values_mut().for_each(|seen| seen.term = 0);
+        view.nodes.values_mut().for_each(|seen| (seen.term, seen.status) = (0, None));
     }
 
     /// Notes an operation that a client sends to this node, and returns the number of the request.
