@@ -30,8 +30,6 @@ mod liveness;
 pub mod model;
 pub mod raft;
 
-#[doc(hidden)]
-pub use check::story;
 pub use check::{CHECKERS, check, completed, survive};
 pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;

@@ -1,8 +1,5 @@
 //! The list of all checkers, and the function that runs them.
 
-#[doc(hidden)]
-pub mod story;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use evidence::Evidence;

@@ -125,7 +125,7 @@ fn a_checker_that_panics_is_unknown_and_the_others_still_report() {
     let mut broken = history_checker::linearizable::CHECKER;
     broken.name = "broken";
     broken.applies = |_| panic!("index {} is out of range", 7);
-    let story = history_checker::story::Story::read(
+    let story = crate::story::Story::read(
         "a stale read",
         "0 invoke write x 1\n0 ok write x 1\n0 invoke read x\n0 ok read x nil",
     );

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use history_checker::situations::{self, Observed};
-use history_checker::story::Story;
 use history_checker::{CHECKERS, Finding};
+
+use crate::story::Story;
 
 /// Compares the finding for a story with the expected finding.
 pub(crate) fn check(name: &str) {

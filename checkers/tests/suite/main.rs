@@ -19,6 +19,7 @@ mod random;
 mod restorations;
 mod situations;
 mod stories;
+mod story;
 #[allow(unreachable_pub, reason = "as for `histories`")]
 mod tester;
 mod trace_coverage;

@@ -1,7 +1,8 @@
 //! A restoration from a backup begins a new cluster, which is judged separately.
 
-use history_checker::story::Story;
 use history_checker::{LINEARIZABLE, Verdict};
+
+use crate::story::Story;
 
 /// Judges a register that is written before (1), during (2) and after (3) a backup, and read in both clusters.
 fn verdict(old: &str, restored: &str) -> Verdict {

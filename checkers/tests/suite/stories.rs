@@ -1,7 +1,10 @@
 //! One test for each story. A *story* is a small history or trace with the expected finding of a checker. The name of a
 //! test states the fact that its story shows.
 
+use history_checker::{CHECKERS, Verdict};
+
 use crate::expected::check;
+use crate::story::Story;
 
 /// Declares one test for each story. For example, `durable_votes: kept` stands for the story
 /// `testdata/durable-votes/kept.txt`.
@@ -134,4 +137,19 @@ stories! {
         value_from_nowhere, wrong_object;
     staleness: lost_update, nil_too_old, read_before_its_write, repeated_values, replaced_by_cas,
         shown_by_a_read, too_old, value_from_nowhere, within_bound;
+}
+
+#[test]
+fn every_checker_rejects_a_story_to_which_it_applies() {
+    let testdata = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
+    for checker in CHECKERS {
+        let is_rejected = |name: &String| {
+            let text = std::fs::read_to_string(testdata.join(name)).expect("a story");
+            let story = Story::read(name, text.split_once("----\n").expect("a story has a finding").0);
+            let findings = history_checker::check(&[checker], &story.evidence, story.budget);
+            findings.iter().any(|finding| finding.verdict() != Verdict::Valid)
+        };
+        let folder = format!("{}/", checker.name);
+        assert!(declared().iter().filter(|name| name.starts_with(&folder)).any(is_rejected), "{folder}");
+    }
 }

@@ -74,7 +74,6 @@ impl TestArgs {
             "in the simulation",
             &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
         )?;
-        crate::run::self_check::test_checkers()?;
         let (results, progress) = (&self.series.locations.results, ProgressView::new("drive", 0));
         progress.phase("plan", &describe(plan));
         let run = simulation::save_in(&results.join("simulated"), plan)?;

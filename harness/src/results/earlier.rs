@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use checkers::{Budget, CHECKERS, Evidence, Finding, UnknownReason, Verdict, Warning};
 use serde::Deserialize;
 
-use super::judgement::{Judgement, findings, judgement};
+use super::judgement::{Judgement, judgement};
 use super::run_dir::RunDir;
 
 /// The content of an existing `findings.json`.
@@ -66,7 +66,7 @@ impl EarlierJudgement {
         for finding in self.findings.iter().filter(|finding| finding.verdict() == Verdict::Invalid) {
             all.push(finding.clone().escaped());
         }
-        for finding in findings(CHECKERS, evidence, budget) {
+        for finding in checkers::check(CHECKERS, evidence, budget) {
             if finding.verdict() != Verdict::Invalid && all.iter().all(|kept| kept.checker != finding.checker)
             {
                 all.push(finding);

@@ -8,7 +8,7 @@ use checkers::{Budget, CHECKERS, Evidence, Finding, History, NotChecked, Verdict
 use history_import::{Assessment, Format, Question, Recording};
 
 use super::evidence::{damaged, read_history};
-use super::judgement::{Judgement, findings, judgement};
+use super::judgement::{Judgement, judgement};
 use super::recorded::{HistoryInput, HistorySource, STDIN};
 use crate::error::{Error, Result};
 
@@ -32,7 +32,7 @@ pub fn judge_history(source: &HistorySource, question: &Question) -> Result<(Jud
             let mut evidence = Evidence::from(*history);
             evidence.expectations.consistency = question.level.map(Into::into).unwrap_or_default();
             let checkers: Vec<_> = CHECKERS.iter().copied().filter(|checker| !checker.needs_plan).collect();
-            let mut findings = findings(&checkers, &evidence, question.budget);
+            let mut findings = checkers::check(&checkers, &evidence, question.budget);
             // The history of another program need not record crashes.
             findings.retain(|finding| finding.checker != "crashes" || finding.verdict() != Verdict::Valid);
             if let Some(last) =

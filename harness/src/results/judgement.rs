@@ -6,7 +6,6 @@ use checkers::transactions::{self, Boundary};
 use checkers::{
     Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
 };
-use nemesis::mutant;
 
 use crate::error::Error;
 
@@ -44,16 +43,7 @@ pub(crate) fn judge(
     budget: Budget,
     warnings: Vec<Warning>,
 ) -> Judgement {
-    judgement(evidence, findings(checkers, evidence, budget), budget, warnings)
-}
-
-/// Runs the checkers that apply to the evidence.
-pub(crate) fn findings(checkers: &[&Checker], evidence: &Evidence, budget: Budget) -> Vec<Finding> {
-    let mut findings = checkers::check(checkers, evidence, budget);
-    for finding in findings.iter_mut().filter(|finding| mutant::is(&finding.checker)) {
-        *finding = Finding { opportunities: 1, ..Finding::default() }.by(&finding.checker);
-    }
-    findings
+    judgement(evidence, checkers::check(checkers, evidence, budget), budget, warnings)
 }
 
 pub(super) fn judgement(

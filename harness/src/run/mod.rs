@@ -4,10 +4,10 @@ pub mod boot;
 pub(crate) mod child;
 pub mod cluster;
 pub(crate) mod drive;
+mod ledger;
 mod observer;
 mod overload;
 mod recorder;
-pub(crate) mod self_check;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use checkers::history::Header;
 use checkers::model::Object;
 use checkers::{Consistency, Verdict};
+use nemesis::capability::DEFECT_HELP;
 use nemesis::faults::Needs;
 use nemesis::net::{Network, NetworkOptions, Sandbox};
 
@@ -29,8 +30,8 @@ use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::run::boot::boot;
+use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
-use crate::run::self_check::{Ledger, defect};
 use crate::spec::left_out::{LeftOut, Omitted};
 
 /// Options of a run that are not part of the plan.
@@ -54,7 +55,6 @@ pub async fn run(
     progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<Judgement> {
-    self_check::test_checkers()?;
     let (planned, plan) = (plan, &plan.admit(plan.in_real_time())?);
     let network = network(plan, sandbox, Some(run.pcap()))?;
     let header = Header {
@@ -208,7 +208,9 @@ fn remove_unneeded_files(run: &RunDir, plan: &Plan, keep_pcap: bool) -> Result<(
 /// Like [`crate::report::files::judge_run`], for the run that this process has just recorded. If the history is damaged or differs from the
 /// ledger of the clients, the harness is at fault, and the run is not judged.
 fn judge_new_run(run: &RunDir, ledger: Option<&Ledger>, always_reports: bool) -> Result<Judgement> {
-    let wrong = |what: String| defect(format!("the harness recorded a wrong history: {what}"));
+    let wrong = |what: String| {
+        Error::harness(format!("the harness recorded a wrong history: {what}")).help(DEFECT_HELP)
+    };
     let (plan, history, warnings) = read_plan_and_history(run).map_err(|error| wrong(error.message))?;
     ledger.map_or(Ok(()), |ledger| ledger.compare(&history)).map_err(wrong)?;
     report(run, with_traces(run, plan, history, warnings)?, always_reports)

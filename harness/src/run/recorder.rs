@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
-use crate::run::self_check::Ledger;
+use crate::run::ledger::Ledger;
 
 /// The history of one run, shared by all threads and tasks that record events.
 pub(crate) struct Recorder {

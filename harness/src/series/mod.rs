@@ -91,7 +91,6 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
             programs: cases.iter().map(Prepared::digest).collect(),
             entries: entries.clone(),
         };
-        crate::run::self_check::test_checkers()?;
         let budget = budget.map(|all| if restarts == 0 { all } else { all.saturating_sub(began.elapsed()) });
         let (journal, done) = SeriesJournal::open(&directory, header, budget)?;
         if restarts == 0 {

@@ -38,10 +38,7 @@ fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
     };
     assert!(rejection(&["--reads", "lease"]).contains("--reads lease"));
 
-    assert!(
-        rejection(&["--require-situation", "isolated-leader-with-uncommitted-tail"])
-            .contains("does not record")
-    );
+    assert!(rejection(&["--require-situation", "died-at-failpoint"]).contains("does not record"));
 }
 
 #[apply(case)]

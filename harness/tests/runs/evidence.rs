@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use checkers::history::NodeId;
-use checkers::story::Story;
 use checkers::trace::{Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
 use harness::plan::{Plan, plan};
@@ -17,6 +16,7 @@ use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
 
 use crate::common::Scratch;
+use crate::story::Story;
 
 const DESCRIPTION: &str = r#"
     name = "described"

@@ -4,6 +4,8 @@
 //! waits most of the time. Tests that download a system are marked as ignored. The ignored tests run every night, with
 //! `cargo test --workspace --test runs -- --ignored`.
 
+// The module `story` knows this crate by the name of its package.
+extern crate checkers as history_checker;
 #[macro_use]
 extern crate test_runner;
 
@@ -35,6 +37,9 @@ mod scenarios;
 mod series;
 mod shrink;
 mod simulation;
+#[allow(dead_code, reason = "the tests of the checkers use the rest")]
+#[path = "../../../checkers/tests/suite/story.rs"]
+mod story;
 mod structure;
 mod tactics;
 mod verdicts;

@@ -1,6 +1,5 @@
 //! Tests a correct cluster with a harness that has a deliberate defect. Each run must blame the harness.
 
-use checkers::CHECKERS;
 use test_runner::{Needs, require};
 
 use crate::common::{Scratch, harness, shown};
@@ -30,13 +29,6 @@ fn assert_detected(mutant: &str, faults: &str, status: i32, message: &str) {
     assert_eq!(output.status.code(), Some(status), "{mutant}: {text}");
     assert!(text.contains(message), "{mutant}: {text}");
     assert!(status != ERROR || text.contains("a defect of the harness"), "{mutant}: {text}");
-}
-
-#[apply(case)]
-fn any_checker_that_accepts_everything_is_detected() {
-    for name in CHECKERS.iter().map(|checker| checker.name) {
-        assert_detected(name, "none", ERROR, &format!("the checker {name} of the harness"));
-    }
 }
 
 #[apply(case)]

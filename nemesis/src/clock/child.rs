@@ -6,8 +6,9 @@
 
 use std::io;
 use std::process::{ChildStdin, ChildStdout, Command, ExitStatus};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
+#[cfg(target_arch = "x86_64")]
+use std::{sync::PoisonError, time::Duration};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -136,6 +137,7 @@ impl Child {
 /// Makes a tracer restart all waits that it traces, so that the waits use the current state of the clock. To notify the
 /// tracer, the nudger sends a signal to one of the traced processes.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "waits are traced only on x86-64"))]
 pub(super) struct Nudger(Arc<Mutex<Pidfd>>);
 
 #[cfg(target_arch = "x86_64")]

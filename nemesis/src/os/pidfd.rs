@@ -66,6 +66,7 @@ impl Pidfd {
     /// # Errors
     ///
     /// As for [`signal`](Self::signal).
+    #[cfg(target_arch = "x86_64")]
     pub(crate) fn queue(&self, signal: Signal, value: usize) -> io::Result<()> {
         // SAFETY: a `siginfo_t` in which all bytes are zero is valid.
         let mut info: libc::siginfo_t = unsafe { std::mem::zeroed() };
@@ -106,6 +107,7 @@ impl Pidfd {
     /// # Errors
     ///
     /// There are too many open descriptors.
+    #[cfg(target_arch = "x86_64")]
     pub(crate) fn try_clone(&self) -> io::Result<Self> {
         self.0.try_clone().map(Self)
     }

@@ -3,9 +3,8 @@
 //! store with append.
 //!
 //! The recorded histories are not part of this repository. The tests search for the folders `porcupine/etcd` and
-//! `porcupine/kv` in the folder that the environment variable `HARNESS_DATA` names. The default is the folder
-//! `shared/data` next to the repository. Each folder must contain a file `verdicts.csv`. If this file is missing, the
-//! test prints a message and passes.
+//! `porcupine/kv` in the folder that the environment variable `HARNESS_DATA` names. Each folder must contain a file
+//! `verdicts.csv` with the columns `file`, `ops` and `expected`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,15 +12,9 @@ use std::path::{Path, PathBuf};
 use checkers::{Budget, Evidence, Expectations, History, LINEARIZABLE, Verdict};
 use history_import::Format;
 
-fn folder(name: &str) -> Option<PathBuf> {
-    let default_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data");
-    let data = std::env::var_os("HARNESS_DATA").map_or(default_path, PathBuf::from);
-    let folder = data.join("porcupine").join(name);
-    if folder.join("verdicts.csv").is_file() {
-        return Some(folder);
-    }
-    println!("skipped: {} has no verdicts.csv; set HARNESS_DATA to the folder of the data", folder.display());
-    None
+fn folder(name: &str) -> PathBuf {
+    let data = std::env::var_os("HARNESS_DATA").expect("HARNESS_DATA names the folder of the data");
+    Path::new(&data).join("porcupine").join(name)
 }
 
 fn verdict(history: History) -> Verdict {
@@ -66,15 +59,13 @@ fn check(folder: &Path, format: Format) -> usize {
 }
 
 #[test]
+#[ignore = "needs the test data of Porcupine in HARNESS_DATA"]
 fn etcd_register_histories_have_their_known_verdicts() {
-    if let Some(folder) = folder("etcd") {
-        assert_eq!(check(&folder, Format::Log), 52);
-    }
+    assert_eq!(check(&folder("etcd"), Format::Log), 52);
 }
 
 #[test]
+#[ignore = "needs the test data of Porcupine in HARNESS_DATA"]
 fn key_value_histories_have_their_known_verdicts() {
-    if let Some(folder) = folder("kv") {
-        assert_eq!(check(&folder, Format::Edn), 4);
-    }
+    assert_eq!(check(&folder("kv"), Format::Edn), 4);
 }

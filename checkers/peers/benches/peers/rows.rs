@@ -163,8 +163,7 @@ impl Row {
 }
 
 fn etcd_folder() -> PathBuf {
-    let default_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data");
-    std::env::var_os("HARNESS_DATA").map_or(default_path, PathBuf::from).join("porcupine/etcd")
+    PathBuf::from(std::env::var_os("HARNESS_DATA").unwrap_or_else(|| "data".into())).join("porcupine/etcd")
 }
 
 fn etcd() -> Vec<(Vec<Call<Register>>, bool)> {

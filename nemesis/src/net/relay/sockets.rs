@@ -128,7 +128,7 @@ impl NodeSockets {
                 None => {
                     match read_unix_name(call, &memory, second, third) {
                         Some(unix) if call.number == libc::SYS_bind => {
-                            self.relay.bound_unix(self.endpoint, unix)
+                            self.relay.bound_unix(self.endpoint, unix);
                         }
                         Some(unix) => self.relay.addressed_unix(self.endpoint, &unix),
                         None => {}
@@ -310,7 +310,7 @@ impl NodeSockets {
             let result = copy.0.connect(&address);
             match &result {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    refused.lock().push((name, copy))
+                    refused.lock().push((name, copy));
                 }
                 _ => drop(copy),
             }

@@ -51,33 +51,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evidence::history::trace::Progress;
-use evidence::history::trace::{
+use history_checker::history::trace::Progress;
+use history_checker::history::trace::{
     Digest, LogIndex, Members, ReportedSettings, Role, SecondResponse, Term, TraceEvent, TraceLine,
 };
-use evidence::history::{
+use history_checker::history::{
     Backup, Completion, Event, FailureReason, FaultEffect, FaultPhase, Header, MicroOp, NodeId, Op,
     ProcessId, Receipt, Reply, WatchEvent,
 };
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 
-use crate::{
+use history_checker::{
     Bound, Budget, Evidence, Expectations, ExpectedFault, History, MajorityService, RaftSettings,
     ServiceTimes, Trace,
 };
 
 /// The input of a story.
 #[derive(Debug)]
-pub struct Story {
+pub(crate) struct Story {
     /// The name of the file, for messages.
-    pub name: String,
+    pub(crate) name: String,
     /// The name of the checker or of the situation.
-    pub subject: String,
+    pub(crate) subject: String,
     /// The history, the traces and the expectations.
-    pub evidence: Evidence,
+    pub(crate) evidence: Evidence,
     /// The budget of the checker.
-    pub budget: Budget,
+    pub(crate) budget: Budget,
 }
 
 impl Story {
@@ -86,7 +86,7 @@ impl Story {
     /// # Panics
     ///
     /// Panics if the text is malformed. Stories are part of the source code, and never input from a user.
-    pub fn read(name: &str, text: &str) -> Story {
+    pub(crate) fn read(name: &str, text: &str) -> Story {
         let mut subject = String::new();
         let mut budget = Budget::default();
         let mut workload = "register".to_owned();
