@@ -38,7 +38,7 @@ fn every_version_and_every_example_is_valid_without_faults() {
 
 #[apply(case)]
 #[ignore = "downloads a system; runs every night"]
-fn a_bundled_description_needs_no_consent_on_another_machine_unless_it_was_changed() {
+fn a_bundled_description_needs_no_consent_on_another_machine_and_its_recorded_copy_never_runs() {
     let scratch = Scratch::new("bundled");
     assert_eq!(failure(&scratch, "dqlite"), None);
     let plan = fs::read_to_string(scratch.path().join("latest/plan.json")).expect("the run has a plan");
@@ -48,8 +48,8 @@ fn a_bundled_description_needs_no_consent_on_another_machine_unless_it_was_chang
         let mut command = harness(scratch.path(), &["test", "--plan", "plan.json"]);
         command.current_dir(scratch.path()).env("HARNESS_CACHE", &cache).output().expect("the harness starts")
     };
-    let changed = run(&plan.replace("go-dqlite", "other"));
-    assert!(shown(&changed).contains("--allow-programs") && !cache.exists(), "{}", shown(&changed));
-    let same = run(&plan);
-    assert!(same.status.success(), "{}", shown(&same));
+    let changed = run(&plan.replace("go-dqlite", "untrusted"));
+    let text = shown(&changed);
+    assert!(changed.status.success() && text.contains("`download` in the description has changed"), "{text}");
+    assert!(text.contains("go-dqlite/sid") && !text.contains("untrusted"), "{text}");
 }

@@ -18,7 +18,7 @@ fn check_losses(lossy: &str, safe: &str) {
     let summary = run(lossy, &format!("suite replication {lossy} {safe} --runs 1"), 0);
     let lost = |name: &str| {
         let mut cases = summary["cases"].as_array()?.iter();
-        cases.find(|case| case["name"].as_str().and_then(|text| text.split(' ').next()) == Some(name))?["samples"]["1"]["values"]["lost_writes"].as_f64()
+        cases.find(|case| case["name"].as_str().and_then(|text| text.split(',').next()) == Some(name))?["samples"]["1"]["values"]["lost_writes"].as_f64()
     };
     assert_eq!(
         [lossy, safe].map(|name| lost(name).map(|lost| lost > 0.0)),
