@@ -37,7 +37,19 @@ fn followers_with_fast_clocks_campaign_against_a_working_leader() {
     let output = harness(scratch.path(), &args).output().expect("the harness starts");
     assert_ne!(output.status.code(), Some(1), "{}", shown(&output));
     let object = object(&output);
+    if object["leader_changes"] == 0 {
+        ignore_if_overloaded(&scratch);
+    }
     assert!(object["leader_changes"].as_u64() >= Some(1), "{}", shown(&output));
+}
+
+/// raft-kv drops the ticks that it misses. So a fast clock shortens its timeouts only if it gets a processor every millisecond.
+fn ignore_if_overloaded(scratch: &Scratch) {
+    let history =
+        std::fs::read_to_string(scratch.path().join("latest/history.jsonl")).expect("the run has a history");
+    if history.contains(r#""type":"overload""#) {
+        test_runner::ignore("the machine was too busy for fast ticks");
+    }
 }
 
 const ELECTION_MS: u64 = 2000;
@@ -112,8 +124,13 @@ fn election_timeouts_follow_the_clock_of_the_node() {
         least_ms < right,
         "the timeout begins at the last heartbeat, shortly before the kill: {delays_ms:?}"
     );
-    assert!(fast < least_ms || 2 * fast < right, "{delays_ms:?}");
+
     assert!(slow.is_none_or(|slow| slow > right), "{delays_ms:?}");
+    let is_faster = fast < least_ms || 2 * fast < right;
+    if !is_faster {
+        ignore_if_overloaded(&scratch);
+    }
+    assert!(is_faster, "{delays_ms:?}");
 }
 
 /// Returns the time from each kill of the leader until another node campaigned, in milliseconds. `None` means that no

@@ -209,7 +209,18 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 /// Runs a scenario whose first `fault` affects the leader, and follows the old leader and its successor through the record.
 fn old_leader_returns(scenario: &str, fault: &str) -> Record {
     let scratch = Scratch::new(scenario);
-    let result = result(start(scratch.path(), &["test", "--scenario", scenario, "--seed", "3"]), 0);
+    // If all its clients are waiting when the leader is cut off, it gets no uncommitted entry. Like a series, try another seed.
+    let missed_aim = json!([{ "checker": "coverage", "identity": "", "kind": "missed-aim" }]);
+    let run = |seed| {
+        object(
+            &start(scratch.path(), &["test", "--scenario", scenario, "--seed", seed])
+                .wait_with_output()
+                .expect("it is our child"),
+        )
+    };
+    let mut results = ["3", "4", "5", "6", "7"].into_iter().map(run);
+    let result = results.find(|result| result["problems"] != missed_aim).expect("a run reaches its aim");
+    assert_eq!(result["verdict"], "valid", "{result}");
     let record = Record::read(run_of(&result));
     let injections = record.injections();
     let Injection { nodes, period, .. } = injections.iter().find(|known| known.fault == fault).expect(fault);

@@ -240,7 +240,7 @@ fn steps_and_named_processes_follow_the_life_cycle() {
 #[apply(case)]
 fn a_crash_loop_or_a_failing_step_ends_the_boot_with_its_error() {
     let scratch = Scratch::new("no-boot");
-    let base = "name = 'broken'\nabout = ''\nclient.http-kv.port = 1\n";
+    let base = "name = 'broken'\nabout = ''\nclient.http-kv.port = 47001\n";
     let node = "node = { command = ['sh', '-c', 'echo bad licence >&2; exit 3'], restart = true, boot_limit_s = 3600 }";
     let output = shown(&test(&scratch, &format!("{base}{node}"), "--nodes 3 --faults none"));
     assert!(

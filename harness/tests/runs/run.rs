@@ -143,7 +143,7 @@ fn after_sigkill_no_process_remains_and_the_history_is_readable() {
     let scratch = Scratch::new("sigkill");
     let mut child = start_long_run(scratch.path());
     let run = wait_until_driving(scratch.path());
-    assert!(processes_of(scratch.path()).len() >= 6, "three processes of the harness and three nodes");
+    assert!(processes_of(scratch.path()).len() >= 5, "three nodes, and the harness without its guardian");
     child.kill().expect("it is ours");
     child.wait().expect("it is ours");
     let killed = Instant::now();

@@ -390,7 +390,7 @@ fn only_bully_has_two_leaders_at_once() {
     assert!(picture.contains(">bully</text>") && picture.contains("class=\"fail\""), "{picture}");
 }
 
-const FOREIGN: &str = "name = 'foreign'\nabout = ''\n[node]\ncommand = ['/bin/sh', '{here}/marker.sh']\nboot_limit_s = 1\n[client.http-kv]\nport = 1\n";
+const FOREIGN: &str = "name = 'foreign'\nabout = ''\n[node]\ncommand = ['/bin/sh', '{here}/marker.sh']\nboot_limit_s = 1\n[client.http-kv]\nport = 47001\n";
 
 fn write_marker(place: &Place, comment: &str) {
     place.write("marker.sh", &format!("#!/bin/sh\ntouch {} # {comment}\n", place.path("ran").display()));

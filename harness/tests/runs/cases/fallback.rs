@@ -75,7 +75,7 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
     }
     assert!(text.lines().all(|line| line.chars().count() <= 80 || line.ends_with("report.html")), "{text}");
     assert!(text.contains("report.html") && checkout.path("results/latest/report.html").is_file());
-    assert!(checkout.read("results/latest/plan.json").contains("isolated-leader-returns"));
+    assert!(checkout.read("results/latest/plan.json").contains("paused-leader-returns"));
 }
 
 #[apply(case)]

@@ -294,7 +294,9 @@ fn is_clear(own: &Rule, seen: &BurstResult) -> (bool, String) {
     // The kernel may process two successive packets on different processors, which occasionally changes their order.
     holds &= own.reorder <= 0.0 || overtaken * 100 <= judged;
     // A busy machine delays most packets, but the rule would delay all of them.
-    let is_too_fast = |arrival: &Arrival| 2 * arrival.travel() < own.delay.saturating_sub(tail(own));
+    // The long tail of a Pareto distribution is only above its mean.
+    let least = own.delay.saturating_sub(if own.spread == Spread::Pareto { own.jitter } else { tail(own) });
+    let is_too_fast = |arrival: &Arrival| arrival.travel() < least.mul_f64(0.9);
     holds &= own.delay.is_zero()
         || seen.arrivals.iter().any(is_too_fast)
         || median < (own.delay / 2).max(MACHINE_LATENCY_INCREASE_MAX / 2);
@@ -415,6 +417,11 @@ mod tests {
         assert!(!check(loss, &seen(&burst_for(&loss), |nth| nth == 700, |_| SOON)));
         let slow = Rule { delay: ms(10), ..Rule::OPEN };
         assert!(!check(slow, &seen(&burst_for(&slow), |_| false, |_| ms(10))));
+        let pareto = Rule { delay: ms(20), jitter: ms(5), spread: Spread::Pareto, ..Rule::OPEN };
+        let busy = |fastest| {
+            seen(&burst_for(&pareto), |_| false, move |nth| ms(if nth == 7 { fastest } else { 30 }))
+        };
+        assert!(check(pareto, &busy(9)) && !check(pareto, &busy(17)));
         let narrow = Rule { bandwidth: Some(1_000_000), ..Rule::OPEN };
         let paced = |per: Duration| seen(&burst_for(&narrow), |_| false, move |nth| per * nth);
         assert!(!check(narrow, &paced(ms(8))), "1000 bytes in 8 ms are 1 Mbit/s");

@@ -172,12 +172,20 @@ pub(in crate::faults) fn start(
             Err(error) => return Err(error.into()),
         }
     }
-    match started {
-        Ok(_) | Err(ClusterError::Up(_)) => (),
+    let pid = match started {
+        Ok(pid) => Some(pid),
+        Err(ClusterError::Up(_)) => None,
         Err(error) => return Err(error.into()),
-    }
+    };
     let Some((identity, stat)) = running(cx.cluster, node)? else {
-        cx.proof.require(false, Processes.saw("not running after its start").on(node));
+        // A node that exits at once has been started too. The history records its end, and the checkers judge it.
+        let has_ended = match pid {
+            Some(pid) => super::look(node, pid)?.is_none_or(|stat| !stat.is_alive()),
+            None => false,
+        };
+        let seen =
+            if has_ended { "its new process has already ended" } else { "not running after its start" };
+        cx.proof.require(has_ended, Processes.saw(seen).on(node));
         return Ok(());
     };
 
