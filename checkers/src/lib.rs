@@ -34,20 +34,21 @@ pub use check::{CHECKERS, check, completed, survive};
 pub use client::sequential::CHECKER as SEQUENTIAL;
 pub use client::staleness::CHECKER as STALENESS;
 pub use client::transactions::{self, CHECKER as TRANSACTIONS};
-pub use coverage::situations::{self, SITUATIONS};
-pub use evidence::summary::{AIMS, Summary};
+pub use evidence::summary::Summary;
+pub use evidence::timeline::{self, COUNTERS, Counter, Timeline};
 pub use evidence::{
     Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
-    RaftSettings, ServiceTimes, TraceCoverage, history, overload, sort, text,
+    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, history, overload, sort, text,
 };
+pub use explain::chart::{self, Chart};
 pub use explain::counterexample::Counterexample;
 pub use explain::diagnosis::Diagnosis;
 pub use explain::picture;
-pub use explain::timeline::{self, Timeline};
 pub use finding::{Budget, Checker, Finding, NotChecked, UnknownReason, Verdict, verdict};
 pub use history::History;
 pub use history::json::{Malformed, Warning};
 pub use history::trace::{self, Trace};
 pub use linearizable::CHECKER as LINEARIZABLE;
-pub use liveness::{STOP_LIMIT_NS, measures};
+pub use liveness::STOP_LIMIT_NS;
+pub use liveness::bounds::counters;
 pub use text::{log_lines, plain};

@@ -7,6 +7,8 @@ use std::{env, fs, io};
 const EXAMPLES: &str = "../../examples";
 /// The name of each file is the name of its system. The order is that of `harness list`.
 const BUNDLED: &[&str] = &[
+    "raft-kv/raft-kv.toml",
+    "raft-kv/bully.toml",
     "black-box/black-box.toml",
     "etcd/etcd.toml",
     "redis/redis.toml",

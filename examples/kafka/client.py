@@ -1,4 +1,5 @@
-"""A client of one partition of Kafka for `[client.lines]`. It uses the wire protocol, to know the fate of each request.
+"""A client of one partition of Kafka for `[client.lines]`. It sends single requests with kafka-python,
+because its `KafkaProducer` would hide whether a failed record has been sent, and to which broker.
 
     client.py ADDRESS 1|all none|plain|idempotent    performs operations at the leader that this node knows
     client.py ADDRESS create REPLICAS                creates the topic on the first brokers
@@ -7,55 +8,41 @@ Each update is a record. Consumers may lag behind, so a read first appends an em
 A lost, duplicated or reordered record then changes the result of the read.
 """
 
-import io
 import json
 import os
 import socket
-import struct
 import sys
 import time
 
-PRODUCE, FETCH, METADATA, CREATE_TOPICS, INIT_PRODUCER_ID = (0, 3), (1, 4), (3, 4), (19, 2), (22, 0)
-NOT_ENOUGH_REPLICAS, TOPIC_ALREADY_EXISTS = 19, 36
-TOPIC = struct.pack(">ih7s", 1, 7, b"records")
-CRC = list(range(256))
-for _ in range(8):
-    CRC = [value >> 1 ^ 0x82F63B78 * (value & 1) for value in CRC]
+from kafka import errors
+from kafka.protocol.admin import CreateTopicsRequest
+from kafka.protocol.consumer import FetchRequest
+from kafka.protocol.metadata import MetadataRequest
+from kafka.protocol.parser import KafkaProtocol
+from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest
+from kafka.record import MemoryRecords, MemoryRecordsBuilder
+
+TOPIC = "records"
+BYTES_MAX = 1 << 20
 
 
 class NoEffect(Exception):
     """The operation has not changed anything, and never will."""
 
 
-class Reader(io.BytesIO):
-    def take(self, form):
-        return struct.unpack(">" + form, self.read(struct.calcsize(">" + form)))
-
-    def text(self):
-        return self.read(max(self.take("h")[0], 0)).decode()
-
-
-def batch(value, producer, sequence):
-    """Returns a record batch of version 2 with one record, whose value has fewer than 58 bytes."""
-    record, now = bytes([0, 0, 0, 1, 2 * len(value)]) + value + b"\0", int(time.time() * 1000)
-    body, crc = struct.pack(">hiqqqhiiB", 0, 0, now, now, *producer, sequence, 1, 2 * len(record)) + record, 0xFFFFFFFF
-    for byte in body:
-        crc = CRC[(crc ^ byte) & 255] ^ crc >> 8
-    return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc ^ 0xFFFFFFFF) + body
-
-
 class Broker:
     def __init__(self, address, deadline):
         self.socket = socket.create_connection((address, 9092), max(deadline - time.monotonic(), 0.001))
-        self.input = self.socket.makefile("rb")
+        self.protocol = KafkaProtocol()
 
-    def call(self, api, body, deadline):
+    def call(self, request, deadline):
         self.socket.settimeout(max(deadline - time.monotonic(), 0.001))
-        self.socket.sendall(struct.pack(">ihhih", len(body) + 10, *api, 0, -1) + body)
-        size = int.from_bytes(self.input.read(4), "big")
-        if not size or len(response := self.input.read(size)) < size:
-            raise ConnectionError("the broker has closed the connection")
-        return Reader(response[4:])
+        self.protocol.send_request(request)
+        self.socket.sendall(self.protocol.send_bytes())
+        while data := self.socket.recv(BYTES_MAX):
+            for _, response in self.protocol.receive_bytes(data):
+                return response
+        raise ConnectionError("the broker has closed the connection")
 
 
 class Client:
@@ -64,16 +51,23 @@ class Client:
         self.leader, self.producer, self.sequence, self.deadline = None, None, 0, 0
 
     def connect(self):
-        response = Broker(self.address, self.deadline).call(METADATA, TOPIC + b"\0", self.deadline)
-        hosts = {}
-        for _ in range(response.take("ii")[1]):
-            (broker,), host, _, _ = response.take("i"), response.text(), response.take("i"), response.text()
-            hosts[broker] = host
-        response.text(), response.take("iih"), response.text()
-        leader = response.take("?i")[1] and response.take("hii")[2]
+        request = MetadataRequest[4](topics=[MetadataRequest.MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
+        response = Broker(self.address, self.deadline).call(request, self.deadline)
+        hosts = {broker.node_id: broker.host for broker in response.brokers}
+        leader = next((partition.leader_id for partition in response.topics[0].partitions), None)
         if leader not in hosts:
             raise ConnectionError("the partition has no leader")
         self.leader, self.epoch, self.offset, self.values = Broker(hosts[leader], self.deadline), None, 0, {}
+
+    def produce_request(self, value):
+        records = MemoryRecordsBuilder(magic=2, compression_type=0, batch_size=BYTES_MAX)
+        if self.producer:
+            records.set_producer_state(self.producer.producer_id, self.producer.producer_epoch, self.sequence, False)
+        records.append(timestamp=None, key=None, value=value)
+        records.close()
+        partition = ProduceRequest.TopicProduceData.PartitionProduceData(index=0, records=bytes(records.buffer()))
+        topic = ProduceRequest.TopicProduceData(name=TOPIC, partition_data=[partition])
+        return ProduceRequest[3](transactional_id=None, acks=self.acks, timeout_ms=1500, topic_data=[topic])
 
     def produce(self, value):
         """Returns the offset of the record."""
@@ -83,19 +77,17 @@ class Client:
                 if not self.leader:
                     self.connect()
                 if is_idempotent and not self.producer:
-                    _, error, *producer = self.leader.call(INIT_PRODUCER_ID, struct.pack(">hi", -1, 0), self.deadline).take("ihqh")
-                    if error:
+                    producer = self.leader.call(InitProducerIdRequest[0](transactional_id=None), self.deadline)
+                    if error := producer.error_code:
                         raise ConnectionError(f"no producer ID: error {error}")
                     self.producer, self.sequence = producer, 0
-                records = batch(value, self.producer or (-1, -1), self.sequence if self.producer else -1)
-                head = struct.pack(">hhi", -1, self.acks, 1500) + TOPIC + struct.pack(">iii", 1, 0, len(records))
                 was_sent, is_sent = is_sent, True
-                error, offset = self.leader.call(PRODUCE, head + records, self.deadline).take(f"{len(TOPIC) + 8}xhq")
-                if not error:
+                result = self.leader.call(self.produce_request(value), self.deadline).responses[0].partition_responses[0]
+                if not (error := result.error_code):
                     self.sequence += 1
-                    return offset
+                    return result.base_offset
                 # Other errors, also NOT_LEADER_OR_FOLLOWER, may follow the append.
-                is_sent = was_sent or error != NOT_ENOUGH_REPLICAS
+                is_sent = was_sent or error != errors.NotEnoughReplicasError.errno
                 raise ConnectionError(f"error {error}")
             except OSError as error:
                 self.leader = None
@@ -111,20 +103,22 @@ class Client:
         if end < self.offset:
             self.epoch, self.offset, self.values = None, 0, {}
         while self.offset <= end:
-            request = struct.pack(">iiiib", -1, 200, 1, 1 << 20, 0) + TOPIC + struct.pack(">iiqi", 1, 0, self.offset, 1 << 20)
-            response = self.leader.call(FETCH, request, self.deadline)
-            if error := response.take(f"{len(TOPIC) + 12}xh16x8x")[0]:
+            partition = FetchRequest.FetchTopic.FetchPartition(partition=0, fetch_offset=self.offset, partition_max_bytes=BYTES_MAX)
+            request = FetchRequest[4](max_wait_ms=200, min_bytes=1, topics=[FetchRequest.FetchTopic(topic=TOPIC, partitions=[partition])])
+            result = self.leader.call(request, self.deadline).responses[0].partitions[0]
+            if error := result.error_code:
                 raise ConnectionError(f"fetch: error {error}")
-            while len(head := response.read(12)) == 12:
-                offset, size = struct.unpack(">qi", head)
-                if offset > end or len(data := response.read(size)) < size:
+            for batch in MemoryRecords(result.records):
+                (record,) = batch
+                offset = record.offset
+                if offset > end:
                     break
                 # A leader of another epoch may have another log, so it is read again from its start.
-                if offset == end and self.epoch not in (None, data[:4]):
+                if offset == end and self.epoch not in (None, batch.leader_epoch):
                     self.epoch, self.offset, self.values = None, 0, {}
                     break
-                self.epoch, self.offset = data[:4] if offset == end else self.epoch, offset + 1
-                if value := data[55:-1]:
+                self.epoch, self.offset = batch.leader_epoch if offset == end else self.epoch, offset + 1
+                if value := record.value:
                     key, number = value.split()
                     self.values.setdefault(key.decode(), []).append(int(number))
 
@@ -141,11 +135,13 @@ class Client:
 
 
 def create(address, replicas):
-    assignment = struct.pack(f">ihiii{replicas}ii", -1, -1, 1, 0, replicas, *range(1, replicas + 1), 0)
+    Topic = CreateTopicsRequest.CreatableTopic
+    assignment = Topic.CreatableReplicaAssignment(partition_index=0, broker_ids=list(range(1, replicas + 1)))
+    topic = Topic(name=TOPIC, num_partitions=-1, replication_factor=-1, assignments=[assignment])
     deadline = time.monotonic() + 10
-    response = Broker(address, deadline).call(CREATE_TOPICS, TOPIC + assignment + struct.pack(">i?", 5000, False), deadline)
-    if response.take(f"{len(TOPIC) + 4}xh")[0] not in (0, TOPIC_ALREADY_EXISTS):
-        sys.exit(response.text())
+    (result,) = Broker(address, deadline).call(CreateTopicsRequest[2](topics=[topic], timeout_ms=5000), deadline).topics
+    if result.error_code not in (0, errors.TopicAlreadyExistsError.errno):
+        sys.exit(result.error_message)
 
 
 def serve(client):

@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 use checkers::history::{Completion, NodeId, Op};
 use checkers::model::Object;
 use harness::plan::consent::Admitted;
-use harness::plan::{Plan, RunConfig, plan};
+use harness::plan::{Plan, Planner};
 use harness::results::run_dir::{Purpose, RunDir};
 use harness::run::cluster::RunningCluster;
 use nemesis::net::{self, Request, Sandbox};
-use systems::{ClientOptions, NodeSpec, Reads, Settings};
+use systems::{ClientOptions, NodeSpec, Reads};
 
 mod loopback;
 
@@ -81,8 +81,8 @@ fn report(sandbox_times: &mut [Duration], loopback_times: &mut [Duration]) {
 }
 
 fn idle_plan(seed: u64) -> Result<Admitted<Plan>, Failure> {
-    let config = RunConfig::idle("raft-kv", NODES, Settings::default());
-    Ok(Admitted::plan(plan(&config, seed)?, false)?)
+    let planner = Planner::from_words(&format!("--nodes {NODES} --faults none"))?;
+    Ok(planner.base.admit(planner.plan(seed)?)?)
 }
 
 fn boot_in_sandbox(sandbox: &Sandbox, directory: &Path, seed: u64) -> Result<Duration, Failure> {

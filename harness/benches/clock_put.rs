@@ -13,14 +13,11 @@ use std::time::{Duration, Instant};
 
 use checkers::history::{Completion, NodeId, Op};
 use harness::os::stop::StopRequest;
-use harness::plan::{Plan, RunConfig, plan};
+use harness::plan::{Plan, Planner};
 use harness::report::ProgressView;
 use harness::results::run_dir::{Purpose, RunDir};
 use nemesis::clock::probe;
 use nemesis::net::{self, Request, Sandbox};
-use nemesis::schedule::{Schedule, Step};
-use nemesis::target::Target;
-use systems::Settings;
 
 const NODES: u16 = 3;
 const ROUNDS: u64 = 2;
@@ -83,14 +80,8 @@ fn all_puts(
 }
 
 fn idle_plan(fault: Option<&str>, seed: u64) -> Result<Plan, Failure> {
-    let mut plan = plan(&RunConfig::idle("raft-kv", NODES, Settings::default()), seed)?;
-    // The step is never executed. It only determines how the nodes are started.
-    let step = fault.map(|fault| {
-        serde_json::json!({"at_ms": 0, "duration_ms": 0, "fault": fault, "target": Target::One.to_string()})
-    });
-    let steps = step.map(serde_json::from_value::<Step>).transpose()?.into_iter().collect();
-    plan.schedule = Schedule { steps, ..Schedule::default() };
-    Ok(plan)
+    // The fault is never injected. It only determines how the nodes are started.
+    Ok(Planner::from_words(&format!("--nodes {NODES} --faults {}", fault.unwrap_or("none")))?.plan(seed)?)
 }
 
 fn puts(

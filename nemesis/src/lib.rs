@@ -27,12 +27,12 @@ pub mod capability;
 pub mod clock;
 pub mod cluster;
 pub mod disk;
-pub mod draw;
+
 pub mod faults;
 pub mod mutant;
 pub mod net;
 pub mod os;
-pub mod schedule;
+pub mod script;
 pub mod target;
 
 /// The random number generator for all choices. The algorithm of this generator is fixed, so a seed always gives the

@@ -5,21 +5,22 @@ It shares no code with the checkers: `checkers/tests/suite/leadership.rs` pins t
 be the same. A node leads from its `leader` line to its next change of role or term, or to the end of its process: an `exit`
 line or, in older traces, a death or a `waitid` receipt in the history.
 """
+import gzip
 import json
 import pathlib
 
 
 def lines(path):
-    return [json.loads(line) for line in path.read_text().splitlines()]
+    return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
 
 
 def without_and_several(run):
-    header, *history = lines(run / "history.jsonl")
+    header, *history = lines(run / "history.jsonl.gz")
     phases = {event["phase"]: event["time"] for event in history if event["type"] == "phase"}
     start = phases["drive"]
     end = phases.get("recovery", phases.get("final-reads", history[-1]["time"]))
     led = []
-    for path in sorted(run.glob("nodes/*/trace.jsonl")):
+    for path in sorted(run.glob("nodes/*/trace.jsonl.gz")):
         trace = lines(path)
         node, since = path.parent.name, None
         ended = [event["time"] for event in history if event["type"] == "death" and event["node"] == node]
@@ -46,5 +47,5 @@ def without_and_several(run):
 
 
 print(f"{'saved failure':<36}{'leaderless ms':>15}{'two leaders ms':>16}")
-for run in sorted(path.parent for path in pathlib.Path(__file__).parent.glob("*/history.jsonl")):
+for run in sorted(path.parent for path in pathlib.Path(__file__).parent.glob("*/history.jsonl.gz")):
     print("{:<36}{:>15.3f}{:>16.3f}".format(run.name, *without_and_several(run)))

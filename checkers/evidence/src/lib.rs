@@ -7,10 +7,11 @@ pub mod history;
 mod run;
 pub mod sort;
 pub mod text;
+pub mod timeline;
 
 pub use history::trace;
 pub use run::{
     Bound, Consistency, Evidence, Exception, Expectations, ExpectedFault, MajorityService, Observable,
-    RaftSettings, ServiceTimes, TraceCoverage, connectivity, disturbance, gaps, leadership, level, overload,
+    RaftSettings, ServiceTimes, TimeLimit, TraceCoverage, connectivity, disturbance, gaps, level, overload,
     receipts, restorations, summary,
 };

@@ -26,5 +26,5 @@ mod workloads;
 
 pub use convert::model::{MODELS, ModelName};
 pub use export::to_edn;
-pub use question::{Assessment, InitialValue, Question, judge};
+pub use question::{Assessment, InitialValue, Question, UnfitQuestion, judge};
 pub use read::{Format, Recording};

@@ -7,14 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::finding::{
-    Anomaly, AnomalyKind, Budget, Checker, Finding, Logged, Opportunities, UnknownReason, listed,
-};
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason, listed};
 use evidence::Evidence;
+use evidence::Observable;
 use evidence::history::trace::{LogIndex, Trace, TraceEvent};
 use evidence::history::{NodeId, Op, Operation};
 use evidence::text::{count, names};
-use evidence::{Observable, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
@@ -23,7 +21,7 @@ pub(crate) const CHECKER: Checker = Checker {
     promise: Some("no operation is logged twice"),
     // With complete traces, `at-most-once` checks the same promise.
     applies: |evidence| !evidence.expectations.trace_coverage.is_everything() || has_logs(evidence),
-    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Log], check)),
+    observables: &[Observable::Log],
     ..Checker::new(check)
 };
 

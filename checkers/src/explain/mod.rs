@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Trace, TraceEvent};
 use evidence::history::{Completion, Event, EventRef, FaultPhase, NodeId, OpKind, Outcome, Time};
-use evidence::leadership::{LeadershipInterval, leadership_intervals};
 use evidence::sort::OrderBy;
 use evidence::text::plain::one_line;
 use evidence::text::{joined, seconds};
+use evidence::timeline::{LeadershipInterval, leadership_intervals};
 use evidence::{Evidence, TraceCoverage};
 
 use crate::explain::counterexample::{CoreEvent, CoreOperation, Counterexample};
@@ -20,12 +20,12 @@ use crate::explain::diagnosis::Diagnosis;
 use crate::finding::{Anomaly, AnomalyKind, Checker, Finding, Verdict};
 
 pub(crate) mod cause;
+pub mod chart;
 pub(crate) mod counterexample;
 pub(crate) mod diagnosis;
 mod json;
 pub mod picture;
 mod read;
-pub mod timeline;
 
 pub use json::to_json;
 

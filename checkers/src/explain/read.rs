@@ -7,8 +7,8 @@
 use evidence::TraceCoverage;
 use evidence::history::trace::{Role, TraceEvent};
 use evidence::history::{Completion, NodeId, OpKind, Reply, Time};
-use evidence::leadership::LeadershipInterval;
 use evidence::text::seconds;
+use evidence::timeline::LeadershipInterval;
 
 use super::AnomalyCase;
 use crate::explain::counterexample::CoreOperation;

@@ -1,8 +1,8 @@
 //! What a checker is: a function from evidence to a finding, and what the reports need to know about it.
 
-use evidence::{Evidence, Expectations, Observable, TraceCoverage, gaps};
+use evidence::{Evidence, Expectations, Observable, RaftSettings, TraceCoverage, gaps};
 
-use super::{Budget, Finding, UnknownReason, Verdict};
+use super::{Budget, Finding, UnknownReason};
 
 /// A checker for one property of a run.
 pub struct Checker {
@@ -17,43 +17,22 @@ pub struct Checker {
     pub applies: fn(&Evidence) -> bool,
     /// False if the checker can also judge a history file that comes without the plan of a run.
     pub needs_plan: bool,
-    /// The events that the traces must contain.
+    /// The least events that the traces or logs must contain.
     pub(crate) needs: TraceCoverage,
-    /// How a system without a trace is judged, if its log or its responses can show a part of the property.
-    pub(crate) logged: Option<Logged>,
+    /// What a system without a trace must show in addition.
+    pub(crate) observables: &'static [Observable],
+    /// Whether the check of a log relies on the times of its lines, or on the absence of a line.
+    pub(crate) needs_times: bool,
+    /// The field of `[settings]` that a system without a trace must state.
+    pub(crate) setting: Option<StatedSetting>,
     pub(crate) clusters: Clusters,
     pub(crate) symptom: Symptom,
     pub(crate) suspect: Option<Suspect>,
     pub(crate) judge: fn(&Evidence, Budget) -> Finding,
 }
 
-/// The check of a property in the logs and the responses of a system without a trace.
-#[derive(Clone, Copy)]
-pub(crate) struct Logged {
-    pub(crate) needs: TraceCoverage,
-    pub(crate) observables: &'static [Observable],
-    /// Whether the check relies on the times of lines, or on the absence of a line.
-    pub(crate) needs_times: bool,
-    /// Returns the setting that the description must state, if it does not.
-    pub(crate) unstated: fn(&Expectations) -> Option<&'static str>,
-    pub(crate) judge: fn(&Evidence, Budget) -> Finding,
-}
-
-impl Logged {
-    pub(crate) const fn new(
-        needs: TraceCoverage,
-        observables: &'static [Observable],
-        judge: fn(&Evidence, Budget) -> Finding,
-    ) -> Self {
-        Self {
-            needs,
-            observables,
-            needs_times: !matches!(needs, TraceCoverage::Nothing),
-            unstated: |_| None,
-            judge,
-        }
-    }
-}
+/// The name of a setting, and whether it is on.
+type StatedSetting = (&'static str, fn(RaftSettings) -> bool);
 
 /// What a checker judges in a run whose cluster was restored from a backup.
 pub(crate) enum Clusters {
@@ -115,7 +94,9 @@ impl Checker {
             applies: |_| true,
             needs_plan: true,
             needs: TraceCoverage::Nothing,
-            logged: None,
+            observables: &[],
+            needs_times: false,
+            setting: None,
             clusters: Clusters::Together,
             symptom: Symptom::WrongResult,
             suspect: None,
@@ -130,32 +111,28 @@ impl Checker {
 
     /// Returns what the description of a system must add, so that this checker can judge its runs.
     pub fn lacks(&self, expected: &Expectations) -> Option<String> {
-        match self.logged.filter(|_| !expected.trace_coverage.is_everything()) {
-            Some(logged) => expected
-                .lacks(logged.needs, logged.observables)
-                .or_else(|| (logged.unstated)(expected).map(str::to_owned)),
-            None => expected.lacks(self.needs, &[]),
+        if expected.trace_coverage.is_everything() {
+            return None;
         }
+        let unstated = self.setting.filter(|(_, is_on)| !expected.raft.is_some_and(is_on));
+        expected
+            .lacks(self.needs, self.observables)
+            .or(unstated.map(|(name, _)| format!("`settings.{name} = true`")))
     }
 
     /// Checks whether the property holds for a run.
     pub fn check(&self, evidence: &Evidence, budget: Budget) -> Finding {
-        let logged = self.logged.filter(|_| !evidence.expectations.trace_coverage.is_everything());
-        let (needs, judge) = logged.map_or((self.needs, self.judge), |logged| (logged.needs, logged.judge));
+        let Self { needs, judge, .. } = *self;
         let mut finding = match self.lacks(&evidence.expectations) {
             Some(_) if needs.is_everything() => Finding::skipped(NO_TRACE),
             Some(_) if !evidence.expectations.trace_coverage.covers(needs) => {
                 Finding::skipped("no log patterns show leaders and terms")
             }
-            Some(fields) => match judge(evidence, budget) {
-                // The traces can contain such events although the plan does not announce them.
-                found if needs == TraceCoverage::Nothing && found.verdict() != Verdict::Unknown => found,
-                _ => Finding::skipped(&format!("it needs {fields} in a description")),
-            },
+            Some(fields) => Finding::skipped(&format!("it needs {fields} in a description")),
             None if needs != TraceCoverage::Nothing && evidence.events().next().is_none() => {
                 Finding::unknown(UnknownReason::MissingEvidence, "no node left a trace")
             }
-            None if logged.is_some_and(|logged| logged.needs_times) && gaps::in_logs(evidence).is_some() => {
+            None if self.needs_times && gaps::in_logs(evidence).is_some() => {
                 Finding::skipped("a log is late or silent")
             }
             None if self.symptom.depends_on_heals() && gaps::real_time(evidence).is_some() => {

@@ -21,8 +21,8 @@ use evidence::text::plain::message;
 use serde::{Deserialize, Serialize};
 
 pub use builder::FindingBuilder;
+pub(crate) use checker::Clusters;
 pub use checker::{Checker, Suspect, Symptom};
-pub(crate) use checker::{Clusters, Logged};
 pub use kind::AnomalyKind;
 pub use verdict::{Doubt, Opportunities, UnknownReason, Verdict, verdict};
 

@@ -15,7 +15,7 @@
 
 use evidence::history::{Event, History, Source, is_update};
 use evidence::text::{count, seconds};
-use evidence::{Evidence, Exception, MajorityService};
+use evidence::{Evidence, Exception, MajorityService, TimeLimit};
 
 use crate::finding::{Budget, Checker, Doubt, Finding, Opportunities, Suspect, Symptom, UnknownReason};
 use crate::liveness::service::Service;
@@ -34,14 +34,13 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::unknown(UnknownReason::MissedAim, "not checked: there were no requests");
     }
     let expected = &evidence.expectations;
-    let limit_ms = match (&expected.majority_service, expected.unavailable_max_ms) {
-        (MajorityService::NotJudged(reason), _) => Err(reason.as_str()),
-        (_, Some(limit_ms)) => Ok(limit_ms),
-        (MajorityService::Required(times), None) => Ok(times.limit_ms),
+    let limit = match &expected.majority_service {
+        MajorityService::NotJudged(reason) => Err(reason.as_str()),
+        MajorityService::Required(times) => Ok(&times.limit),
     };
-    let limit = limit_ms.map(|limit_ms| limit_ms.saturating_mul(1_000_000));
     let mut service = Service::of(evidence);
     let periods = limit.map_or(0, |limit| service.judge_majority(limit));
+    let limit = limit.map(TimeLimit::total);
     if let Some(limit_ms) = expected.unavailable_max_ms {
         service.judge_nodes(limit_ms.saturating_mul(1_000_000));
     }

@@ -1,14 +1,16 @@
-//! Bounds: limits that a scenario sets on the measures of its runs. Example: with PreVote, a follower that returns
+//! Bounds: limits that a scenario sets on the counters of its runs. Example: with PreVote, a follower that returns
 //! after a partition must not raise the term. Without PreVote, a returning follower is expected to raise the term. If
 //! the term does not rise in a run without PreVote, the run proves nothing.
 
 use evidence::history::{Event, FaultPhase, Outcome, Phase};
-use evidence::{Bound, Evidence, overload};
+use evidence::timeline::{Counter, Timeline};
+use evidence::{Evidence, overload};
+use std::collections::BTreeMap;
 
+use crate::client::lost_writes;
 use crate::finding::{
     Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, Symptom, UnknownReason,
 };
-use crate::liveness::measures::measure;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "bounds",
@@ -18,55 +20,65 @@ pub(crate) const CHECKER: Checker = Checker {
     ..Checker::new(check)
 };
 
+/// Returns the counters of a run by name, without those that its evidence cannot show.
+pub fn counters(evidence: &Evidence) -> BTreeMap<String, u64> {
+    let mut counted = Timeline::of(evidence).totals(evidence);
+    if (lost_writes::CHECKER.applies)(evidence) {
+        let checked = lost_writes::CHECKER.check(evidence, Budget::default()).checked;
+        for (counter, kind) in [("checked_writes", "acknowledged writes"), ("lost_writes", "lost writes")] {
+            counted.extend(checked.get(kind).map(|&value| (counter.to_owned(), value)));
+        }
+    }
+    counted
+}
+
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let measured = measure(evidence);
+    let counted = counters(evidence);
     let is_carried_out = is_carried_out(evidence);
     let history = &evidence.history;
     let (from, until) = (history.phase_start(Phase::Drive).unwrap_or(0), history.last_time());
     let speed = overload::counted_between(history, from, until) as f64 / (until - from).max(1) as f64;
-    let (mut broken, mut missed, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+    let mut broken = Vec::new();
+    let mut missed = Vec::new();
+    let mut kept = Vec::new();
     for bound in &evidence.expectations.bounds {
-        let name = &bound.measure;
-        let value =
-            measured.iter().find(|measured| measured.measure == *name).and_then(|measured| measured.value);
-        let Some(value) = value else {
-            missed.push(Doubt::new(UnknownReason::MissingEvidence, format!("{name} could not be measured")));
+        let name = &bound.counter;
+        let Some(&value) = counted.get(name) else {
+            let lacking = Counter::find(name).and_then(|counter| counter.lacks(&evidence.expectations));
+            let reason = lacking.map(|fields| format!(": it needs {fields}")).unwrap_or_default();
+            missed.push(Doubt::new(
+                UnknownReason::MissingEvidence,
+                format!("{name} could not be counted{reason}"),
+            ));
             continue;
         };
-        let mut out_of_bounds = |line| {
-            let title = format!("{name} out of bounds");
-            broken.push(Anomaly {
-                title,
-                identity: name.clone(),
-                ..Anomaly::new(AnomalyKind::OutOfBounds, vec![line], Vec::new())
-            });
-        };
+        if value == bound.value || (value < bound.value) == bound.is_upper {
+            kept.push(format!("{name} {value}"));
+            continue;
+        }
+        let side = if bound.is_upper { "most" } else { "least" };
+        let mut text = format!("{name} was {value}, but must be at {side} {}", bound.value);
+        if !bound.because.is_empty() {
+            text += &format!(": {}", bound.because);
+        }
         // An overload makes durations longer, and reduces the number of operations. It explains no other event.
-        let is_late = match (bound.at_most.map(f64::from), bound.at_least.map(f64::from)) {
-            (Some(most), _) if value > most => name.ends_with("_ms") && value * speed <= most,
-            (_, Some(least)) if value < least => name == "ok_operations" && value >= least * speed,
-            _ => false,
+        let is_late = if bound.is_upper {
+            name.ends_with("_ms") && value as f64 * speed <= bound.value as f64
+        } else {
+            name == "answers" && value as f64 >= bound.value as f64 * speed
         };
-        match bound {
-            _ if is_late && from < until => {
-                let text = format!(
-                    "{name} was {value}, but the machine was overloaded; replay the run with less load"
-                );
-                missed.push(Doubt::new(UnknownReason::Overload, text));
-            }
-            Bound { at_most: Some(most), because, .. } if value > f64::from(*most) => {
-                out_of_bounds(format!("{name} was {value}, but at most {most} is allowed: {because}"));
-            }
-            Bound { at_least: Some(least), because, required: true, .. }
-                if value < f64::from(*least) && is_carried_out =>
-            {
-                out_of_bounds(format!("{name} was {value}, but at least {least} is required: {because}"));
-            }
-            Bound { at_least: Some(least), because, .. } if value < f64::from(*least) => {
-                let text = format!("{name} was {value}, but at least {least} was expected: {because}");
-                missed.push(Doubt::new(UnknownReason::MissedAim, text));
-            }
-            Bound { .. } => kept.push(format!("{name} {value}")),
+        if is_late && from < until {
+            let text =
+                format!("{name} was {value}, but the machine was overloaded; replay the run with less load");
+            missed.push(Doubt::new(UnknownReason::Overload, text));
+        } else if bound.is_asserted && (bound.is_upper || is_carried_out) {
+            broken.push(Anomaly {
+                title: format!("{name} out of bounds"),
+                identity: name.clone(),
+                ..Anomaly::new(AnomalyKind::OutOfBounds, vec![text], Vec::new())
+            });
+        } else {
+            missed.push(Doubt::new(UnknownReason::MissedAim, text));
         }
     }
     let bounds = evidence.expectations.bounds.len();

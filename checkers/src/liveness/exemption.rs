@@ -9,7 +9,7 @@ use evidence::connectivity::StablePeriod;
 use evidence::disturbance::disturbances;
 use evidence::history::trace::{PreVoteAnswer, TraceEvent};
 use evidence::history::{FaultEffect, NodeId, Time};
-use evidence::leadership::{LeadershipInterval, leadership_intervals};
+use evidence::timeline::{LeadershipInterval, leadership_intervals};
 use evidence::{Evidence, Exception, Expectations, TraceCoverage};
 
 use crate::raft::log_view::LogView;

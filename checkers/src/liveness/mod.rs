@@ -5,7 +5,7 @@ pub(crate) mod availability;
 pub(crate) mod bounds;
 pub(crate) mod crashes;
 mod exemption;
-pub mod measures;
+
 mod outage;
 pub(crate) mod recovery;
 mod service;

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::disturbance::disturbances;
 use evidence::history::{Event, History, NodeId, Op, Operation, Phase, Time, is_update, is_write};
-use evidence::leadership::leadership_intervals;
 use evidence::overload::{counted_between, was_severe};
 use evidence::text::{count, names, seconds};
+use evidence::timeline::leadership_intervals;
 use evidence::{Evidence, Exception};
 
 use crate::finding::{

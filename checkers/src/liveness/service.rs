@@ -1,13 +1,13 @@
 //! Service: whether the nodes that must serve clients did so, given the requests, the connectivity and the exemptions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use evidence::connectivity::{StablePeriod, stable_periods};
-use evidence::disturbance::{Disturbance, disturbances};
+use evidence::disturbance::disturbances;
 use evidence::history::{Completion, NodeId, OpKind, Operation, Phase, Time, is_update, is_write};
 use evidence::overload::{counted, counted_between};
 use evidence::text::{joined, seconds};
-use evidence::{Evidence, MajorityService, ServiceTimes};
+use evidence::{Evidence, MajorityService, TimeLimit};
 
 use crate::finding::{Anomaly, AnomalyKind};
 use crate::liveness::exemption::{Exemption, Outage};
@@ -15,13 +15,8 @@ use crate::liveness::outage::{ClientTimes, ServiceGap};
 
 const MILLISECOND: Time = 1_000_000;
 
-/// The time limits for plans without time limits, based on the default timeouts of elections and clients.
-const USUAL_TIMES: ServiceTimes =
-    ServiceTimes { limit_ms: 10_000, answer_ms: 1000, operation_timeout_ms: 2000 };
-
-/// The number of steps between the loss of a leader and the next commit. The old leader steps down. Then a follower
-/// times out, requests PreVotes, requests votes, and sends its first entry. A busy machine may delay each step.
-const TIMERS: u64 = 5;
+/// The default timeouts of elections and clients, for plans without time limits.
+const USUAL_TIMES: ClientTimes = ClientTimes { answer: 1000 * MILLISECOND, timeout: 2000 * MILLISECOND };
 
 /// The data and the time limits for checking the service to clients.
 pub(crate) struct Service<'a> {
@@ -42,12 +37,11 @@ pub(crate) struct Service<'a> {
 impl<'a> Service<'a> {
     pub(crate) fn of(evidence: &'a Evidence) -> Self {
         let times = match &evidence.expectations.majority_service {
-            MajorityService::Required(times) => *times,
+            MajorityService::Required(times) => ClientTimes {
+                answer: times.answer_ms.saturating_mul(MILLISECOND),
+                timeout: times.operation_timeout_ms.saturating_mul(MILLISECOND),
+            },
             MajorityService::NotJudged(_) => USUAL_TIMES,
-        };
-        let times = ClientTimes {
-            answer: times.answer_ms.saturating_mul(MILLISECOND),
-            timeout: times.operation_timeout_ms.saturating_mul(MILLISECOND),
         };
         let operations = evidence.history.operations().iter();
         let late = operations.filter(|operation| !times.is_served(operation)).collect();
@@ -73,7 +67,7 @@ impl<'a> Service<'a> {
 
     /// Checks whether a connected majority served clients while faults were injected. The checker `recovery` checks the
     /// service after the heal. Returns the number of periods in which an outage would have been a violation.
-    pub(crate) fn judge_majority(&mut self, limit: Time) -> usize {
+    pub(crate) fn judge_majority(&mut self, planned: &TimeLimit) -> usize {
         let (evidence, history) = (self.evidence, &self.evidence.history);
         let began = history.phase_start(Phase::Drive).unwrap_or(0);
         let healed = history.phase_start(Phase::Recovery).unwrap_or(Time::MAX);
@@ -83,7 +77,8 @@ impl<'a> Service<'a> {
         let driven =
             |period: &&StablePeriod| period.settled && period.from >= began && period.until <= healed;
         let mut judged = 0;
-        for period in stable_periods(evidence, limit).iter().filter(driven) {
+        let usual = planned.total();
+        for period in stable_periods(evidence, usual).iter().filter(driven) {
             let majority = period.connected_majority().or_else(|| period.star());
             let must_serve = |node: NodeId| {
                 period.serves(node)
@@ -94,8 +89,8 @@ impl<'a> Service<'a> {
                 |operation: &&Operation| is_update(operation) && operation.node.is_some_and(must_serve);
             let updates = self.late.iter().copied().filter(is_due);
             let gap = self.times.longest_gap(updates, &served, (period.from, period.until));
-            let usual = limit;
-            let limit = limit.saturating_add(self.extension(period, majority.as_ref(), &faults, limit));
+            let terms = planned.in_period(period, majority.as_ref(), &faults, began, self.delay(period));
+            let limit = terms.total();
             if majority.is_some() && gap.is_some_and(|gap| usual < gap.length() && gap.length() <= limit) {
                 self.extended += 1;
             }
@@ -117,7 +112,9 @@ impl<'a> Service<'a> {
                         None => format!("{majority} are a connected majority"),
                     };
                     let what = format!("{nodes}, but no update succeeded");
-                    self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, outage.cause(), &gap, limit);
+                    let mut causes = outage.cause();
+                    causes.push(format!("the limit consists of {terms}"));
+                    self.add(AnomalyKind::NoServiceByAConnectedMajority, &what, causes, &gap, limit);
                 }
                 // Service between the faults shows nothing about service under faults.
                 (None, None)
@@ -132,34 +129,6 @@ impl<'a> Service<'a> {
             }
         }
         judged
-    }
-
-    /// Returns the time that the majority of this period gets in addition to `limit`.
-    fn extension(
-        &self,
-        period: &StablePeriod,
-        majority: Option<&BTreeSet<NodeId>>,
-        faults: &[Disturbance],
-        limit: Time,
-    ) -> Time {
-        let boot = self.evidence.history.phase_start(Phase::Drive).unwrap_or(0);
-        let mut booting = 0;
-        let mut in_flight = 0;
-        for fault in faults {
-            let Some(since) = fault.ended.and_then(|ended| period.from.checked_sub(ended)) else { continue };
-            // A node that has just restarted gets the rest of the time that the boot took.
-            if majority.is_some_and(|nodes| !nodes.is_disjoint(&fault.effect.down)) {
-                booting = booting.max(boot.saturating_sub(since));
-            }
-            // Delayed packets arrive after their heal, and TCP keeps its long timeouts for a while.
-            let delay = fault.effect.packet_delay_ms.unwrap_or(0).saturating_mul(MILLISECOND);
-            if since < limit.saturating_add(delay) {
-                in_flight = in_flight.max(delay);
-            }
-        }
-        // Each step of a failover needs a timer or a round trip.
-        let late = TIMERS.saturating_mul(self.delay(period).saturating_add(2 * period.slight_delay));
-        late.saturating_add(booting).saturating_add(in_flight)
     }
 
     /// Reports a gap that is longer than `limit`, with its causes and the faults in force.

@@ -9,10 +9,11 @@ use evidence::connectivity::{Configurations, possible_voters};
 use evidence::history::trace::TraceEvent;
 use evidence::history::{NodeId, Time};
 use evidence::text::{count, names, seconds};
-use evidence::{Evidence, Exception};
+use evidence::{Evidence, Exception, TraceCoverage};
 
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, StepKind, Tenure};
+use super::voters::{NOT_FIXED, fixed_voters};
 use super::{Anomalies, when, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 
@@ -21,16 +22,24 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a leader that cannot receive from a majority steps down within two election timeouts (Raft thesis, 6.2)",
     promise: Some("a leader without a quorum steps down"),
     applies: |evidence| evidence.expectations.raft.is_some_and(|settings| settings.check_quorum),
-    logged: Some(super::logged::timers::CHECK_QUORUM),
+    needs: TraceCoverage::Leaders,
+    needs_times: true,
+    setting: Some(("check_quorum", |raft| raft.check_quorum)),
     ..Checker::new(check)
 };
 
-pub(super) fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    if evidence.expectations.trace_coverage == TraceCoverage::LeadersWithoutTerms {
+        return Finding::skipped("a leader without a term may refuse writes and keep its role");
+    }
+
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
     let mut anomalies = Anomalies::new(evidence);
     for tenure in &run.steps().tenures {
         let Some((period, silent)) = overstay(run, tenure) else { continue };
-        let (leader, term, elected) = (tenure.leader(), tenure.elected.term, tenure.elected.place);
+        let leader = tenure.leader();
+        let term = tenure.elected.term;
+        let elected = tenure.elected.place;
         let mut text = vec![
             format!(
                 "{leader} still led term {term} at {}, although it could not receive from {} since {}",
@@ -53,6 +62,7 @@ pub(super) fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     anomalies
         .finding(Opportunities::new(run.isolates_leader(limit(run)).into(), &missing), valid)
         .with_checked("leaders", leaders)
+        .skipped_if(fixed_voters(evidence).1 == 0, NOT_FIXED)
 }
 
 /// Returns the time within which a leader without a majority must step down.
@@ -65,7 +75,8 @@ fn limit(run: &Conditions<'_>) -> Time {
 fn overstay(run: &Conditions<'_>, tenure: &Tenure<'_>) -> Option<(Window, Vec<NodeId>)> {
     let leader = run.steps().node(tenure.leader())?;
     let limit = limit(run);
-    let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
+    let mut from = tenure.elected.at;
+    let until = tenure.until().min(run.evidence.history.last_time());
     let lines = run.lines(leader.trace, Window { from, until }).iter();
     let commits = lines.filter(|line| matches!(line.event, TraceEvent::Commit { .. }));
     for next in commits.map(|line| run.time(line)).chain([until]) {

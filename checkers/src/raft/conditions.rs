@@ -22,7 +22,7 @@ const RECONNECT: Time = SECOND;
 /// The longest time by which a fault delays a message or a sync.
 const DELAY_MAX: Time = 10 * SECOND;
 
-/// The minimum slack of a run on real processes.
+/// The minimum slack of a run on real processes: a machine that stands still for a third of it is [noticed](Conditions::is_steady).
 const REAL_SLACK_MIN: Time = 10 * SECOND;
 
 /// A history that ends before the recovery phase may lack the fault that explains a later line of a trace.
@@ -73,7 +73,8 @@ impl<'a> Conditions<'a> {
             .raft
             .filter(|_| has_all_faults(evidence) && gaps::real_time(evidence).is_none())?;
         let duration = |ms: u64| ms.clamp(1, u32::MAX.into()) * MILLISECOND;
-        let (heartbeat, election) = (duration(settings.heartbeat_ms), duration(settings.election_ms));
+        let heartbeat = duration(settings.heartbeat_ms);
+        let election = duration(settings.election_ms);
         let speed = Time::from(evidence.expectations.speed.unwrap_or(1).max(1));
         let is_exact = settings.simulated && !settings.approximate;
         let slack =
@@ -90,11 +91,17 @@ impl<'a> Conditions<'a> {
         })
     }
 
+    /// Whether timers are exact and never late, as only in the simulation.
+    pub(super) fn is_exact(&self) -> bool {
+        self.settings.simulated && !self.settings.approximate
+    }
+
     /// Returns whether faults separated a leader without other faults from the majority for longer than `length`.
     pub(super) fn isolates_leader(&self, length: Time) -> bool {
         stable_periods(self.evidence, length).iter().any(|period| {
             // The injection of a fault ends shortly after it has begun to act.
-            let (from, until) = (period.from.saturating_sub(self.election), period.from);
+            let from = period.from.saturating_sub(self.election);
+            let until = period.from;
             let led =
                 self.steps().tenures.iter().filter(|led| led.elected.at <= until && led.until() >= from);
             let mut running = led.map(Tenure::leader).filter(|leader| {

@@ -4,41 +4,55 @@
 //! loses its vote can vote twice in the same term, and then two candidates can both win the election (§5.2). An actual
 //! double vote is rare, but every restart shows whether the disk contained the term and the vote.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use super::{Anomalies, is_wiped};
+use super::campaigns::{received_votes, shows_votes};
+use super::{Anomalies, NO_VOTES, is_wiped};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 use evidence::history::NodeId;
 use evidence::history::trace::{LogIndex, Place, Term, Trace, TraceEvent};
+use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "durable-votes",
     about: "a node votes at most once per term and keeps its vote and term across restarts (Raft, Figure 2)",
     promise: Some("one durable vote per term"),
-    needs: TraceCoverage::Everything,
     suspect: Some(Suspect::LostData),
-    logged: Some(super::logged::votes::ONE_VOTE),
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::VoteReceived],
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
-    let mut anomalies = Anomalies::new(evidence);
-    let (mut votes, mut restarts) = (0, 0);
-    for trace in &evidence.traces {
-        let node = Voter::default().judge(trace, &mut anomalies);
-        votes += node.votes.len();
-        restarts += node.boots.saturating_sub(1);
+    if evidence.events().any(|(_, event)| *event == TraceEvent::SharedTerms) {
+        return Finding::skipped("this variant of Raft allows several votes in a term");
     }
-    if votes == 0 && anomalies.found == 0 {
-        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node voted");
+    let mut anomalies = Anomalies::new(evidence);
+    let mut votes = one_receiver(evidence, &mut anomalies);
+    let mut restarts = kept_votes(evidence, &mut anomalies);
+    if evidence.is_traced() {
+        for trace in &evidence.traces {
+            let node = Voter::default().judge(trace, &mut anomalies);
+            votes += node.votes.len();
+            restarts += node.boots.saturating_sub(1);
+        }
+        if votes == 0 && anomalies.found == 0 {
+            return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node voted");
+        }
+    } else if !shows_votes(evidence) {
+        votes = 0;
     }
     let valid = format!("{} kept across {}", count(votes, "vote"), count(restarts, "restart"));
-    let finding = anomalies.finding(Opportunities::new(votes, "no node voted"), valid);
+    let finding = anomalies.finding(Opportunities::new(votes, NO_VOTES), valid);
     let finding = finding.with_checked("votes", votes).with_checked("restarts", restarts);
-    if restarts == 0 { finding.without("votes survive restarts", "no node restarted") } else { finding }
+    if restarts == 0 {
+        finding.without("votes survive restarts", "no node showed its vote after a restart")
+    } else {
+        finding
+    }
 }
 
 /// The votes and terms of one node so far.
@@ -145,4 +159,74 @@ impl<'a> Voter<'a> {
             self.persisted = Some((term, place));
         }
     }
+}
+
+/// No two candidates receive the vote of one node in one term. Returns the number of different votes.
+fn one_receiver(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let mut first = BTreeMap::new();
+    for ((cluster, term, candidate), campaign) in received_votes(evidence) {
+        // A candidate may log its own vote, and crash before the vote is durable.
+        for (voter, (_, place)) in
+            campaign.votes.into_iter().filter(|(_, (own, _))| !own || campaign.won.is_some())
+        {
+            let other: Place<'_> = *first.entry((cluster, term, voter)).or_insert(place);
+            if other.node() != candidate {
+                let what = format!("received the vote of {voter} in term {term}, as {} did", other.node());
+                let proof = [(other, format!("received the vote of {voter}"))];
+                anomalies.add(AnomalyKind::TwoVotesInOneTerm, place, &what, &proof);
+            }
+        }
+    }
+    first.len()
+}
+
+/// Compares the vote that a node shows with the one that it has cast. A node logs a vote before it stores it, so the vote
+/// must survive a crash only if it has had an effect by then. Returns the number of comparisons after a restart.
+fn kept_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let cluster = clusters(evidence);
+    let all = received_votes(evidence);
+    let mut compared = 0;
+    for trace in &evidence.traces {
+        let node = trace.node();
+        let mut cast = None;
+        let mut has_restarted = false;
+        for (place, event) in trace.events() {
+            match (event, cast) {
+                (&TraceEvent::Vote { term, candidate }, _) => {
+                    cast = Some((term, candidate, place));
+                    has_restarted = false;
+                }
+                (TraceEvent::Reset, _) => cast = None,
+                (TraceEvent::Exit, Some((term, candidate, voted))) if !has_restarted => {
+                    let effect = all.get(&(cluster(voted), term, candidate)).and_then(|campaign| {
+                        match candidate == node {
+                            true => campaign.won,
+                            false => Some(campaign.votes.get(&*node.to_string())?.1),
+                        }
+                    });
+                    cast = cast.filter(|_| effect.is_some_and(|effect| effect.at_ns() < place.at_ns()));
+                    has_restarted = true;
+                }
+                (&TraceEvent::VoteShown { term, vote }, Some((voted_in, candidate, voted)))
+                    if cluster(voted) == cluster(place) =>
+                {
+                    compared += usize::from(has_restarted && term == voted_in);
+                    let shown =
+                        vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for {node}"));
+                    let kind = match term == voted_in {
+                        true if vote == Some(candidate) => continue,
+                        true if has_restarted => AnomalyKind::VoteLostAtARestart,
+                        true => AnomalyKind::VoteForgotten,
+                        false if term < voted_in && has_restarted => AnomalyKind::TermLostAtARestart,
+                        false => continue,
+                    };
+                    let proof = [(voted, format!("voted for {candidate} in term {voted_in}"))];
+                    anomalies.add(kind, place, &format!("showed {shown} in term {term}"), &proof);
+                    cast = None;
+                }
+                _ => {}
+            }
+        }
+    }
+    compared
 }

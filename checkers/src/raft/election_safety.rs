@@ -6,7 +6,6 @@
 //!
 //! In a system with several Raft groups, each group has its own elections and its own terms.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use evidence::disturbance::disturbances;
@@ -34,8 +33,56 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("this variant of Raft allows several leaders in a term");
     }
     let has_terms = evidence.expectations.trace_coverage != TraceCoverage::LeadersWithoutTerms;
+    let Elections { mut leaders, resumptions, has_candidates } = elections(evidence, has_terms);
+    let mut anomalies = Anomalies::new(evidence);
+    anomalies.excuse(Exception::ResumedLeader, resumptions);
+    for places in leaders.values_mut().filter(|places| places.len() > 1) {
+        places.order_by(Place::at_ns);
+        let uses = places.chunk_by(|earlier, later| !begins_again(evidence, earlier, later));
+        anomalies.excuse(Exception::TermAfterReset, uses.clone().count() - 1);
+        *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
+    }
+    if leaders.is_empty() && !has_terms {
+        return Finding::skipped("the leaders of the system have no terms");
+    }
+    if leaders.is_empty() {
+        // Without this check, a run without leader events in its traces would be valid.
+        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
+    }
+    for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
+        report(&mut anomalies, *group, *term, places);
+    }
+    let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
+    let mut finding = anomalies
+        .finding(Opportunities::new(leaders.len(), "no node became leader"), valid)
+        .with_checked("terms", leaders.len());
+    if resumptions > 0 && !has_candidates {
+        let missing = "a leader kept its term after a restart, and no log shows campaigns";
+        finding = finding.without("no node is elected twice in a term", missing);
+    }
+    let is_logged = !evidence.expectations.trace_coverage.is_everything();
+    match evidence.events().find(|(_, event)| is_logged && **event == TraceEvent::LeaderWithoutTerm) {
+        Some((place, _)) => {
+            let missing =
+                format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
+            finding.skipped_if(true, &missing)
+        }
+        None => finding,
+    }
+}
+
+/// What the roles in the traces show.
+struct Elections<'a> {
+    /// The places at which a node became leader, by cluster, group and term.
+    leaders: BTreeMap<(usize, RaftGroup<'a>, Term), Vec<Place<'a>>>,
+    /// How often a leader has resumed its term after a restart.
+    resumptions: usize,
+    has_candidates: bool,
+}
+
+fn elections(evidence: &Evidence, has_terms: bool) -> Elections<'_> {
     let cluster = clusters(evidence);
-    let mut leaders: BTreeMap<(usize, RaftGroup<'_>, Term), Vec<Place<'_>>> = BTreeMap::new();
+    let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // The term that each leader currently leads. If a leader records the same role and term again, this is not a
     // second election.
     let mut leading: BTreeMap<(NodeId, RaftGroup<'_>), Term> = BTreeMap::new();
@@ -65,71 +112,41 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             leaders.entry((cluster(place), group, term)).or_default().push(place);
         }
     }
-    let mut anomalies = Anomalies::new(evidence);
-    anomalies.excuse(Exception::ResumedLeader, resumptions);
-    let places_of = |wanted: TraceEvent| {
-        evidence.events().filter(move |(_, event)| **event == wanted).map(|(place, _)| place)
-    };
-    let resets = LazyCell::new(|| places_of(TraceEvent::Reset).collect::<Vec<_>>());
-    for places in leaders.values_mut().filter(|places| places.len() > 1) {
-        places.order_by(Place::at_ns);
-        let begins_again = |earlier: &Place<'_>, later: &Place<'_>| {
-            let is_between =
-                |place: &Place<'_>| place.at_ns() > earlier.at_ns() && place.at_ns() <= later.at_ns();
-            let mut since =
-                evidence.events().filter(|(place, _)| place.node() == earlier.node() && is_between(place));
-            resets.iter().any(|reset| reset.node() == later.node() && is_between(reset))
-                && since.any(|(_, event)| {
-                    event.ends_process() || matches!(event, TraceEvent::Role { .. } | TraceEvent::Reset)
-                })
-        };
-        let uses = places.chunk_by(|earlier, later| !begins_again(earlier, later));
-        anomalies.excuse(Exception::TermAfterReset, uses.clone().count() - 1);
-        *places = uses.max_by_key(|places| places.len()).unwrap_or_default().to_vec();
-    }
-    if leaders.is_empty() && !has_terms {
-        return Finding::skipped("the leaders of the system have no terms");
-    }
-    if leaders.is_empty() {
-        // Without this check, a run without leader events in its traces would be valid.
-        return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
-    }
-    for ((_, group, term), places) in leaders.iter().filter(|(_, places)| places.len() > 1) {
-        let same_node = places.iter().all(|place| place.node() == places[0].node());
-        let kind =
-            if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
+    Elections { leaders, resumptions, has_candidates }
+}
 
-        let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
-        nodes.sort();
-        nodes.dedup();
-        let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
-        let headline = if same_node {
-            format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
-        } else {
-            format!("{} each led term {term}{of}", nodes.join(" and "))
-        };
-        let mut text = vec![headline];
-        text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
-        text.extend(pattern_hint(evidence, places));
-        anomalies.add_text(kind, None, places, text);
-    }
-    let valid = format!("{}, at most one per term", count(leaders.len(), "leader"));
-    let mut finding = anomalies
-        .finding(Opportunities::new(leaders.len(), "no node became leader"), valid)
-        .with_checked("terms", leaders.len());
-    if resumptions > 0 && !has_candidates {
-        let missing = "a leader kept its term after a restart, and no log shows campaigns";
-        finding = finding.without("no node is elected twice in a term", missing);
-    }
-    let is_logged = !evidence.expectations.trace_coverage.is_everything();
-    match is_logged.then(|| places_of(TraceEvent::LeaderWithoutTerm).next()).flatten() {
-        Some(place) => {
-            let missing =
-                format!("{} became leader, but `leader.term` had matched no line", when(evidence, place));
-            finding.skipped_if(true, &missing)
+/// Whether the later leader has lost its state since the earlier election, and the earlier leader has ended.
+fn begins_again(evidence: &Evidence, earlier: &Place<'_>, later: &Place<'_>) -> bool {
+    let mut has_reset = false;
+    let mut has_ended = false;
+    for (place, event) in evidence.events() {
+        if earlier.at_ns() < place.at_ns() && place.at_ns() <= later.at_ns() {
+            has_reset |= place.node() == later.node() && *event == TraceEvent::Reset;
+            has_ended |= place.node() == earlier.node()
+                && (event.ends_process() || matches!(event, TraceEvent::Role { .. } | TraceEvent::Reset));
         }
-        None => finding,
     }
+    has_reset && has_ended
+}
+
+fn report<'a>(anomalies: &mut Anomalies<'a>, group: RaftGroup<'_>, term: Term, places: &[Place<'a>]) {
+    let evidence = anomalies.evidence;
+    let same_node = places.iter().all(|place| place.node() == places[0].node());
+    let kind = if same_node { AnomalyKind::ElectedTwiceInOneTerm } else { AnomalyKind::TwoLeadersInOneTerm };
+
+    let mut nodes: Vec<String> = places.iter().map(|place| place.node().to_string()).collect();
+    nodes.sort();
+    nodes.dedup();
+    let of = group.map(|group| format!(" of group {group}")).unwrap_or_default();
+    let headline = if same_node {
+        format!("{} was elected {} times in term {term}{of}", nodes[0], places.len())
+    } else {
+        format!("{} each led term {term}{of}", nodes.join(" and "))
+    };
+    let mut text = vec![headline];
+    text.extend(places.iter().map(|&place| format!("{} became leader", when(evidence, place))));
+    text.extend(pattern_hint(evidence, places));
+    anomalies.add_text(kind, None, places, text);
 }
 
 /// The name of a Raft group; `None` for the main group of a trace.

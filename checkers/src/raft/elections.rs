@@ -4,29 +4,64 @@
 //! here depends on timeouts or faults.
 
 use evidence::history::NodeId;
-use evidence::history::trace::{Role, Term, TraceEvent};
+use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::restorations::clusters;
 use evidence::sort::OrderBy;
 use evidence::text::{count, names};
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, TraceCoverage, gaps};
+use std::collections::BTreeSet;
 
-use super::Anomalies;
+use super::campaigns::{Campaign, received_votes, shows_votes};
 use super::steps::{ClusterSteps, LogEnd, NodeStep, Reason, StepKind};
+use super::voters::{NOT_FIXED, booted_at, fixed_voters, while_fixed};
+use super::{Anomalies, NO_ENTRIES, NO_VOTES};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
+use crate::raft::conditions::SECOND;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "elections",
     about: "every term has a candidate, votes go only to up-to-date candidates, and a leader has the votes of a majority (Raft, sections 5.2 and 5.4.1)",
     promise: Some("leaders have a majority of votes"),
-    needs: TraceCoverage::Everything,
-    logged: Some(super::logged::votes::MAJORITY),
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::VoteReceived],
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let mut anomalies = Anomalies::new(evidence);
+    let compared = compared_logs(evidence, &mut anomalies);
+    if gaps::in_logs(evidence).is_none() {
+        invented_votes(evidence, &mut anomalies);
+    }
+    let mut leaders = received_majorities(evidence, &mut anomalies);
+    let mut missing = "no leader was elected after the boot";
+    if evidence.is_traced() {
+        leaders = traced_steps(evidence, &mut anomalies);
+    } else if fixed_voters(evidence).0.is_empty() {
+        missing = NOT_FIXED;
+    } else if !shows_votes(evidence) {
+        missing = NO_VOTES;
+    }
+    let valid = format!("{} elected by a majority", count(leaders, "leader"));
+    let mut finding = anomalies
+        .finding(Opportunities::new(leaders + compared, missing), valid)
+        .with_checked("leaders", leaders);
+    if leaders == 0 {
+        return finding.without("leaders have a majority of votes", missing);
+    }
+    finding = while_fixed(evidence, finding, "majorities of votes");
+    if compared == 0 && !evidence.is_traced() {
+        finding = finding.without("votes go to up-to-date candidates", NO_ENTRIES);
+    }
+    finding
+}
+
+/// Follows every term, vote and transfer in complete traces. Returns the number of leaders.
+fn traced_steps(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
     let steps = &ClusterSteps::new(evidence);
     let mut campaigns: Vec<_> = steps.all().filter(|step| may_campaign(step)).collect();
     campaigns.order_by(|step| step.term);
-    let mut judge = ElectionRules { steps, campaigns, anomalies: Anomalies::new(evidence) };
+    let mut judge = ElectionRules { steps, campaigns, anomalies };
     for node in &steps.nodes {
         let mut log_at_term_start = None;
         for step in &node.steps {
@@ -50,12 +85,7 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
-    let leaders = steps.tenures.len();
-    let valid = format!("{} elected by a majority", count(leaders, "leader"));
-    judge
-        .anomalies
-        .finding(Opportunities::new(leaders, "no node became leader"), valid)
-        .with_checked("leaders", leaders)
+    steps.tenures.len()
 }
 
 fn may_campaign(step: &NodeStep<'_>) -> bool {
@@ -66,14 +96,14 @@ fn may_campaign(step: &NodeStep<'_>) -> bool {
     }
 }
 
-struct ElectionRules<'a> {
+struct ElectionRules<'a, 'e> {
     steps: &'a ClusterSteps<'a>,
     /// The steps that may have begun a campaign, ordered by term.
     campaigns: Vec<&'a NodeStep<'a>>,
-    anomalies: Anomalies<'a>,
+    anomalies: &'a mut Anomalies<'e>,
 }
 
-impl<'a> ElectionRules<'a> {
+impl<'a> ElectionRules<'a, '_> {
     /// Returns the campaigns in `term` that did not begin after `step`. A node can campaign twice in a term if it
     /// crashes before the term is durable.
     fn campaigns(&self, term: Term, step: &NodeStep<'_>) -> impl Iterator<Item = &'a NodeStep<'a>> {
@@ -117,7 +147,9 @@ impl<'a> ElectionRules<'a> {
     }
 
     fn leader(&mut self, step: &NodeStep<'_>) {
-        let (term, candidate, steps) = (step.term, step.place.node(), self.steps);
+        let term = step.term;
+        let candidate = step.place.node();
+        let steps = self.steps;
         let vote = |voter| steps.latest(voter, StepKind::Vote { term, candidate }, step.at);
         if step.voters.is_empty() || step.has_majority(|voter| vote(voter).is_some()) {
             return;
@@ -153,4 +185,104 @@ fn shows_entry(event: &TraceEvent, entry: LogEnd) -> bool {
         TraceEvent::Restore { index, .. } => *index >= entry.index,
         _ => false,
     }
+}
+
+/// Reports a vote that a node shows although no candidate has asked for it, or that a candidate counts although it was not cast.
+/// A crash can swallow the last lines of a log, so the vote of a node that ended at that time may be missing.
+fn invented_votes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) {
+    let votes = evidence.events().filter_map(|(place, event)| match *event {
+        TraceEvent::Vote { term, candidate } => Some((place.node(), term, candidate)),
+        _ => None,
+    });
+    let votes = BTreeSet::from_iter(votes);
+    // The tool that restores a cluster writes its first term. That of etcd also writes a vote for the first member.
+    let cluster = clusters(evidence);
+    let is_restored = |place, term| {
+        let is_election = |(other, event): (Place<'_>, &TraceEvent)| {
+            matches!(*event, TraceEvent::Vote { term: voted, .. } if voted <= term)
+                && cluster(other) == cluster(place)
+        };
+        cluster(place) > 0 && !evidence.events().any(is_election)
+    };
+    let shows_own_votes = evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteShown { .. }));
+    for (place, event) in evidence.events().filter(|(place, _)| evidence.time(*place) > booted_at(evidence)) {
+        match *event {
+            TraceEvent::VoteShown { term, vote: Some(candidate) }
+                if evidence.expectations.observables.contains(&Observable::Candidate)
+                    && !votes.contains(&(candidate, term, candidate))
+                    && !votes.contains(&(place.node(), term, candidate)) =>
+            {
+                if is_restored(place, term) {
+                    anomalies.excuse(Exception::RestoredVote, 1);
+                    continue;
+                }
+                let what = format!(
+                    "showed a vote for {candidate} in term {term}, in which {candidate} had not campaigned"
+                );
+                anomalies.add(AnomalyKind::VoteWithoutACandidate, place, &what, &[]);
+            }
+            // In other logs, a refusal by a node that has adopted the candidate's vote looks like a grant.
+            TraceEvent::VoteReceived { term, ref voter, own: false } if shows_own_votes => {
+                let Ok(voter) = voter.parse::<NodeId>() else { continue };
+                let has_ended = |(at, event): (u64, &TraceEvent)| {
+                    *event == TraceEvent::Exit && at.abs_diff(evidence.time(place)) < SECOND
+                };
+                if !votes.contains(&(voter, term, place.node()))
+                    && votes.iter().any(|(node, _, candidate)| *node == voter && node != candidate)
+                {
+                    if evidence.of_node(voter).any(has_ended) {
+                        anomalies.excuse(Exception::VoteBeforeExit, 1);
+                        continue;
+                    }
+                    let what =
+                        format!("counted a vote of {voter} in term {term}, which {voter} had not cast");
+                    anomalies.add(AnomalyKind::VoteThatWasNotCast, place, &what, &[]);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A node votes only for a log that is at least as up to date as its own. Returns the number of logged comparisons.
+fn compared_logs(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let mut compared = 0;
+    for (place, event) in evidence.events() {
+        let &TraceEvent::LogsCompared { own, candidate } = event else { continue };
+        compared += 1;
+        if candidate < own {
+            let what = format!(
+                "voted for a candidate whose log ended at {}@{}, although its own log ended at {}@{}",
+                candidate.1, candidate.0, own.1, own.0
+            );
+            anomalies.add(AnomalyKind::VoteForAnOutdatedLog, place, &what, &[]);
+        }
+    }
+    compared
+}
+
+/// A leader has received the votes of a majority. Returns the number of leaders whose votes and voters the logs show.
+fn received_majorities(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let (voters, until) = fixed_voters(evidence);
+    let voters = voters.len();
+    if voters == 0 || !shows_votes(evidence) {
+        return 0;
+    }
+    let mut leaders = 0;
+    for ((_, term, _), Campaign { votes, won }) in received_votes(evidence) {
+        let Some(won) = won.filter(|&won| (booted_at(evidence)..until).contains(&evidence.time(won))) else {
+            continue;
+        };
+        leaders += 1;
+        let others = votes.into_iter().filter(|(_, (own, _))| !own);
+        let proof = Vec::from_iter(
+            others.map(|(voter, (_, place))| (place, format!("received the vote of {voter}"))),
+        );
+        if 2 * (proof.len() + 1) <= voters {
+            let what =
+                format!("became leader of term {term} with {} of {voters}", count(proof.len() + 1, "vote"));
+            anomalies.add(AnomalyKind::LeaderWithoutAMajority, won, &what, &proof);
+        }
+    }
+    leaders
 }

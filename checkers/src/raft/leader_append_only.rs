@@ -6,35 +6,47 @@
 //! by a snapshot. A leader that learns of a newer term records its new role before it changes its log. So in a correct
 //! trace, the log is never truncated during a leadership interval.
 
-use evidence::history::trace::{Role, TraceEvent};
+use evidence::history::Time;
+use evidence::history::trace::{Place, Role, Term, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Exception, Observable, TraceCoverage};
 
-use super::Anomalies;
 use super::log_view::{Attachment, LogView};
+use super::{Anomalies, NO_TRUNCATION};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+
+/// The time by which the harness may read a line of one log later than a line of another log.
+const READ_SLACK: Time = 2_000_000_000;
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-append-only",
     about: "a leader never overwrites or deletes entries in its log (Raft, Figure 3)",
     promise: Some("leaders only append"),
-    needs: TraceCoverage::Everything,
-    logged: Some(super::logged::entries::APPEND_ONLY),
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::Truncation],
+    needs_times: true,
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
-    let (mut intervals, mut appended) = (0, 0);
+    let mut intervals = 0;
+    let mut appended = 0;
     for trace in &evidence.traces {
-        let (mut leads, mut log) = (None, LogView::default());
+        let mut leads = None;
+        let mut log = LogView::default();
         for (place, event) in trace.events() {
             if let TraceEvent::Role { role: Role::Leader, term } = *event {
-                (leads, intervals) = (Some((term, place)), intervals + 1);
+                leads = Some((term, place));
+                intervals += 1;
             } else if event.entered_term().is_some() {
                 leads = None;
             } else if let Some((term, began)) = leads {
                 if let Some(change) = change(&log, event) {
+                    if !evidence.is_traced() && has_successor(evidence, place, term) {
+                        anomalies.excuse(Exception::LateStepDown, 1);
+                        continue;
+                    }
                     let what = format!("{change} while it was leader of term {term}");
                     let proof = [(began, format!("became leader of term {term}"))];
                     anomalies.add(AnomalyKind::ALeaderChangedItsLog, place, &what, &proof);
@@ -46,15 +58,21 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             log.follow(event);
         }
     }
-    if intervals == 0 {
+    if intervals == 0 && evidence.is_traced() {
         return Finding::unknown(UnknownReason::MissingEvidence, "not checked: no node became leader");
     }
-    let (entries, within) = (count(appended, "entry"), count(intervals, "leadership interval"));
+    let within = count(intervals, "leadership interval");
     let finding = anomalies.finding(
         Opportunities::new(intervals, "no node became leader"),
-        format!("{entries} appended in {within}, none removed or overwritten"),
+        format!("{within}, in which no entry was removed or overwritten"),
     );
-    finding.with_checked("leadership intervals", intervals).with_checked("entries", appended)
+    // At a low log level, a library may not show any truncation.
+    let can_fail = evidence.is_traced()
+        || evidence.events().any(|(_, event)| matches!(event, TraceEvent::Truncate { .. }));
+    finding
+        .with_checked("leadership intervals", intervals)
+        .with_checked("entries", appended)
+        .skipped_if(!can_fail, NO_TRUNCATION)
 }
 
 /// Describes how the event changes entries that the log already contains.
@@ -72,4 +90,13 @@ fn change(log: &LogView, event: &TraceEvent) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Some libraries log the step-down of a leader after the truncation that it causes. But only a newer leader can cause one.
+fn has_successor(evidence: &Evidence, truncation: Place<'_>, term: Term) -> bool {
+    evidence.events().any(|(other, event)| {
+        other.node() != truncation.node()
+            && other.at_ns() <= truncation.at_ns() + READ_SLACK
+            && matches!(*event, TraceEvent::Role { role: Role::Leader, term: newer } if newer >= term)
+    })
 }

@@ -1,27 +1,37 @@
 //! Leader completeness: if an entry is committed in a given term, it is present in the logs of the leaders of
 //! all higher-numbered terms (Figure 3).
 
-use evidence::history::trace::{LogIndex, Place, Role, Term, TraceEvent};
+use evidence::history::trace::{LogIndex, Place, Progress, Role, Term, TraceEvent};
+use evidence::restorations::clusters;
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable, TraceCoverage};
 
 use super::log_view::{Holding, LogView};
-use super::{Anomalies, entry_map};
+use super::{Anomalies, NO_ENTRIES, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Suspect, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "leader-completeness",
     about: "a leader's log holds every entry committed in earlier terms (Raft, Figure 3)",
     promise: Some("new leaders have all commits"),
-    needs: TraceCoverage::Everything,
     suspect: Some(Suspect::LostData),
-    logged: Some(super::logged::entries::COMPLETENESS),
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::Status, Observable::LastIndex],
+    needs_times: true,
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let committed = committed(evidence);
     let mut anomalies = Anomalies::new(evidence);
+    let compared = reported_indexes(evidence, &mut anomalies);
+    if !evidence.is_traced() {
+        let valid = format!("{}, each with a log that reaches the last commit", count(compared, "leader"));
+        return anomalies
+            .finding(Opportunities::new(compared, "no leader was elected after a status request"), valid)
+            .with_checked("leaders", compared)
+            .without("the entries of new leaders are the committed ones", NO_ENTRIES);
+    }
     let mut leaders = 0;
     for trace in &evidence.traces {
         let mut log = LogView::default();
@@ -108,7 +118,8 @@ fn check_leader(
             Holding::Missing { last } => format!("its log ended at {last}"),
             Holding::Term(_) | Holding::Unknown => continue,
         };
-        let (votes, entry_term) = (wrong_votes(anomalies.evidence, log, place, term), entry.entry_term);
+        let votes = wrong_votes(anomalies.evidence, log, place, term);
+        let entry_term = entry.entry_term;
         let mut what = format!(
             "became leader of term {term} without the committed entry {index} of term {entry_term}: {problem}"
         );
@@ -147,4 +158,47 @@ fn wrong_votes<'a>(
         }
     }
     wrong
+}
+
+/// An entry that was committed before a campaign began is in the log of its winner. The harness reads all logs before it
+/// records a response, so the order of the response and the campaign is certain. Returns the number of leaders that were compared.
+fn reported_indexes(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let cluster = clusters(evidence);
+    let mut leaders = 0;
+    // The campaign that the node is in or has won, and the first index that it has reported since then.
+    let mut campaign = None::<Place<'_>>;
+    let mut last = None;
+    let mut won = None;
+    for (place, event) in evidence.events() {
+        match *event {
+            TraceEvent::Role { role: Role::Leader, term } => won = Some(term),
+            TraceEvent::Role { role, .. } => {
+                campaign = (role != Role::Follower).then_some(place);
+                last = None;
+                won = None;
+            }
+            TraceEvent::Progress(Progress { last: Some(index), .. }) => last = last.or(Some((index, place))),
+            _ => continue,
+        }
+        let (Some(began), Some((index, shown)), Some(term)) = (campaign, last, won) else { continue };
+        campaign = None;
+        let earlier = evidence
+            .progress()
+            .filter(|&(place, _)| place.at_ns() < began.at_ns() && cluster(place) == cluster(began));
+        let commits =
+            earlier.filter_map(|(place, progress)| Some((progress.commit.or(progress.applied)?, place)));
+        let Some((commit, committed)) = commits.max_by_key(|(commit, _)| *commit) else { continue };
+        leaders += 1;
+        if index < commit {
+            let what = format!(
+                "had a log that ended at {index}, without the committed entry {commit}, and led term {term}"
+            );
+            let proof = [
+                (committed, format!("had committed index {commit}")),
+                (began, "began its campaign".to_owned()),
+            ];
+            anomalies.add(AnomalyKind::LeaderWithoutACommittedEntry, shown, &what, &proof);
+        }
+    }
+    leaders
 }

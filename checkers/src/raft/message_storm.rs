@@ -42,10 +42,12 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::exact(evidence) else { return without_settings(evidence) };
-    let (mut anomalies, mut reported) = (Anomalies::new(evidence), BTreeSet::new());
+    let mut anomalies = Anomalies::new(evidence);
+    let mut reported = BTreeSet::new();
     let links = links(evidence);
     for (&(from, to), marks) in &links {
-        let (one, other) = (from.min(to), from.max(to));
+        let one = from.min(to);
+        let other = from.max(to);
         let mut needs_fault = false;
         let found = storm(run, [from, to], marks, &mut needs_fault);
         if needs_fault && found.is_none() {
@@ -54,7 +56,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         if let Some((first, last)) = found
             && reported.insert((one, other))
         {
-            let (until, sent) = (seconds(last.at), last.sent - first.sent);
+            let until = seconds(last.at);
+            let sent = last.sent - first.sent;
             let text = vec![
                 format!("message storm between {one} and {other} from {}", seconds(first.at)),
                 format!(
@@ -160,7 +163,8 @@ fn is_explained(
 
 /// Returns the number of messages that the reads of all nodes, and the entries and snapshots of the link explain.
 fn work(run: &Conditions<'_>, link: [NodeId; 2], period: Window) -> u64 {
-    let (mut reads, mut entries_max) = (0, 0);
+    let mut reads = 0;
+    let mut entries_max = 0;
     for trace in &run.evidence.traces {
         let mut appended = 0;
         for line in run.lines(trace, period) {

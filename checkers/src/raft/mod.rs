@@ -3,8 +3,13 @@
 //!
 //! Every checker covers all nodes and all their restarts: a property must hold for the whole run, not only between
 //! two restarts.
+//!
+//! Each property has one checker, which declares the least evidence that it needs. It applies every clause whose events the run
+//! has, and names what it could not check. A log is weaker evidence than a trace: a node may log an action before it is durable
+//! or after it is over, and the time of a line is the time at which the harness read it.
 
 pub(crate) mod at_most_once;
+mod campaigns;
 mod catch_up;
 pub(crate) mod check_quorum;
 mod conditions;
@@ -17,13 +22,13 @@ pub(crate) mod leader_completeness;
 mod lineage;
 pub mod log_matching;
 pub(crate) mod log_view;
-mod logged;
 pub(crate) mod membership;
 pub(crate) mod message_storm;
 pub mod monotone;
 pub(crate) mod pre_vote;
 pub(crate) mod read_quorum;
 pub(crate) mod reads;
+mod repeated;
 pub(crate) mod replication;
 pub(crate) mod same_configuration;
 pub(crate) mod same_states;
@@ -31,6 +36,7 @@ pub(crate) mod snapshot_matches_log;
 pub(crate) mod stable_leader;
 pub(crate) mod state_machine_safety;
 mod steps;
+mod voters;
 
 use crate::finding::{ANOMALIES_MAX, Anomaly, AnomalyKind, Finding, Opportunities, UnknownReason, listed};
 use evidence::history::trace::Place;
@@ -53,6 +59,9 @@ fn silent_nodes(evidence: &Evidence) -> Vec<NodeId> {
     evidence.expectations.nodes.iter().filter(|node| !has_events(node)).copied().collect()
 }
 
+const NO_ENTRIES: &str = "a log does not show the entries of a node";
+const NO_TRUNCATION: &str = "no log shows a truncation";
+const NO_VOTES: &str = "no log shows a vote of another node; is the log level too low?";
 const NOT_SIMULATED: &str = "only a simulated run has exact times";
 
 /// Returns the finding of a checker of timers and messages for a run that has no [`conditions::Conditions`].
@@ -81,7 +90,8 @@ fn time(evidence: &Evidence, place: Place<'_>) -> String {
 /// Returns whether this boot is the first one after a fault wiped the disk of the node. The loss of durable data then violates
 /// no rule.
 fn is_wiped(evidence: &Evidence, boot: Place<'_>) -> bool {
-    let (last, now) = (boot.previous().map_or(0, |last| evidence.time(last)), evidence.time(boot));
+    let last = boot.previous().map_or(0, |last| evidence.time(last));
+    let now = evidence.time(boot);
     evidence.history.incidents().iter().any(|(_, event)| {
         let Event::Fault { time, began, receipt, effect, .. } = event else { return false };
         let is_between = *began <= now && *time >= last;

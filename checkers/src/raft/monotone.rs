@@ -37,7 +37,10 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         return Finding::skipped("the leaders of the system have no terms");
     }
     let mut anomalies = Anomalies::new(evidence);
-    let (mut restarts, mut steps, mut changes, mut recovered) = (0, 0, 0, 0);
+    let mut restarts = 0;
+    let mut steps = 0;
+    let mut changes = 0;
+    let mut recovered = 0;
     for trace in &evidence.traces {
         let mut node = NodeRecord::default();
         node.judge(trace, &mut anomalies);
@@ -103,36 +106,7 @@ impl<'a> NodeRecord<'a> {
         for (place, event) in trace.events() {
             match *event {
                 TraceEvent::Boot { term, snapshot_index, last_index, .. } => {
-                    self.boots += 1;
-                    self.stored = self.stored_term(anomalies.evidence, place).or(self.stored);
-                    if is_wiped(anomalies.evidence, place) {
-                        (self.durable, self.snapshot, self.stored) = (None, None, None);
-                    }
-                    self.terms.clear();
-                    self.enter(place, anomalies, term, false);
-                    self.commit = None;
-                    // If the traces do not contain truncations, a shorter log can be correct.
-                    let parts = [
-                        (AnomalyKind::DurableEntriesLost, "log", self.durable, last_index),
-                        (AnomalyKind::DurableSnapshotLost, "snapshot", self.snapshot, snapshot_index),
-                    ];
-                    for (kind, part, durable, found) in parts {
-                        if let Some((index, shown)) = durable.filter(|(index, _)| *index > found)
-                            && anomalies.evidence.expectations.trace_coverage.is_everything()
-                        {
-                            let what = format!("restarted with a {part} up to {found} instead of {index}");
-                            anomalies.add(
-                                kind,
-                                place,
-                                &what,
-                                &[(shown, format!("had a durable {part} up to {index}"))],
-                            );
-                        }
-                    }
-                    // From now on, expect only the data that the restart found, so that each loss is reported only
-                    // once.
-                    self.durable = Some((last_index, place));
-                    self.snapshot = Some((snapshot_index, place));
+                    self.boot(place, anomalies, term, snapshot_index, last_index);
                 }
                 TraceEvent::Term { term } => {
                     self.steps += 1;
@@ -167,11 +141,51 @@ impl<'a> NodeRecord<'a> {
                     self.snapshot = Some((index, place));
                 }
                 TraceEvent::Reset => {
-                    (self.terms, self.stored, self.commit) = (Vec::new(), None, None);
+                    self.terms = Vec::new();
+                    self.stored = None;
+                    self.commit = None;
                 }
                 _ => {}
             }
         }
+    }
+
+    /// Compares what a node has found on its disk with what it had stored.
+    fn boot(
+        &mut self,
+        place: Place<'a>,
+        anomalies: &mut Anomalies<'_>,
+        term: Term,
+        snapshot_index: LogIndex,
+        last_index: LogIndex,
+    ) {
+        self.boots += 1;
+        self.stored = self.stored_term(anomalies.evidence, place).or(self.stored);
+        if is_wiped(anomalies.evidence, place) {
+            self.durable = None;
+            self.snapshot = None;
+            self.stored = None;
+        }
+        self.terms.clear();
+        self.enter(place, anomalies, term, false);
+        self.commit = None;
+        // If the traces do not contain truncations, a shorter log can be correct.
+        let parts = [
+            (AnomalyKind::DurableEntriesLost, "log", self.durable, last_index),
+            (AnomalyKind::DurableSnapshotLost, "snapshot", self.snapshot, snapshot_index),
+        ];
+        for (kind, part, durable, found) in parts {
+            if let Some((index, shown)) = durable.filter(|(index, _)| *index > found)
+                && anomalies.evidence.expectations.trace_coverage.is_everything()
+            {
+                let what = format!("restarted with a {part} up to {found} instead of {index}");
+                anomalies.add(kind, place, &what, &[(shown, format!("had a durable {part} up to {index}"))]);
+            }
+        }
+        // From now on, expect only the data that the restart found, so that each loss is reported only
+        // once.
+        self.durable = Some((last_index, place));
+        self.snapshot = Some((snapshot_index, place));
     }
 
     /// Compares a term with the previous one. In a trace that is derived from a log, 0 stands for an unknown term, unless
@@ -203,7 +217,9 @@ impl<'a> NodeRecord<'a> {
         if evidence.expectations.trace_coverage != TraceCoverage::Leadership {
             return None;
         }
-        let (node, booted, faults) = (boot.node(), evidence.time(boot), disturbances(evidence));
+        let node = boot.node();
+        let booted = evidence.time(boot);
+        let faults = disturbances(evidence);
         let is_stored = |entered: Time| {
             let writes =
                 history.operations().iter().filter(|write| write.node == Some(node) && is_write(write));

@@ -23,7 +23,9 @@ pub(crate) const CHECKER: Checker = Checker {
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::exact(evidence) else { return without_settings(evidence) };
-    let (mut anomalies, mut reads, mut has_leases) = (Anomalies::new(evidence), 0, false);
+    let mut anomalies = Anomalies::new(evidence);
+    let mut reads = 0;
+    let mut has_leases = false;
     for node in &run.steps().nodes {
         // A commit shows that the leader has a majority, so most reads need no closer look.
         let mut committed_at = 0;
@@ -52,7 +54,11 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             }
         }
     }
-    run.steps().nodes.iter().filter(|_| has_leases).for_each(|node| restarts(run, node, &mut anomalies));
+    if has_leases {
+        for node in &run.steps().nodes {
+            restarts(run, node, &mut anomalies);
+        }
+    }
     let valid = format!("{}, none without a quorum", count(reads, "read"));
     anomalies
         .finding(Opportunities::new(reads, "no node recorded a read"), valid)

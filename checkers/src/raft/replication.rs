@@ -4,14 +4,18 @@
 //! `availability` and `recovery` rarely notice it. A voter in a simulated run gets two election timeouts. Learners and
 //! real processes get the much longer limit of [`catch_up`].
 
-use evidence::Evidence;
-use evidence::history::Time;
 use evidence::history::trace::{LogIndex, TraceEvent, TraceLine};
-use evidence::text::{count, seconds};
+use evidence::history::{Phase, Time};
+use evidence::overload::counted_between;
+use evidence::restorations::{clusters, restorations};
+use evidence::text::{count, names, seconds};
+use evidence::{Evidence, Observable, receipts};
+use std::collections::BTreeMap;
 
 use super::conditions::{Conditions, Window};
 use super::steps::{NodeSteps, Tenure};
 use super::{Anomalies, catch_up};
+use crate::UnknownReason;
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities};
 
 /// The number of election timeouts within which a follower must make progress.
@@ -21,16 +25,18 @@ pub(crate) const CHECKER: Checker = Checker {
     name: "replication",
     about: "a follower or learner that lags behind a connected leader makes progress (Raft, section 5.3)",
     promise: Some("followers catch up"),
-    logged: Some(super::logged::entries::CATCH_UP),
+    observables: &[Observable::Status],
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut anomalies = Anomalies::new(evidence);
     let periods = catch_up::judge(evidence, &mut anomalies);
-    let Some(run) =
-        &Conditions::new(evidence).filter(|run| run.settings.simulated && !run.settings.approximate)
-    else {
+    // A learner that never catches up is not promoted, so its heal has no proof, and the last reports would not be judged.
+    if anomalies.found == 0 && evidence.expectations.observables.contains(&Observable::Status) {
+        return last_reports(evidence, anomalies);
+    }
+    let Some(run) = &Conditions::new(evidence).filter(super::conditions::Conditions::is_exact) else {
         let limit = seconds(catch_up::limit(evidence));
         let missing = format!("the cluster never committed for {limit} without a change of faults");
         return anomalies
@@ -40,7 +46,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for tenure in &steps.tenures {
         for follower in steps.nodes.iter().filter(|node| node.id != tenure.leader()) {
             let Some((period, index)) = stall(run, tenure, follower) else { continue };
-            let (from, until, leader) = (seconds(period.from), seconds(period.until), tenure.leader());
+            let from = seconds(period.from);
+            let until = seconds(period.until);
+            let leader = tenure.leader();
             let text = vec![
                 format!(
                     "{} made no progress from {from} to {until}, although no fault separated it from {leader}",
@@ -69,7 +77,8 @@ fn stall<'a>(
     follower: &NodeSteps<'a>,
 ) -> Option<(Window, LogIndex)> {
     let leader = run.steps().node(tenure.leader())?;
-    let (mut from, until) = (tenure.elected.at, tenure.until().min(run.evidence.history.last_time()));
+    let mut from = tenure.elected.at;
+    let until = tenure.until().min(run.evidence.history.last_time());
     let is_progress = |line: &&TraceLine| {
         matches!(line.event, TraceEvent::Append { .. } | TraceEvent::Commit { .. }) || is_chunk(line)
     };
@@ -77,7 +86,8 @@ fn stall<'a>(
     for next in progress.map(|line| run.time(line)).chain([until]) {
         while from + STALL_TIMEOUTS * run.election < next {
             let period = Window { from, until: from + STALL_TIMEOUTS * run.election };
-            let (wanted, reached) = (commit_index(run, leader, from), commit_index(run, follower, from));
+            let wanted = commit_index(run, leader, from);
+            let reached = commit_index(run, follower, from);
             // A snapshot can take any time, and not every trace shows its chunks.
             let sends_snapshot = |line: &TraceLine| matches!(line.event, TraceEvent::SnapshotSent { to, index } if to == follower.id && index > reached);
             if reached < wanted
@@ -107,4 +117,80 @@ fn commit_index<'a>(run: &Conditions<'a>, node: &NodeSteps<'a>, until: Time) -> 
         _ => None,
     };
     run.lines(node.trace, Window { from: 0, until }).iter().rev().find_map(index).unwrap_or(0)
+}
+
+/// Every node must reach the index that some node had reached when the final reads began. Clients do not notice a node that
+/// stays behind if it forwards their requests, but the cluster then tolerates one failure less.
+fn last_reports(evidence: &Evidence, mut anomalies: Anomalies<'_>) -> Finding {
+    let history = &evidence.history;
+    let expected = &evidence.expectations;
+    let Some(from) =
+        history.phase_start(Phase::FinalReads).filter(|_| history.phase_start(Phase::Recovery).is_some())
+    else {
+        return Finding::skipped("the run ended early");
+    };
+    if let Some(doubt) = history.incidents().iter().find_map(|(_, event)| receipts::heal(event)) {
+        return Finding::skipped(&doubt);
+    }
+    let cluster = clusters(evidence);
+    let last_cluster = restorations(history).len();
+    let reports = || {
+        evidence
+            .progress()
+            .filter(|(place, _)| cluster(*place) == last_cluster)
+            .filter_map(|(place, progress)| Some((place.node(), (progress.reached()?, place))))
+    };
+    let before = reports().filter(|(_, (_, place))| evidence.time(*place) < from).collect::<BTreeMap<_, _>>();
+    let Some(&(target, ahead)) = before.values().max_by_key(|(index, _)| *index) else {
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            "not checked: no node answered `actions.status`; see steps.log of the nodes",
+        );
+    };
+    let mut undecided = Vec::new();
+    let limit = expected.recovery_limit_ms.saturating_mul(1_000_000);
+    for &node in &expected.nodes {
+        let own = || reports().filter(|(of, _)| *of == node).map(|(_, report)| report);
+        let Some((index, last)) = own().last().filter(|(_, place)| evidence.time(*place) >= from) else {
+            undecided.push(node);
+            continue;
+        };
+        let since =
+            own().find(|(reached, _)| *reached == index).map_or(from, |(_, first)| evidence.time(first));
+        if index >= target {
+            continue;
+        }
+        // A node that still advances may only be slow.
+        if counted_between(history, since.max(from), evidence.time(last)) < limit / 2 {
+            undecided.push(node);
+            continue;
+        }
+        let what = format!(
+            "was still at index {index}, which it had reached at {}, although no fault was in force",
+            seconds(since)
+        );
+        anomalies.add(
+            AnomalyKind::FollowerDoesNotCatchUp,
+            last,
+            &what,
+            &[(ahead, format!("had reached index {target}"))],
+        );
+    }
+    if anomalies.found == 0 && !undecided.is_empty() {
+        let nodes = names(&undecided);
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            format!("no status of {nodes} shows index {target}; see steps.log, or increase --recovery-limit"),
+        );
+    }
+    if anomalies.found == 0 && reports().all(|(_, (index, _))| index == target) {
+        return Finding::unknown(
+            UnknownReason::MissingEvidence,
+            format!("not checked: `actions.status` always reported index {target}; check its patterns"),
+        );
+    }
+    let valid = format!("{} reached index {target}", count(expected.nodes.len(), "node"));
+    anomalies
+        .finding(Opportunities::new(expected.nodes.len().saturating_sub(1), "there is only one node"), valid)
+        .with_checked("nodes", expected.nodes.len())
 }

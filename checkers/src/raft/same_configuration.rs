@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evidence::Observable;
 use evidence::history::NodeId;
 use evidence::history::trace::{Members, Place, ReportedSettings, TraceEvent};
 use evidence::text::{count, names};
 use evidence::{Evidence, receipts};
-use evidence::{Observable, TraceCoverage};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Symptom};
-use crate::finding::{Logged, Opportunities, UnknownReason};
+use crate::finding::{Opportunities, UnknownReason};
 
 type NodeReport<'a> = (Place<'a>, &'a ReportedSettings);
 
@@ -25,7 +25,7 @@ pub(crate) const CHECKER: Checker = Checker {
         !evidence.expectations.trace_coverage.is_everything() || reports(evidence).next().is_some()
     },
     symptom: Symptom::DifferenceAtTheEnd,
-    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Members], check)),
+    observables: &[Observable::Members],
     ..Checker::new(check)
 };
 

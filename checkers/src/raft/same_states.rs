@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use evidence::Evidence;
+use evidence::Observable;
 use evidence::history::NodeId;
 use evidence::history::trace::{Digest, LogIndex, Place, TraceEvent};
 use evidence::text::{count, joined, names};
-use evidence::{Observable, TraceCoverage};
 
 use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Finding, Suspect, Symptom};
-use crate::finding::{Logged, Opportunities, UnknownReason};
+use crate::finding::{Opportunities, UnknownReason};
 
 pub(crate) const CHECKER: Checker = Checker {
     name: "same-states",
@@ -24,7 +24,7 @@ pub(crate) const CHECKER: Checker = Checker {
     },
     symptom: Symptom::DifferenceAtTheEnd,
     suspect: Some(Suspect::LostData),
-    logged: Some(Logged::new(TraceCoverage::Nothing, &[Observable::Digest], check)),
+    observables: &[Observable::Digest],
     ..Checker::new(check)
 };
 
@@ -36,7 +36,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for (place, index, state) in reported_states(evidence) {
         by_index.entry(index).or_default().push((place, state));
     }
-    let (mut anomalies, mut compared) = (Vec::new(), 0);
+    let mut anomalies = Vec::new();
+    let mut compared = 0;
     for (index, states) in &by_index {
         compared += states.len() - 1;
         let (_, first) = states[0];

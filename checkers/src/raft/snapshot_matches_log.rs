@@ -41,7 +41,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
             check.event(place, event);
         }
     }
-    let (snapshots, restores) = (check.snapshots, check.restores);
+    let snapshots = check.snapshots;
+    let restores = check.restores;
 
     let valid = format!(
         "{} and {} match the applied entries",

@@ -2,13 +2,15 @@
 //!
 //! A leader that stays up loses its role by its own decision or by a campaign of another node, so these two events are
 //! judged. A leader that adopts a newer term is never at fault: the campaign may be much older than the leader. On real
-//! processes, load can explain any timeout, so only simulated traces are judged here. `logged` has the rule for logs.
+//! processes, load can explain any timeout, so only support for repeated challenges is a violation there.
 
 use evidence::history::trace::{Place, PreVoteAnswer, Term};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable, TraceCoverage};
 
+use super::campaigns::Campaigns;
 use super::conditions::{Conditions, Window};
+use super::repeated::Repeated;
 use super::steps::{NodeStep, Reason, StepKind, Tenure};
 use super::{Anomalies, NOT_SIMULATED, without_settings};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, Symptom};
@@ -21,19 +23,21 @@ pub(crate) const CHECKER: Checker = Checker {
     about: "a working leader is not deposed; in a simulated run, each election has a fault, a transfer or a removal as its cause",
     promise: Some("no needless elections"),
     symptom: Symptom::NeedlessElection,
-    needs: TraceCoverage::Everything,
-    logged: Some(super::logged::timers::STABLE_LEADER),
+    needs: TraceCoverage::Leadership,
+    observables: &[Observable::Candidate],
+    needs_times: true,
+    setting: Some(("check_quorum", |raft| raft.check_quorum)),
     ..Checker::new(check)
 };
 
-fn check(evidence: &Evidence, budget: Budget) -> Finding {
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let Some(run) = &Conditions::new(evidence) else { return without_settings(evidence) };
-    if run.settings.approximate && run.settings.check_quorum {
-        // The rules for logs need no exact timers, and a trace has all their events.
-        return (super::logged::timers::STABLE_LEADER.judge)(evidence, budget);
-    }
-    if !run.settings.simulated || run.settings.approximate {
-        return Finding::skipped(NOT_SIMULATED);
+    if !run.is_exact() {
+        return if run.settings.check_quorum {
+            repeated_challenges(run)
+        } else {
+            Finding::skipped(NOT_SIMULATED)
+        };
     }
     if run.heartbeat > run.election / 2 {
         return Finding::skipped("with so few heartbeats, normal latency can cause an election");
@@ -68,7 +72,8 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
     else {
         return;
     };
-    let (leader, period) = (tenure.leader(), Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election));
+    let leader = tenure.leader();
+    let period = Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
     if step.voters.contains(&leader) && step.has_majority(|voter| run.are_connected(leader, voter, period)) {
         let what =
             format!("stepped down in term {}, although no fault separated it from a majority", step.term);
@@ -80,7 +85,8 @@ fn step_down(run: &Conditions<'_>, tenure: &Tenure<'_>, anomalies: &mut Anomalie
 fn challenge(run: &Conditions<'_>, step: &NodeStep<'_>, term: Term, anomalies: &mut Anomalies<'_>) {
     let steps = run.steps();
     let Some(tenure) = steps.tenures.iter().find(|tenure| tenure.elected.term == term) else { return };
-    let (leader, candidate) = (tenure.leader(), step.place.node());
+    let leader = tenure.leader();
+    let candidate = step.place.node();
     let period = Window::ending(step.at, EXPLAINED_TIMEOUTS * run.election);
     // From this time on, every node that is connected to the leader follows it.
     let established = tenure.elected.at.max(period.from) + run.heartbeat + run.slack;
@@ -112,4 +118,68 @@ fn challenge(run: &Conditions<'_>, step: &NodeStep<'_>, term: Term, anomalies: &
 
 fn election<'a>(tenure: &Tenure<'a>) -> (Place<'a>, String) {
     (tenure.elected.place, format!("became leader of term {}", tenure.elected.term))
+}
+
+/// A node that has lost contact with a working leader gets no support from those that still follow it (Raft thesis, §4.2.3
+/// and §9.6). With PreVote, it does not even campaign.
+fn repeated_challenges(run: &Conditions<'_>) -> Finding {
+    let evidence = run.evidence;
+    if !run.settings.pre_vote && !evidence.expectations.shows(Observable::PreVoteRefused) {
+        return Finding::skipped(
+            "it needs `settings.pre_vote = true` or `leader.pre_vote_refused` in a description",
+        );
+    }
+    let steps = run.steps();
+    let campaigns = Campaigns::of(run);
+    let mut anomalies = Anomalies::new(evidence);
+    let mut deposed = Repeated::default();
+    let mut challenges = 0;
+    for step in steps.all().filter(|step| step.kind == StepKind::PreVote || campaigns.contains(step)) {
+        if step.kind != StepKind::PreVote
+            && let Some(exception) = campaigns.exception(step)
+        {
+            // With PreVote, the checker `pre-vote` counts this campaign.
+            if !run.settings.pre_vote {
+                anomalies.excuse(exception, 1);
+            }
+            continue;
+        }
+        let node = step.place.node();
+        let before = Window::ending(step.at, run.election);
+        let is_working = |tenure: &&Tenure<'_>| {
+            let follows = |voter| voter != node && run.seem_connected(tenure.leader(), voter, before);
+            // The end of a leader can be read before the campaign that has caused it.
+            let period = tenure.elected.at + run.election..tenure.until().saturating_add(run.election / 10);
+            tenure.leader() != node && period.contains(&step.at) && step.has_majority(follows)
+        };
+        let Some(tenure) = steps.tenures.iter().rfind(is_working) else { continue };
+        let leader = tenure.leader();
+        if run.seem_connected(leader, node, Window::ending(step.at, 2 * run.election)) {
+            deposed.right += 1;
+            continue;
+        }
+        challenges += 1;
+        let mut won =
+            steps.tenures.iter().filter(|won| (won.leader(), won.elected.term) == (node, step.term));
+        let is_supported = run.settings.pre_vote
+            || won.any(|won| run.is_silenced(node, leader, Window { until: won.elected.at, ..before }));
+        if step.kind != StepKind::PreVote && is_supported {
+            let term = step.term;
+            let led = tenure.elected.term;
+            let what = format!(
+                "found support for term {term}, although {leader} led term {led} and reached a majority"
+            );
+            deposed.wrong.insert(led, (step.place, what));
+        }
+    }
+    let can_fail = challenges >= deposed.threshold();
+    deposed.report(AnomalyKind::CampaignAgainstAWorkingLeader, &mut anomalies);
+    let finding = anomalies.finding(
+        Opportunities::new(
+            if can_fail { challenges } else { 0 },
+            "too few nodes sought election against a working leader",
+        ),
+        format!("working leaders withstood {}", count(challenges, "challenge")),
+    );
+    finding.with_checked("challenges", challenges)
 }

@@ -77,8 +77,11 @@ pub(super) struct NodeSteps<'a> {
 impl<'a> NodeSteps<'a> {
     fn new(trace: &'a Trace, evidence: &Evidence, (mut voters, until): (&'a [NodeId], Time)) -> Self {
         let mut steps = Vec::with_capacity(64);
-        let (mut term, mut role) = (0, Role::Follower);
-        let (mut log, mut committed, mut progress) = (None::<LogEnd>, None, None);
+        let mut term = 0;
+        let mut role = Role::Follower;
+        let mut log = None::<LogEnd>;
+        let mut committed = None;
+        let mut progress = None;
         for (place, event) in trace.events() {
             let kind = match *event {
                 TraceEvent::Append { first_index, ref entries, .. } => {
@@ -104,7 +107,9 @@ impl<'a> NodeSteps<'a> {
                     continue;
                 }
                 TraceEvent::Boot { term: found, vote, last_index, last_term, .. } => {
-                    (term, role, progress) = (found, Role::Follower, None);
+                    term = found;
+                    role = Role::Follower;
+                    progress = None;
                     log = Some(LogEnd { term: last_term, index: last_index });
                     StepKind::Boot { vote }
                 }
@@ -116,7 +121,9 @@ impl<'a> NodeSteps<'a> {
                     }
                 }
                 TraceEvent::Role { role: taken, term: current } => {
-                    (term, role, progress) = (current, taken, None);
+                    term = current;
+                    role = taken;
+                    progress = None;
                     StepKind::Role
                 }
                 TraceEvent::Members { voters: ref current, .. } => {
@@ -197,7 +204,7 @@ impl<'a> ClusterSteps<'a> {
     /// Returns no steps if a node left no trace, because the missing events could justify what the other nodes did.
     pub(super) fn new(evidence: &'a Evidence) -> Self {
         let traces = if super::silent_nodes(evidence).is_empty() { &evidence.traces[..] } else { &[] };
-        let voters = super::logged::fixed_voters(evidence);
+        let voters = super::voters::fixed_voters(evidence);
         let nodes: Vec<_> = traces.iter().map(|trace| NodeSteps::new(trace, evidence, voters)).collect();
         let mut tenures = Vec::new();
         for NodeSteps { steps, .. } in &nodes {

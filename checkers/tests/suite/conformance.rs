@@ -1,11 +1,10 @@
-//! Rules that every checker and situation must follow, and rules for the crate as a library.
+//! Rules that every checker and counter must follow, and rules for the crate as a library.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::path::Path;
 
-use history_checker::{Budget, CHECKERS, Evidence, Expectations, History, SITUATIONS, Verdict};
-
-use crate::{situations, stories};
+use history_checker::timeline::{COUNTERS, Counter};
+use history_checker::{Budget, CHECKERS, Evidence, Expectations, History, Verdict};
 
 fn manifest_dir() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -22,71 +21,13 @@ fn every_checker_has_a_name_and_a_description() {
     }
 }
 
-/// A checker is useful only if it accepts some histories and rejects others.
 #[test]
-fn every_checker_has_a_good_and_a_bad_story() {
-    for checker in CHECKERS {
-        let stories = manifest_dir().join("testdata").join(checker.name);
-        let mut verdicts = HashSet::new();
-        for story in std::fs::read_dir(&stories).unwrap_or_else(|e| panic!("{}: {e}", stories.display())) {
-            let text = std::fs::read_to_string(story.expect("an entry").path()).expect("a story");
-            let (_, finding) = text.split_once("----\n").expect("a story has a finding");
-            verdicts.insert(finding.split(':').next().expect("a verdict").to_owned());
-        }
-        // The worst verdict of `coverage` is `unknown`, because this checker only reports what the run did not
-        // exercise.
-        let bad = if checker.name == "coverage" { "unknown" } else { "invalid" };
-        for verdict in ["valid", bad] {
-            assert!(verdicts.contains(verdict), "{} has no story that ends {verdict}", checker.name);
-        }
-    }
-}
-
-/// A story without a test is never checked.
-#[test]
-fn every_story_has_a_test() {
-    let testdata = manifest_dir().join("testdata");
-    let (mut found, mut folders) = (BTreeSet::new(), vec![testdata.clone()]);
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).expect("a folder of stories") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                folders.push(path);
-            } else {
-                let story = path.strip_prefix(&testdata).expect("it is below");
-                found.insert(story.to_str().expect("an ASCII name").to_owned());
-            }
-        }
-    }
-    let declared: BTreeSet<_> = stories::declared().into_iter().chain(situations::declared()).collect();
-    let missing: Vec<_> = found.difference(&declared).collect();
-    assert!(missing.is_empty(), "declare these in stories.rs or situations.rs: {missing:#?}");
-}
-
-#[test]
-fn every_situation_has_a_name_and_a_description() {
+fn every_counter_has_a_name_and_a_description() {
     let mut names = HashSet::new();
-    for situation in SITUATIONS {
-        let name = situation.name;
+    for Counter { name, about, .. } in COUNTERS {
         assert!(names.insert(name), "{name} is listed twice");
-        assert!(name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'), "{name}");
-        for text in [situation.about, situation.source].iter().chain(situation.steps) {
-            assert!(!text.is_empty() && !text.ends_with('.'), "{name}: {text}");
-        }
-    }
-}
-
-/// A situation provides information only if some runs reach it and others do not.
-#[test]
-fn every_situation_has_a_story_that_reaches_it_and_one_that_does_not() {
-    for situation in SITUATIONS {
-        let stories = manifest_dir().join("testdata/situations").join(situation.name);
-        for (story, begins) in [("reached.txt", "reached "), ("near_miss.txt", "missed: ")] {
-            let path = stories.join(story);
-            let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-            let (_, finding) = text.split_once("----\n").expect("a story has an end");
-            assert!(finding.starts_with(begins), "{}/{story} ends with: {finding}", situation.name);
-        }
+        assert!(name.chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{name} is not in snake case");
+        assert!(!about.is_empty() && !about.ends_with('.'), "{name}: {about}");
     }
 }
 

@@ -1,11 +1,10 @@
-//! Tests two measures of the saved failures: the time without a leader, and the time with two leaders. The script
+//! Tests two counters of the saved failures: the time without a leader, and the time with two leaders. The script
 //! `results/saved/leadership.py` computes the expected values from the same files, independently of the checkers.
 
 use std::fs;
 use std::path::Path;
 
 use history_checker::history::NodeId;
-use history_checker::measures::measure;
 use history_checker::{Evidence, Expectations, History, Trace};
 
 /// For each saved failure, its name, the time without a leader in ms, and the time with two leaders in ms.
@@ -26,17 +25,20 @@ const EXPECTED: [(&str, f64, f64); 8] = [
 fn saved_failures_have_the_leaders_that_their_traces_show() {
     for (name, leaderless_ms, two_leaders_ms) in EXPECTED {
         let evidence = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved").join(name));
-        let measured = measure(&evidence);
-        let value = |name: &str| measured.iter().find(|known| known.measure == name).and_then(|m| m.value);
-        for (measure, expected) in [("leaderless_ms", leaderless_ms), ("two_leaders_ms", two_leaders_ms)] {
-            let value = value(measure).expect("there are traces");
-            assert!((value - expected).abs() < 0.001, "{name}: {measure} is {value}, not {expected}");
-        }
+        let counters = history_checker::counters(&evidence);
+        assert_eq!(
+            [counters["leaderless_ms"], counters["two_leaders_ms"]],
+            [leaderless_ms as u64, two_leaders_ms as u64],
+            "{name}"
+        );
     }
 }
 
 fn read(run: &Path) -> Evidence {
-    let text = |name: &str| fs::read_to_string(run.join(name)).expect("a file of the saved failure");
+    let text = |name: &str| {
+        let file = fs::File::open(run.join(format!("{name}.gz"))).expect("a file of the saved failure");
+        std::io::read_to_string(flate2::read::GzDecoder::new(file)).expect("compressed text")
+    };
     let (history, _) = History::parse(&text("history.jsonl"), "history.jsonl").expect("a history");
     let trace = |node| {
         let name = format!("nodes/{node}/trace.jsonl");

@@ -2,10 +2,9 @@
 //!
 //! ```text
 //! # What the story shows and why it matters.
-//! check linearizable            (for a situation: look two-leaders)
+//! check linearizable            (for a counter: count two_leaders)
 //! expect nodes n1 n2            (also: kinds read write | ok 10 | fault kill 1 | recovery 5000 | speed 5 | unavailable 2000 | majority-serves 5000 | complete | successor)
 //! expect exception faulty-disk the reason
-//! expect situation two-leaders  (a situation that the run should reach)
 //! expect bound votes at-most 2  (or: at-least 2, or: at-least 2 required)
 //! expect traces leadership truncation   (which events the traces contain, and further observables; default: all)
 //! expect consistency sequential (or: exclusive, at-least-once, or stale-ms=500)
@@ -72,7 +71,7 @@ use history_checker::{
 pub(crate) struct Story {
     /// The name of the file, for messages.
     pub(crate) name: String,
-    /// The name of the checker or of the situation.
+    /// The name of the checker or of the counter.
     pub(crate) subject: String,
     /// The history, the traces and the expectations.
     pub(crate) evidence: Evidence,
@@ -104,7 +103,7 @@ impl Story {
                 .strip_prefix('@')
                 .map(|seconds| (seconds.parse::<f64>().expect("seconds") * 1e9) as u64);
             words.words.drain(..usize::from(timed.is_some()));
-            if words.accept("check") || words.accept("look") {
+            if words.accept("check") || words.accept("count") {
                 subject = words.rest();
             } else if words.accept("workload") {
                 workload = words.rest();
@@ -230,18 +229,26 @@ impl<'a> StoryLine<'a> {
                 let limit_ms = self.number();
                 expectations.unavailable_max_ms =
                     expectations.unavailable_max_ms.or((what == "unavailable").then_some(limit_ms));
-                let times = ServiceTimes { limit_ms, answer_ms: 1000, operation_timeout_ms: 2000 };
+                let times = ServiceTimes {
+                    limit: history_checker::TimeLimit::stated(limit_ms),
+                    answer_ms: 1000,
+                    operation_timeout_ms: 2000,
+                };
                 expectations.majority_service = MajorityService::Required(times);
             }
             "bound" => {
-                let measure = self.next().to_owned();
-                let is_most = self.next() == "at-most";
-                let limit = Some(u32::try_from(self.number()).expect("a bound of 32 bits"));
-                let (at_most, at_least) = if is_most { (limit, None) } else { (None, limit) };
-                let (required, because) = (self.accept("required"), "the story requires it".into());
-                expectations.bounds.push(Bound { measure, at_most, at_least, required, because });
+                let counter = self.next().to_owned();
+                let is_upper = self.next() == "at-most";
+                let value = self.number();
+                let is_asserted = is_upper || self.accept("required");
+                expectations.bounds.push(Bound {
+                    counter,
+                    value,
+                    is_upper,
+                    is_asserted,
+                    because: "the story requires it".into(),
+                });
             }
-            "situation" => expectations.situations.push(self.next().to_owned()),
             "recovery" => expectations.recovery_limit_ms = self.number(),
             "speed" => expectations.speed = u32::try_from(self.number()).ok(),
             "raft" => {

@@ -7,7 +7,7 @@ use history_checker::trace::{
 };
 use history_checker::{
     Budget, CHECKERS, Checker, Evidence, Expectations, History, Trace, TraceCoverage, Verdict, check,
-    finding, raft, situations,
+    finding, raft,
 };
 
 const NODE: NodeId = NodeId(2);
@@ -98,22 +98,24 @@ fn checkers_without_the_necessary_events_are_left_out() {
 }
 
 #[test]
-fn situations_with_candidates_are_left_out_if_traces_contain_only_leaders() {
+fn counters_with_candidates_are_left_out_if_traces_contain_only_leaders() {
     let seen = |trace_coverage| {
         let mut evidence = evidence(trace_coverage, &[(Role::Leader, 2)]);
         if trace_coverage == TraceCoverage::Leadership {
             evidence.expectations.observables.insert(history_checker::Observable::PreVoteRefused);
         }
-        let observed = situations::observe(&evidence);
-        observed.into_iter().map(|situation| situation.name).collect::<Vec<_>>()
+        history_checker::counters(&evidence)
     };
     let (of_leaders, of_roles) = (seen(TraceCoverage::Leaders), seen(TraceCoverage::Leadership));
     assert!(
-        of_leaders.contains(&"two-leaders") && !of_leaders.contains(&"pre-vote-refused"),
+        of_leaders.contains_key("two_leaders") && !of_leaders.contains_key("refused_pre_votes"),
         "{of_leaders:?}"
     );
-    assert!(of_leaders.iter().all(|name| of_roles.contains(name)) && of_roles.contains(&"pre-vote-refused"));
-    assert!(seen(TraceCoverage::Nothing).iter().all(|name| of_leaders.contains(name)));
+    assert!(
+        of_leaders.keys().all(|name| of_roles.contains_key(name))
+            && of_roles.contains_key("refused_pre_votes")
+    );
+    assert!(seen(TraceCoverage::Nothing).keys().all(|name| of_leaders.contains_key(name)));
 }
 
 /// Common file systems never lose the name of a synced file, but a disk fault with `mode=strict` removes such names.

@@ -1,19 +1,15 @@
-//! Adapters for the systems under test: how each system is downloaded, started, accessed by clients and observed.
+//! The systems under test: how each system is downloaded, started, accessed by clients and observed.
 //!
 //! ```
 //! let (system, version) = systems::find_version("etcd@3.5.16")?;
-//! assert_eq!((system.name(), version), ("etcd", Some("3.5.16")));
-//! assert!(system.facts().has_leases);
+//! assert_eq!((&*system.name, version), ("etcd", Some("3.5.16")));
+//! assert!(system.client.has_leases());
 //! # Ok::<(), systems::error::Error>(())
 //! ```
 //!
-//! An adapter implements [`System`]: it starts the processes of a node, creates clients and finds out which node leads.
-//! An adapter does not depend on plans, workloads or scenarios: these belong to the harness.
-//!
-//! Only the systems that are part of the harness have an adapter of their own. Every other one is a [`DescriptionFile`] in
-//! TOML, including those that the harness bundles, such as etcd.
+//! Every [`System`] is a [`DescriptionFile`] in TOML, including raft-kv. This crate does not know plans, workloads or
+//! scenarios: these belong to the harness.
 
-mod adapters;
 mod description;
 pub mod error;
 pub mod fetch;
@@ -24,11 +20,10 @@ mod protocol;
 pub mod shell;
 mod system;
 
-pub use adapters::{RaftKv, SYSTEMS, all, find, find_version, of, rules};
 pub use description::actions::Action;
 pub use description::leader::PRESETS;
 pub use description::reader::{PatternMatches, recognize_library};
-pub use description::{DescriptionFile, MAIN_PROCESS};
+pub use description::{ActionError, DescriptionFile, MAIN_PROCESS};
 pub use node::observe::{LogLine, Observe, StateDigest, Translator};
 pub use node::settings::{Reads, Settings, TIMEOUT_MAX_MS};
 pub use node::version::VersionChanges;
@@ -36,4 +31,4 @@ pub use node::{NodeSpec, parameters, program};
 pub use protocol::etcd::{Posted, simulated_client};
 
 pub use protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, Padding, RequestError, SESSION};
-pub use system::{ClientEndpoint, Facts, Points, System};
+pub use system::{System, all, find, find_version, of, rules};

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
 use checkers::history::NodeId;
-use harness::plan::Plan;
+use harness::plan::{Plan, RandomStream};
 use harness::results::run_dir::RunDir;
 use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -28,7 +28,7 @@ impl Loopback {
             })
             .collect::<Vec<_>>();
         // Use the same seeds as in the sandbox.
-        let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
+        let mut seeds = Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes));
         let specs = members.iter().map(|&(id, _)| NodeSpec {
             program: plan.program.clone(),
             seed: seeds.next_u64(),
@@ -36,7 +36,7 @@ impl Loopback {
             ..NodeSpec::new(id, members.clone(), &run.node(id))
         });
         let mut started = Self { specs: specs.collect(), nodes: Vec::new() };
-        let system = systems::of(&plan.system, plan.described.as_ref())?;
+        let system = plan.system();
         for spec in &started.specs {
             for (_, mut command) in system.launch(spec)? {
                 // A separate program of raft-kv has the options of the subcommand.

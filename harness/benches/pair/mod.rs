@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use harness::plan::{RunConfig, plan};
+use harness::plan::Planner;
 use harness::report::statistics::{Estimate, median};
 use harness::results::run_dir::{Purpose, RunDir};
-use systems::Settings;
 use systems::program::Program;
 use tokio::time::sleep;
 
@@ -92,12 +91,12 @@ impl TestCluster {
         subnet: u8,
     ) -> Result<Self, Failure> {
         let system = systems::find(name)?;
-        let mut config = RunConfig::idle(name, NODES, Settings::default());
-        config.program = program;
-        let plan = plan(&config, 1)?;
+        let mut plan = Planner::from_words(&format!("--nodes {NODES} --faults none"))?.plan(1)?;
+        plan.system = name.to_owned();
+        plan.program = program;
         let run = RunDir::create(directory, &plan, Purpose::Up)?;
         let nodes = Loopback::start(&plan, &run, subnet).map_err(|error| error.to_string())?;
-        let port = system.facts().client_endpoint.expect("both systems have a client endpoint").port();
+        let port = system.client.port().expect("both systems have a port for clients");
         Ok(Self { nodes, port })
     }
 

@@ -57,7 +57,7 @@ pub(super) struct Args {
     /// Also write the history to this file in Jepsen's EDN format, for Knossos and Elle; only for one run or file
     #[arg(long, value_name = "OUT")]
     export_edn: Option<PathBuf>,
-    /// Also print the result of every checker, and the situations that the run reached
+    /// Also print the result of every checker, and all counters
     #[arg(long)]
     verbose: bool,
     /// Print the result of each run as one JSON object on standard output

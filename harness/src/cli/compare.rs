@@ -2,15 +2,25 @@
 
 use std::process::ExitCode;
 
-use checkers::measures::MEASURES;
-
 use crate::error::Result;
-use crate::series::DECISIVE;
 use crate::series::suite::{Suite, SuiteEntry};
+use crate::series::{DECISIVE, SeriesOptions, Shard};
 use crate::spec::{self, RunSpec};
 
 /// Without `--runs`, a comparison is undecided after this number of pairs.
 const PAIRS_MAX: u64 = 30;
+
+/// The counters that a comparison always shows. `--counters` adds others.
+const SHOWN: [&str; 8] = [
+    "leaderless_ms",
+    "campaigns",
+    "votes",
+    "two_leaders_ms",
+    "outage_ms",
+    "stable_after_ms",
+    "answers",
+    "checked_writes",
+];
 
 #[derive(clap::Args)]
 #[command(mut_args = super::short_help)]
@@ -23,6 +33,12 @@ pub(super) struct CompareArgs {
     /// Options of B
     #[arg(long, value_name = "LIST", value_parser = spec::list)]
     b: String,
+    /// Further counters to show (`harness list counters`)
+    #[arg(long, value_name = "LIST", value_delimiter = ',', help_heading = super::series::OUTPUT)]
+    counters: Vec<String>,
+    /// Part of the pairs for this machine, such as 2/8; `harness report` merges the shards
+    #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
+    shard: Option<Shard>,
     #[command(flatten)]
     spec: RunSpec,
     #[command(flatten)]
@@ -35,7 +51,7 @@ impl CompareArgs {
             run: self.spec.clone(),
             vary: vec![self.a.clone(), self.b.clone()],
             runs: Some(PAIRS_MAX),
-            measures: MEASURES.iter().map(|measure| measure.name.to_owned()).collect(),
+            counters: SHOWN.map(str::to_owned).into_iter().chain(self.counters.clone()).collect(),
             compare: DECISIVE.map(|(name, _)| name.to_owned()).into(),
             ..SuiteEntry::default()
         };
@@ -44,5 +60,8 @@ impl CompareArgs {
 }
 
 pub(super) fn run(args: &CompareArgs) -> Result<ExitCode> {
-    args.series.run(args.suite(), &args.series.options())
+    args.series.run(
+        args.suite(),
+        &SeriesOptions { shard: args.shard.unwrap_or(Shard::WHOLE), ..args.series.options() },
+    )
 }

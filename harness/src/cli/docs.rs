@@ -7,6 +7,7 @@ use clap::Parser;
 
 use super::{Cli, Command};
 use crate::error::{Error, Result};
+use crate::plan::Planner;
 use crate::plan::consent::Admitted;
 use crate::series::suite::{Suite, cases};
 use crate::spec::RunSpec;
@@ -61,27 +62,28 @@ fn check(words: &[&str]) -> Result<()> {
 fn check_spec(mut spec: RunSpec) -> Result<()> {
     let is_file = |text: &mut String| text.contains(".toml");
     spec.scenario.take_if(is_file);
+    spec.other_version.take_if(|version| version.contains('/'));
     let is_described = spec.cluster.system.take_if(is_file).is_some();
     let (system, version) = spec.cluster.system()?;
-    let packages = system.facts().packages;
-    if packages.is_empty() && !is_described && system.facts().described.is_none() {
-        let simulated = spec.simulated.then(|| crate::simulation::SimPlanner::new(&spec)).transpose()?;
-        return simulated.map_or_else(
-            || crate::plan::plan(&*Admitted::spec(spec, true)?.resolve(None)?, 1).map(drop),
-            |_| Ok(()),
-        );
+    let packages = &system.download;
+    if system.is_built_in && !is_described {
+        // A test has threads, so it cannot probe the machine.
+        return match Planner::new(&Admitted::spec(spec, true)?, false).and_then(|planner| planner.plan(1)) {
+            Err(error) if error.origin == crate::error::ErrorOrigin::Usage => Err(error),
+            _ => Ok(()),
+        };
     }
     let mut versions = version.into_iter().chain(spec.other_version.as_deref());
     if let Some(unknown) = versions.find(|version| packages.iter().all(|package| package.version != *version))
     {
-        return Err(Error::usage(format!("{} has no version {unknown}", system.name())));
+        return Err(Error::usage(format!("{} has no version {unknown}", system.name)));
     }
     spec.cluster
         .param
         .iter()
         .filter(|_| !is_described)
         .try_for_each(|param| param.check(system, spec.cluster.nodes()))?;
-    spec.scenario.as_deref().map(crate::spec::scenario::find).transpose()?;
+    spec.scenario.as_deref().map(crate::spec::scenario::select).transpose()?;
     spec.workload.as_deref().map(crate::workload::find).transpose()?;
     spec.faults.as_deref().map(nemesis::faults::selection::parse).transpose().map(drop).map_err(Error::usage)
 }

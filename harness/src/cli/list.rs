@@ -1,7 +1,6 @@
-//! `harness list`: prints the names and descriptions of faults, checkers, situations, systems, workloads, scenarios, bugs, models of recorded
+//! `harness list`: prints the names and descriptions of faults, checkers, counters, systems, workloads, scenarios, bugs, models of recorded
 //! histories, and consistency levels.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use checkers::transactions::Level;
@@ -14,11 +13,10 @@ use nemesis::faults::selection::GROUPS;
 use systems::System;
 use systems::parameters::Parameter;
 
-use crate::error::Result;
-use crate::series::suite::{PACKETS, Suite};
-use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
+use crate::error::{Error, Result};
+use crate::series::suite::Suite;
+use crate::spec::faults::{check_support, machine, opt_in_reason};
 use crate::spec::scenario::{self};
-use crate::spec::tactics::TACTICS;
 use crate::workload::WORKLOADS;
 
 #[derive(clap::Args)]
@@ -29,9 +27,6 @@ pub(super) struct ListArgs {
     /// For `faults` and `parameters`: the system whose faults or parameters are shown
     #[arg(long, default_value = "raft-kv", value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     system: String,
-    /// TUN device, if the default one cannot be opened
-    #[arg(long, default_value = "/dev/net/tun", value_name = "PATH")]
-    tun: PathBuf,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -40,15 +35,15 @@ enum ListKind {
     Groups,
     Targets,
     Checkers,
-    Situations,
+    Counters,
     Systems,
     Versions,
     Parameters,
     Workloads,
     Scenarios,
-    Tactics,
+
     Suites,
-    Measures,
+
     Bugs,
     Models,
     Levels,
@@ -61,9 +56,9 @@ pub(super) fn run(args: &ListArgs) -> Result<ExitCode> {
     let rows = match args.kind {
         Some(ListKind::Faults) => {
             super::print(FAULTS_HELP)?;
-            faults(machine(&args.tun)?, system)
+            faults(machine()?, system)
         }
-        Some(ListKind::Scenarios) => scenarios(),
+
         Some(kind) => items(kind, system),
         None => {
             for &kind in ListKind::value_variants().iter().filter(|kind| **kind != ListKind::Versions) {
@@ -87,12 +82,12 @@ fn table(rows: &[(String, String)]) -> String {
 
 /// Lists each fault with its group, its targets and its settings, and shows which faults this machine or this system does
 /// not support.
-fn faults(machine: &Capabilities, system: &dyn System) -> Vec<(String, String)> {
+fn faults(machine: &Capabilities, system: &System) -> Vec<(String, String)> {
     let mut rows = Vec::new();
     for fault in FAULTS {
         let mut line = |name: &str, value: &str| rows.push((name.to_owned(), value.to_owned()));
         line(fault.name, fault.about);
-        if let Some((reason, _)) = unsupported_reason(fault, Some(machine), system) {
+        if let Err(Error { message: reason, .. }) = check_support(fault, Some(machine), system) {
             line("", &format!("NOT SUPPORTED HERE: {reason}"));
         }
         match opt_in_reason(fault, system) {
@@ -109,34 +104,17 @@ fn faults(machine: &Capabilities, system: &dyn System) -> Vec<(String, String)> 
 }
 
 /// The description of a system, with the versions that can be downloaded.
-fn about(system: &dyn System) -> String {
-    match system.facts().packages {
-        [] => system.facts().about.to_owned(),
+fn about(system: &System) -> String {
+    match &system.download[..] {
+        [] => system.about.to_owned(),
         packages => {
             let versions = packages.iter().map(|package| package.version.as_str()).collect::<Vec<_>>();
-            format!("{} ({})", system.facts().about, versions.join(", "))
+            format!("{} ({})", system.about, versions.join(", "))
         }
     }
 }
 
-/// Lists each scenario with its number of nodes and its duration, and describes what must happen, what may happen and
-/// what must not happen.
-fn scenarios() -> Vec<(String, String)> {
-    let mut rows = Vec::new();
-    for scenario in scenario::all() {
-        let mut line = |name: &str, value: &str| rows.push((name.to_owned(), value.to_owned()));
-        line(&scenario.name, &scenario.about);
-        line("", &format!("{} nodes, {} s", scenario.nodes, scenario.time_limit_s));
-        for (heading, value) in
-            [("must", &scenario.must), ("may", &scenario.may), ("must not", &scenario.must_not)]
-        {
-            line("", &format!("{heading}: {}", value.replace('\n', " ")));
-        }
-    }
-    rows
-}
-
-fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
+fn items(kind: ListKind, system: &System) -> Vec<(String, String)> {
     let item = |name: &str, about: &str| (name.to_owned(), about.to_owned());
     match kind {
         ListKind::Faults => FAULTS.iter().map(|fault| item(fault.name, fault.about)).collect(),
@@ -145,37 +123,31 @@ fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
         ListKind::Checkers => {
             checkers::CHECKERS.iter().map(|checker| item(checker.name, checker.about)).collect()
         }
-        ListKind::Situations => checkers::SITUATIONS
-            .iter()
-            .map(|situation| item(situation.name, &format!("{} ({})", situation.about, situation.source)))
-            .collect(),
-        ListKind::Systems => systems::all().map(|system| item(system.name(), &about(system))).collect(),
+        ListKind::Counters => {
+            checkers::COUNTERS.iter().map(|counter| item(counter.name, counter.about)).collect()
+        }
+        ListKind::Systems => systems::all().map(|system| item(&system.name, &about(system))).collect(),
         ListKind::Versions => {
             let packages = systems::all()
-                .flat_map(|system| system.facts().packages.iter().map(move |package| (system, package)));
-            let version = |(system, package): (&dyn System, &systems::fetch::Package)| {
+                .flat_map(|system| system.download.iter().map(move |package| (system, package)));
+            let version = |(system, package): (&System, &systems::fetch::Package)| {
                 let place = match systems::fetch::cached(system, package) {
                     Ok(program) => program
                         .map_or("not downloaded".to_owned(), |program| program.path.display().to_string()),
                     Err(error) => format!("damaged: {}", error.message),
                 };
-                (format!("{}@{}", system.name(), package.version), format!("{}; {place}", package.source()))
+                (format!("{}@{}", system.name, package.version), format!("{}; {place}", package.source()))
             };
             packages.map(version).collect()
         }
         ListKind::Suites => Suite::names()
             .filter_map(|name| Some(item(name, &Suite::find(name, false).ok()?.about)))
             .collect(),
-        ListKind::Measures => {
-            let measures =
-                checkers::measures::MEASURES.iter().map(|measure| item(measure.name, measure.about));
-            measures.chain([item(PACKETS, "packets per second between nodes")]).collect()
-        }
-        ListKind::Parameters if system.facts().parameters.is_empty() => {
-            vec![item(system.name(), "has no parameters; choose a system with --system")]
+
+        ListKind::Parameters if system.parameters.is_empty() => {
+            vec![item(&system.name, "has no parameters; choose a system with --system")]
         }
         ListKind::Parameters => system
-            .facts()
             .parameters
             .iter()
             .map(|(name, Parameter { about, values, default })| {
@@ -184,9 +156,9 @@ fn items(kind: ListKind, system: &dyn System) -> Vec<(String, String)> {
             .collect(),
         ListKind::Workloads => WORKLOADS.iter().map(|workload| item(workload.name, workload.about)).collect(),
         ListKind::Scenarios => {
-            scenario::all().map(|scenario| item(&scenario.name, &scenario.about)).collect()
+            scenario::SCENARIOS.iter().map(|scenario| item(&scenario.name, &scenario.about)).collect()
         }
-        ListKind::Tactics => TACTICS.iter().map(|tactic| item(&tactic.name, &tactic.about)).collect(),
+
         ListKind::Bugs => raft_kv::bugs::BUGS
             .iter()
             .map(|bug| item(bug.name, &format!("{} (breaks {})", bug.about, bug.breaks.join(", "))))

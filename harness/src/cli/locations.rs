@@ -16,9 +16,6 @@ pub(super) struct Locations {
     /// Directory for results
     #[arg(long, default_value = "results", value_name = "DIR", value_parser = super::directory)]
     pub(super) results: PathBuf,
-    /// TUN device, if the default one cannot be opened
-    #[arg(long, default_value = "/dev/net/tun", value_name = "PATH")]
-    pub(super) tun: PathBuf,
 }
 
 impl Locations {
@@ -29,8 +26,8 @@ impl Locations {
         purpose: Purpose,
         host_listeners: Vec<SocketAddr>,
     ) -> Result<(Sandbox, RunDir)> {
-        plan.check_machine(&self.tun)?;
-        let sandbox = net::enter(&Request { tun: self.tun.clone(), host_listeners })
+        plan.check_machine()?;
+        let sandbox = net::enter(&Request { tun: crate::spec::faults::tun(), host_listeners })
             .map_err(|error| Error::harness(&error).help(error.help()))?;
         let run = RunDir::create(&self.results, plan, purpose)?;
         let file = File::create(run.log()).map_err(|error| Error::io("create", &run.log(), &error))?;

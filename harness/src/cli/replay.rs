@@ -24,7 +24,7 @@ pub(super) struct ReplayArgs {
     /// Number of runs at the same time [default: number of cores]
     #[arg(long, value_name = "N", value_parser = super::jobs())]
     jobs: Option<u32>,
-    /// Inject faults at the times of the plan, instead of at the events that preceded them in the recorded run
+    /// Run the plan unchanged, instead of aiming at the recorded roles and repeating the scenario that failed
     #[arg(long)]
     as_planned: bool,
     /// Run the clocks of all nodes N times faster [default: as recorded; a failure is also replayed once at speed 1]
@@ -53,7 +53,7 @@ pub(super) struct ReplayArgs {
 
 pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     let recorded = RunDir::open(&args.run)?;
-    let runner = Runner::new(args.locations.results.join("replay"), &args.locations.tun, args.jobs);
+    let runner = Runner::new(args.locations.results.join("replay"), args.jobs);
     let runner = Runner { keep_going: args.keep_going, ..runner };
     let mut plan = recorded.read_plan()?;
     if plan.simulation.is_some() && !args.real {
@@ -63,14 +63,14 @@ pub(super) fn run(args: &ReplayArgs) -> Result<ExitCode> {
     super::refuse_unused("for a run on real processes", &unused)?;
     plan = plan.in_environment(args.simulated.then(Environment::default));
     if args.simulated {
-        simulation::check_system(&plan.system)?;
+        plan.check_system()?;
     }
     if let Some(speed) = args.speed {
         plan = plan.at_speed(speed);
         plan.check(&args.run)?;
     }
     let (plan, local) = localize(&plan, &args.run, &args.replacements, args.allow_programs)?;
-    plan.check_machine(&args.locations.tun)?;
+    plan.check_machine()?;
     plan.commands().iter().for_each(|command| print_progress(command));
     let mut replayed = replay(&recorded, &plan, &runner, args.runs.unwrap_or(1), args.as_planned)?;
     let mut object = replayed.to_json();

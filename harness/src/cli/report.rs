@@ -66,7 +66,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<ExitCode> {
 
 /// Writes the report of a run, or the index of a results directory, and returns its path.
 fn write(path: &std::path::Path) -> Result<PathBuf> {
-    if path.is_dir() && !path.join("history.jsonl").exists() {
+    if path.is_dir() && RunDir::open(path).is_err() {
         if series::is_named_as_shard(path) {
             return Err(Error::harness(format!(
                 "{} contains no journal: this shard has not started",

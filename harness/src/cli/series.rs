@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use super::locations::Locations;
 use crate::error::Result;
+use crate::plan::Planner;
 use crate::plan::consent::Admitted;
 use crate::results::run_dir::date;
 use crate::series::suite::{Suite, cases};
@@ -13,6 +14,7 @@ use crate::spec::Span;
 
 /// Heading of options in `--help`.
 pub(super) const HEADING: &str = "Series of runs";
+pub(super) const OUTPUT: &str = "Plans and files";
 
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "series")]
@@ -31,17 +33,15 @@ pub(super) struct SeriesArgs {
     /// Time for the whole series, such as 90m or 2h; a higher budget continues a series that has used up its budget
     #[arg(long, value_name = "TIME", help_heading = HEADING)]
     pub budget: Option<Span>,
-    /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
-    #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = HEADING)]
-    pub shard: Option<Shard>,
+
     /// Number of runs at the same time [default: as many as the processors sustain]
     #[arg(long, value_name = "N", value_parser = super::jobs(), help_heading = HEADING)]
     pub jobs: Option<u32>,
-    /// Keep the directories of all runs on real processes, and not only an example of each failure
-    #[arg(long, help_heading = HEADING)]
-    pub keep_runs: bool,
+    /// Keep the captured packets and long logs of valid runs too, and in a series the directories of all runs
+    #[arg(long, help_heading = OUTPUT)]
+    pub keep_files: bool,
     /// Print the complete specification of each configuration as TOML and exit
-    #[arg(long, conflicts_with_all = ["json", "shard", "jobs", "keep_runs"])]
+    #[arg(long, conflicts_with_all = ["json", "jobs", "keep_files"], help_heading = OUTPUT)]
     pub print_spec: bool,
     /// Print the result as one JSON object
     #[arg(long)]
@@ -55,27 +55,27 @@ impl SeriesArgs {
     pub(super) fn options(&self) -> SeriesOptions {
         SeriesOptions {
             night: date(SystemTime::now()),
-            shard: self.shard.unwrap_or(Shard::WHOLE),
+            shard: Shard::WHOLE,
             budget: self.budget.map(Into::into),
             jobs: self.jobs,
             is_exhaustive: self.runs.is_some(),
-            keeps_runs: self.keep_runs,
+            keeps_runs: self.keep_files,
             allows_programs: true,
             results: self.locations.results.clone(),
-            tun: self.locations.tun.clone(),
             judging: Judging::default(),
         }
     }
 
     pub(super) fn run(&self, mut suite: Suite, options: &SeriesOptions) -> Result<ExitCode> {
         for entry in &mut suite.entries {
-            (entry.seed, entry.runs) = (self.seed.or(entry.seed), self.runs.or(entry.runs));
+            entry.seed = self.seed.or(entry.seed);
+            entry.runs = self.runs.or(entry.runs);
         }
         let cases = cases(&suite.entries)?;
         let is_simulated = cases.iter().all(|case| case.spec.simulated);
         super::refuse_unused(
             "in the simulation, whose seeds repeat their runs",
-            &[("--keep-runs", self.keep_runs && is_simulated)],
+            &[("--keep-files", self.keep_files && is_simulated)],
         )?;
         if !self.print_spec {
             return print(&series::run(&suite, options)?, self.json);
@@ -86,9 +86,8 @@ impl SeriesArgs {
         )?;
         let mut texts = Vec::new();
         for case in cases {
-            let tun = (!case.spec.simulated).then_some(&*options.tun);
-            let config = Admitted::spec(case.spec, options.allows_programs)?.resolve(tun)?;
-            texts.extend(config.spec.iter().map(|spec| format!("# {}\n{}", case.name, spec.to_toml())));
+            let planner = Planner::new(&Admitted::spec(case.spec, options.allows_programs)?, false)?;
+            texts.push(format!("# {}\n{}", case.name, planner.to_toml()));
         }
         super::print(&texts.join("\n")).map(|()| ExitCode::SUCCESS)
     }

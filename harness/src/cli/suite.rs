@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::error::{Error, Result};
-use crate::series::Judging;
 use crate::series::suite::{FILES, Suite, cases};
+use crate::series::{Judging, Shard};
 
 /// The file that is used if none is named.
 const FILE: &str = "nightly.toml";
@@ -23,7 +23,7 @@ pub(super) struct SuiteArgs {
     #[arg(value_name = "ENTRY", value_parser = NonEmptyStringValueParser::new())]
     entries: Vec<String>,
     /// List the cases with their options and expectations, and exit
-    #[arg(long, conflicts_with_all = ["json", "print_spec", "budget", "shard", "jobs", "keep_runs"])]
+    #[arg(long, conflicts_with_all = ["json", "print_spec", "budget", "shard", "jobs", "keep_files"])]
     list: bool,
     /// Run the entries with these options instead of their own variations, such as system=./mykv.toml; can be repeated
     #[arg(long, value_name = "LIST", value_parser = crate::spec::list)]
@@ -40,6 +40,9 @@ pub(super) struct SuiteArgs {
     /// Date of the night, from which the seeds come [default: today, UTC]
     #[arg(long, value_name = "DATE")]
     night: Option<String>,
+    /// Part of the series for this machine, such as 2/8; `harness report` merges the shards
+    #[arg(long, value_name = "I/N", value_parser = Shard::parse, help_heading = super::series::HEADING)]
+    shard: Option<Shard>,
     #[command(flatten)]
     judging: Judging,
     #[command(flatten)]
@@ -80,7 +83,7 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     if args.list {
         let lines = cases(&suite.entries)?.into_iter().map(|case| {
             let (search, about) =
-                (if case.is_guided { " --search guided" } else { "" }, &suite.entries[case.entry].about);
+                (if case.is_guided { " (as a guided search)" } else { "" }, &suite.entries[case.entry].about);
             format!(
                 "  {}\n    harness test {}{search}\n    {}",
                 case.name,
@@ -97,6 +100,7 @@ pub(super) fn run(args: &SuiteArgs) -> Result<ExitCode> {
     let mut options = args.series.options();
     options.night = args.night.clone().unwrap_or(options.night);
     options.allows_programs = args.allow_programs || suite.is_built_in;
+    options.shard = args.shard.unwrap_or(Shard::WHOLE);
     options.judging = args.judging.clone();
     args.series.run(suite, &options)
 }

@@ -5,19 +5,19 @@ use std::process::ExitCode;
 
 use checkers::Consistency;
 use checkers::text::count;
-use systems::{Reads, Settings};
+use systems::Reads;
 
 use crate::error::{ErrorOrigin, Result};
 use crate::os::stop::StopRequest;
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, plan};
+use crate::plan::{Plan, Planner};
 use crate::report::files::judge_run;
 use crate::report::{self, JudgedRun, ProgressView};
 use crate::reproduce::local::{Replacements, localize};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::{Purpose, RunDir};
 use crate::run::{self, RunOptions};
-use crate::series::suite::{SearchKind, Suite, SuiteEntry};
+use crate::series::suite::{Suite, SuiteEntry};
 use crate::simulation;
 use crate::spec::RunSpec;
 
@@ -28,14 +28,12 @@ pub(super) struct TestArgs {
     spec: RunSpec,
     #[command(flatten)]
     series: super::series::SeriesArgs,
-    /// How the plans of a series are drawn [default: guided for a described system without --faults, otherwise random]
-    #[arg(long, value_name = "KIND", help_heading = super::series::HEADING)]
-    search: Option<SearchKind>,
+
     /// Run this plan, from a run directory or edited by hand, instead of one that options describe
-    #[arg(long, value_name = "PLAN.json", conflicts_with = "print_spec")]
+    #[arg(long, value_name = "PLAN.json", conflicts_with = "print_spec", help_heading = super::series::OUTPUT)]
     plan: Option<PathBuf>,
     /// Allow this plan to start programs that you have not run before
-    #[arg(long, requires = "plan")]
+    #[arg(long, requires = "plan", help_heading = super::series::OUTPUT)]
     allow_programs: bool,
     /// The harness that starts this run has already found the programs of the plan on this machine
     #[arg(long, hide = true, requires = "plan")]
@@ -43,17 +41,15 @@ pub(super) struct TestArgs {
     /// Continue until the time limit when a violation has been found
     #[arg(long)]
     keep_going: bool,
-    /// Keep the captured packets and the long logs of valid runs too
-    #[arg(long)]
-    pcap: bool,
-    /// Also print the result of every checker, and the situations that the run reached
+
+    /// Also print the result of every checker, and all counters
     #[arg(long)]
     verbose: bool,
 }
 
 impl TestArgs {
     pub(super) fn suite(&self) -> Suite {
-        let entry = SuiteEntry { run: self.spec.clone(), search: self.search, ..SuiteEntry::default() };
+        let entry = SuiteEntry { run: self.spec.clone(), ..SuiteEntry::default() };
         Suite::single("test", entry)
     }
 
@@ -72,7 +68,7 @@ impl TestArgs {
     fn simulate(&self, plan: &Plan) -> Result<ExitCode> {
         super::refuse_unused(
             "in the simulation",
-            &[("--keep-going", self.keep_going), ("--pcap", self.pcap)],
+            &[("--keep-going", self.keep_going), ("--keep-files", self.series.keep_files)],
         )?;
         let (results, progress) = (&self.series.locations.results, ProgressView::new("drive", 0));
         progress.phase("plan", &describe(plan));
@@ -85,22 +81,12 @@ impl TestArgs {
 pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let (series, locations) = (&args.series, &args.series.locations);
     if series.runs.is_some() || series.budget.is_some() {
-        let of_one = [
-            ("--keep-going", args.keep_going),
-            ("--pcap", args.pcap),
-            ("--verbose", args.verbose),
-            ("--plan", args.plan.is_some()),
-        ];
+        let of_one =
+            [("--keep-going", args.keep_going), ("--verbose", args.verbose), ("--plan", args.plan.is_some())];
         super::refuse_unused("in a series of runs", &of_one)?;
         return series.run(args.suite(), &series.options());
     }
-    let of_many = [
-        ("--search", args.search.is_some()),
-        ("--shard", series.shard.is_some()),
-        ("--jobs", series.jobs.is_some()),
-        ("--keep-runs", series.keep_runs),
-    ];
-    super::refuse_unused("without --runs or --budget", &of_many)?;
+    super::refuse_unused("without --runs or --budget", &[("--jobs", series.jobs.is_some())])?;
     let seed = series.seed.unwrap_or_else(super::fresh_seed);
     // The plan is drawn before the sandbox is created, so that usage errors are reported first.
     let admitted = match &args.plan {
@@ -109,7 +95,7 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             let named = Replacements {
                 system: spec.cluster.system.take(),
                 binary: spec.cluster.binary.take(),
-                other_binary: spec.other_binary.take(),
+                other_version: spec.other_version.take(),
             };
             let options = spec.to_options();
             super::refuse_unused(
@@ -137,16 +123,16 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
             // The settings may have been edited, so derive the expectations that depend on them again.
             plan.admit(Plan::clone(&plan).in_environment(None))?
         }
-        None if args.spec.simulated && !series.print_spec => {
-            return args.simulate(&simulation::SimPlanner::new(&args.spec)?.plan(seed)?);
-        }
         None => {
-            let config = Admitted::spec(args.spec.clone().or_tour(), true)?
-                .resolve((!args.spec.simulated).then_some(&locations.tun))?;
-            if let Some(spec) = config.spec.as_ref().filter(|_| series.print_spec) {
-                return super::print(&spec.to_toml()).map(|()| ExitCode::SUCCESS);
+            let planner = Planner::new(&Admitted::spec(args.spec.clone().or_tour(), true)?, false)?;
+            let plan = planner.plan(seed)?;
+            if series.print_spec {
+                return super::print(&planner.to_toml()).map(|()| ExitCode::SUCCESS);
             }
-            config.admit(plan(&config, seed)?)?
+            if plan.simulation.is_some() {
+                return args.simulate(&plan);
+            }
+            planner.base.admit(plan)?
         }
     };
     // The program file may have changed since the plan was drawn.
@@ -163,8 +149,8 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     let progress = ProgressView::new("drive", 0);
     directory.make_latest(&locations.results).unwrap_or_else(|error| progress.warn(&error.message));
     progress.phase("plan", &describe(&plan));
-    if plan.has_tactics() {
-        progress.phase("tactics", &plan.faults_in_words());
+    if plan.scenario.is_none() {
+        progress.phase("faults", &plan.schedule.to_string());
     }
     if let Some(other) = &plan.other_program {
         progress.phase("versions", &format!("change-version restarts nodes as {}", other.version));
@@ -175,17 +161,19 @@ pub(super) fn run(args: &TestArgs) -> Result<ExitCode> {
     if rebuilt {
         progress.warn("the program file has changed since this plan was drawn");
     }
-    if args.spec.swarm {
-        progress.phase("swarm", &describe_settings(&plan));
-    }
+
     progress.phase("sandbox", &sandbox.kind().to_string());
     for warning in &sandbox.warnings {
         progress.warn(warning);
     }
+    let _span = tracing::info_span!("run", system = plan.system, seed = plan.seed).entered();
     let runtime = crate::os::runtime()?;
     let stop = StopRequest::on_signals(&runtime)?;
-    let options =
-        RunOptions { keep_pcap: args.pcap, keep_going: args.keep_going, always_reports: !series.json };
+    let options = RunOptions {
+        keep_pcap: series.keep_files,
+        keep_going: args.keep_going,
+        always_reports: !series.json,
+    };
     let judgement = runtime.block_on(run::run(&plan, &directory, &sandbox, options, &progress, &stop));
     directory.free_space(&plan);
     if series.json && judgement.as_ref().is_err_and(|error| error.origin == ErrorOrigin::SlowBoot) {
@@ -213,21 +201,7 @@ fn describe(plan: &Plan) -> String {
         plan.workload,
         plan.concurrency,
         plan.duration().as_secs(),
-        count(plan.schedule.steps.len(), "fault"),
+        count(plan.schedule.injections().count(), "fault"),
         plan.seed,
-    )
-}
-
-/// The settings that `--swarm` varies.
-fn describe_settings(plan: &Plan) -> String {
-    let Settings { pre_vote, check_quorum, heartbeat_ms, election_ms, snapshot_entries, .. } = &plan.settings;
-    let on = |on: Option<bool>| on.map_or("unknown", |on| if on { "on" } else { "off" });
-    let faults = plan.expectations.faults.iter().map(|fault| fault.name.as_str()).collect::<Vec<_>>();
-    format!(
-        "{} · PreVote {} · CheckQuorum {} · heartbeat {heartbeat_ms} ms · election {election_ms} ms · snapshots every {snapshot_entries} · {} ops/s",
-        faults.join(" "),
-        on(*pre_vote),
-        on(*check_quorum),
-        plan.rate,
     )
 }

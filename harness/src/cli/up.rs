@@ -15,8 +15,8 @@ use super::locations::Locations;
 use crate::error::{Error, Result};
 use crate::os::forward::{ConnectionLimits, forward};
 use crate::os::stop::StopRequest;
+use crate::plan::Planner;
 use crate::plan::consent::Admitted;
-use crate::plan::{RunConfig, plan};
 use crate::report::ProgressView;
 use crate::results::run_dir::Purpose;
 use crate::run::boot::boot;
@@ -57,15 +57,16 @@ impl UpArgs {
 
 pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
     let (system, _) = args.cluster.system()?;
-    let spec = Admitted::spec(RunSpec { cluster: args.cluster.clone(), ..RunSpec::default() }, true)?;
-    let mut config = RunConfig::idle(system.name(), args.cluster.nodes(), args.cluster.settings(system));
-    (config.program, config.described) = (spec.program()?, system.facts().described.cloned());
-    // The clients that check whether nodes are ready need a workload that the system supports.
-    if let Some(workload) = workload::known_to(system).next() {
-        workload.name.clone_into(&mut config.workload);
-    }
-    let plan = plan(&config, args.seed.unwrap_or_else(super::fresh_seed))?;
-    let client_endpoint = system.facts().client_endpoint.ok_or_else(|| {
+    let spec = RunSpec {
+        cluster: args.cluster.clone(),
+        faults: Some("none".to_owned()),
+        // The clients that check whether nodes are ready need a workload that the system supports.
+        workload: workload::known_to(system).next().map(|workload| workload.name.to_owned()),
+        ..RunSpec::default()
+    };
+    let plan = Planner::new(&Admitted::spec(spec, true)?, false)?
+        .plan(args.seed.unwrap_or_else(super::fresh_seed))?;
+    let port = system.client.port().ok_or_else(|| {
         Error::usage(format!("{}: the port for clients of its nodes is not known", plan.system))
             .help("add `port` to the table [client.lines] of its description")
     })?;
@@ -85,9 +86,9 @@ pub(super) fn run(args: &UpArgs) -> Result<ExitCode> {
             let listener = listener.map_err(|error| {
                 Error::harness(format!("failed to listen on {address} for {node}: {error}"))
             })?;
-            let inside = (cluster.spec(node).address, client_endpoint.port()).into();
+            let inside = (cluster.spec(node).address, port).into();
             tokio::spawn(forward(listener, inside, limits));
-            super::print(&format!("  {node}       {}\n", client_endpoint.written(address)))?;
+            super::print(&format!("  {node}       {}{address}\n", system.client.scheme()))?;
         }
         for (number, command) in system.examples(args.listen, plan.program.as_ref()).iter().enumerate() {
             let heading = if number == 0 { "try" } else { "" };

@@ -21,14 +21,14 @@ use systems::program::{Program, sha256_of};
 use systems::{DescriptionFile, System, fetch};
 
 use crate::error::{Error, Result};
-use crate::plan::{Plan, RunConfig};
+use crate::plan::Plan;
 use crate::spec::RunSpec;
 
 /// Maximum size of the file `allowed-programs`. A larger file is truncated, and the user must then allow the programs
 /// again.
 const RECORD_BYTES_MAX: u64 = 1 << 20;
 
-/// A specification, configuration or plan whose programs may start. It cannot be changed.
+/// A specification or plan whose programs may start. It cannot be changed.
 #[derive(Clone, Debug)]
 pub struct Admitted<T>(T);
 
@@ -48,68 +48,56 @@ impl Admitted<RunSpec> {
     /// Fails if the system does not exist, or if the programs need consent. The error then shows them.
     pub fn spec(spec: RunSpec, is_allowed: bool) -> Result<Self> {
         let (system, _) = spec.cluster.system()?;
-        let described = system.facts().described.filter(|file| !file.is_bundled());
-        let binaries = [&spec.cluster.binary, &spec.other_binary].map(|path| {
-            path.as_ref().map(|path| std::path::absolute(path).unwrap_or_default().display().to_string())
-        });
+        let described = system.recorded().filter(|file| !file.is_bundled());
+        let binaries = [spec.cluster.binary.as_ref(), spec.other_binary()]
+            .map(|path| path.map(|path| std::path::absolute(path).unwrap_or_default().display().to_string()));
         if described.is_some() || binaries.iter().any(Option::is_some) {
             let own =
                 binaries.iter().flatten().map(|path| format!("nodes run {}", systems::shell::quoted(path)));
             let commands =
                 described.into_iter().flat_map(|file| file.commands(&file.first_word())).chain(own);
-            let command = json!({ "system": system.name(), "described": described, "binaries": binaries });
+            let command = json!({ "system": system.name, "described": described, "binaries": binaries });
             require(&sha256_of(command.to_string().as_bytes()), is_allowed, commands)?;
         }
         Ok(Self(spec))
     }
 
-    /// Sets all missing fields of the specification and checks the result. Downloads the programs, or starts them to learn
-    /// their versions. `tun` is the TUN device with which the machine is probed; `None` for the simulation.
-    ///
-    /// # Errors
-    ///
-    /// Fails if an option is invalid or the system is not available. A usage error names the invalid option.
-    pub fn resolve(&self, tun: Option<&Path>) -> Result<Admitted<RunConfig>> {
-        let config = self.complete(self.cluster.system()?.0, self.program()?, self.other_program()?, tun)?;
-        config.program.iter().for_each(|_| remember(&fingerprint(&config)));
-        Ok(Admitted(config))
-    }
-
-    /// The program that the nodes run. Starts it to learn its version, or downloads it. Call this function before the
-    /// process enters the sandbox, which has no access to the internet.
-    pub(crate) fn program(&self) -> Result<Option<Program>> {
+    /// Returns a plan that has only the system and its programs. Downloads these, or starts them to learn their versions. Call this
+    /// function before the process enters the sandbox, which has no access to the internet.
+    pub(super) fn programs(&self) -> Result<Admitted<Plan>> {
         let (system, version) = self.cluster.system()?;
-        Ok(match &self.cluster.binary {
-            Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
-            None => fetch::program(system, version)?,
-        })
+        let plan = Plan {
+            system: system.name.clone(),
+            described: system.recorded().cloned(),
+            program: match &self.cluster.binary {
+                Some(path) => Some(fetch::from_file(system, version, "--binary", Path::new(path))?),
+                None => fetch::program(system, version)?,
+            },
+            other_program: self.other_program(system)?,
+            ..Plan::default()
+        };
+        if plan.program.is_some() {
+            remember(&fingerprint(&plan));
+        }
+        Ok(Admitted(plan))
     }
 
     /// The program of the other version, if the specification has one.
-    fn other_program(&self) -> Result<Option<Program>> {
-        let ((system, _), version) = (self.cluster.system()?, self.other_version.as_deref());
-
-        match (&self.other_binary, version) {
-            (Some(path), _) => {
-                Ok(Some(fetch::from_file(system, version, "--other-binary", Path::new(path))?))
-            }
-            (None, Some(_)) if system.facts().packages.is_empty() => Err(Error::usage(format!(
-                "--other-version: {} has no versions to download",
-                system.name()
-            ))
-            .help("choose a system from `harness list versions`, or use --other-binary for your own system")),
-            (None, Some(_)) => fetch::program(system, version).map_err(|error| {
-                Error::from(error).help("to change to your own program, use --other-binary PATH")
-            }),
-            (None, None) => Ok(None),
+    fn other_program(&self, system: &System) -> Result<Option<Program>> {
+        const HELP: &str =
+            "`harness list versions` shows all; for your own program, write its path, such as ./server";
+        let Some(version) = &self.other_version else { return Ok(None) };
+        if self.other_binary().is_some() {
+            return Ok(Some(fetch::from_file(system, None, "--other-version", Path::new(version))?));
         }
-    }
-}
-
-impl Admitted<RunConfig> {
-    /// Admits a plan that was drawn from this configuration. Fails if the plan has other programs.
-    pub fn admit(&self, plan: Plan) -> Result<Admitted<Plan>> {
-        admit_like(self, plan)
+        if system.download.is_empty() {
+            return Err(Error::usage(format!(
+                "--other-version: {} has no versions to download",
+                system.name
+            ))
+            .help(HELP));
+        }
+        fetch::program(system, Some(version)).map_err(|error| Error::from(error).help(HELP))
     }
 }
 
@@ -133,16 +121,12 @@ impl Admitted<Plan> {
 
     /// Admits an edit of this plan. Fails if the edit has other programs.
     pub fn admit(&self, edited: Plan) -> Result<Self> {
-        admit_like(self, edited)
+        if fingerprint(&edited) == fingerprint(self) {
+            return Ok(Self(edited));
+        }
+        let help = format!("{}\n--allow-programs does not cover them", edited.commands().join("\n"));
+        Err(Error::usage("this plan starts other programs than the run to which it belongs").help(help))
     }
-}
-
-fn admit_like(admitted: &Plan, plan: Plan) -> Result<Admitted<Plan>> {
-    if fingerprint(&plan) == fingerprint(admitted) {
-        return Ok(Admitted(plan));
-    }
-    let help = format!("{}\n--allow-programs does not cover them", plan.commands().join("\n"));
-    Err(Error::usage("this plan starts other programs than the run to which it belongs").help(help))
 }
 
 /// Fails unless the user allows these commands now or has allowed them before.
@@ -158,12 +142,15 @@ fn require(fingerprint: &str, is_allowed: bool, commands: impl Iterator<Item = S
 
 /// Replaces the programs of a plan by this machine's downloads. Returns `false` if one of them was not downloaded.
 fn use_download(plan: &mut Plan) -> Result<bool> {
-    let system = systems::of(&plan.system, plan.described.as_ref())?;
-    let mut programs = plan.program.iter_mut().chain(&mut plan.other_program);
-    programs.try_fold(true, |all, program| Ok(replace_by_download(system, program)? && all))
+    let system = plan.system();
+    let mut are_downloads = true;
+    for program in plan.program.iter_mut().chain(&mut plan.other_program) {
+        are_downloads &= replace_by_download(system, program)?;
+    }
+    Ok(are_downloads)
 }
 
-fn replace_by_download(system: &dyn System, program: &mut Program) -> Result<bool> {
+fn replace_by_download(system: &System, program: &mut Program) -> Result<bool> {
     let Some(fetched) = fetch::equivalent(system, program)? else { return Ok(false) };
     if let (Some(wanted), Some(found)) = (&program.package, &fetched.package)
         && wanted != found
@@ -208,4 +195,12 @@ fn fingerprint(config: &Plan) -> String {
         [&config.program, &config.other_program].map(|program| program.as_ref().map(|known| &known.path));
     let command = json!({ "system": config.system, "programs": programs, "described": config.described });
     sha256_of(command.to_string().as_bytes())
+}
+
+#[cfg(test)]
+impl Admitted<Plan> {
+    /// Admits a plan that is never run.
+    pub(super) fn for_test(plan: Plan) -> Self {
+        Self(plan)
+    }
 }

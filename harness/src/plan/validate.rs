@@ -1,23 +1,22 @@
-//! Checks the values of configurations and plans. An error names the option of the command line that sets the value.
+//! Checks the values of plans. An error names the option of the command line that sets the value.
 
 use std::path::Path;
 
 use checkers::Consistency;
 use checkers::history::OpKind;
 use checkers::model::Object;
-use nemesis::faults::NAMED_PROCESS;
-use nemesis::schedule::{Schedule, Step};
+use nemesis::faults::{Fault, NAMED_PROCESS, Params};
+use nemesis::script::{Script, Step};
 use systems::names::is_plain_name;
 use systems::{Action, Guard, MAIN_PROCESS, System, TIMEOUT_MAX_MS};
 
-use super::{Plan, RunConfig, maintenance};
+use super::{Plan, maintenance};
 use crate::error::{Error, Result};
-use crate::spec::Span;
+use crate::spec::{SYSTEM, Span};
 use crate::workload::{self, Workload};
 
-/// Maximum number of faults that are active at the same time. The effects of more concurrent faults could not be
-/// distinguished.
-const CONCURRENT_FAULTS_MAX: u64 = 10;
+/// The bundled description of raft-kv without its trace. In the simulation too, the checkers then get only its log and its status.
+pub(crate) const BLACK_BOX: &str = "black-box";
 /// Maximum number of nodes. The sandbox has no IP addresses for more nodes.
 const NODES_MAX: u16 = 99;
 /// Maximum number of clients. Each client needs its own ports at the IP address of harness.
@@ -31,14 +30,6 @@ const TCP_RTO_MIN_MAX_MS: u64 = 60_000;
 const TCP_WINDOW_MAX: u64 = 5000;
 const TCP_NAME_BYTES_MAX: usize = 15;
 
-impl RunConfig {
-    /// Checks that all values are in range.
-    pub fn check(&self) -> Result<()> {
-        self.check_ranges()?;
-        within("--max-concurrent-faults", self.max_concurrent_faults as u64, CONCURRENT_FAULTS_MAX)
-    }
-}
-
 impl Plan {
     /// Checks the values of the plan like options of the command line, because a plan may have been edited. Does not
     /// check whether this machine and the system can run the plan, because some commands read a plan without starting
@@ -48,38 +39,33 @@ impl Plan {
     ///
     /// Returns a usage error that names the invalid field and the file at `path`, from which the plan was read.
     pub fn check(&self, path: &Path) -> Result<()> {
-        let check = || {
-            self.check_ranges()?;
-            self.check_consistency()?;
-            if workload::find(&self.workload)?.lease.is_some() && self.speed() > 1 {
-                return Err(Error::usage("--speed: the clients of this workload renew leases in real time"));
-            }
-            systems::rules(self.settings.bug.as_deref())?;
-            // The names of the system and of the bug must be known, because they are used as names of directories.
-            let system = systems::of(&self.system, self.described.as_ref())?;
-            self.settings.parameters.check(system, self.nodes)?;
-            let name = system.name();
-            if name != self.system {
-                let message =
-                    format!("system: `{}` differs from the name {name} in its description", self.system);
-                return Err(Error::usage(message));
-            }
-            if self.program.is_some() && self.described.is_none() {
-                return Err(Error::usage(format!("program: {name} is built into harness")));
-            }
-            if self.described.is_some() && self.program.is_none() {
-                return Err(Error::usage(format!("program: the program of {name} is missing")));
-            }
-            if self.other_program.is_some() && self.program.is_none() {
-                return Err(Error::usage("other_program: the plan has no first program"));
-            }
-            let mut nodes = self.expectations.nodes.iter();
-            if let Some(node) = nodes.find(|node| !(1..=self.nodes).contains(&node.0)) {
-                return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
-            }
-            self.schedule.check(usize::from(self.nodes)).map_err(Error::usage)
-        };
-        check().map_err(|error| error.within(path.display()))
+        self.check_fields().map_err(|error| error.within(path.display()))
+    }
+
+    fn check_fields(&self) -> Result<()> {
+        // The names of the system and of the bug must be known, because they are used as names of directories.
+        let name = &systems::of(&self.system, self.described.as_ref())?.name;
+        systems::rules(self.settings.bug.as_deref())?;
+        self.check_ranges()?;
+        if *name != self.system {
+            let message =
+                format!("system: `{}` differs from the name {name} in its description", self.system);
+            return Err(Error::usage(message));
+        }
+        if self.program.is_some() && self.described.is_none() {
+            return Err(Error::usage(format!("program: {name} is built into harness")));
+        }
+        if self.described.is_some() && self.program.is_none() {
+            return Err(Error::usage(format!("program: the program of {name} is missing")));
+        }
+        if self.other_program.is_some() && self.program.is_none() {
+            return Err(Error::usage("other_program: the plan has no first program"));
+        }
+        let mut nodes = self.expectations.nodes.iter();
+        if let Some(node) = nodes.find(|node| !(1..=self.nodes).contains(&node.0)) {
+            return Err(Error::usage(format!("expectations.nodes: {node} does not exist")));
+        }
+        self.schedule.0.iter().try_for_each(|script| check_script(script, self.nodes))
     }
 
     /// Checks that the system supports the settings and the workload of the plan.
@@ -88,17 +74,19 @@ impl Plan {
     ///
     /// Returns a usage error that names the corresponding option of the command line.
     pub fn check_system(&self) -> Result<()> {
-        let system = self.supported_operations()?.0;
-        check_steps(&self.schedule, system)?;
+        let system = self.system();
+        self.supported_operations()?;
+        for injection in self.schedule.injections() {
+            self.check_injection(injection.fault, &injection.params)
+                .map_err(|error| error.within(injection.fault.name))?;
+        }
         maintenance::check(self, &self.schedule, system)
     }
 
     /// Checks that all values are in range.
     pub(super) fn check_ranges(&self) -> Result<()> {
         self.settings.check()?;
-        if self.described.is_none() {
-            self.settings.check_timing()?;
-        }
+        self.check_consistency()?;
         // The version is used as the name of a directory, so it must not contain path separators.
         if let Some(program) =
             self.program.iter().chain(&self.other_program).find(|program| !is_plain_name(&program.version))
@@ -108,6 +96,12 @@ impl Plan {
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return Err(Error::usage(format!("--nodes {}: choose 1 to {NODES_MAX} nodes", self.nodes)));
         }
+        self.settings.parameters.check(self.system(), self.nodes)?;
+        if self.speed() > 1
+            && let Some(reason) = self.needs_real_time()
+        {
+            return Err(Error::usage(format!("--speed: {reason}")).help("remove --speed"));
+        }
         let time_within = |option: &str, ms: u64, max_ms: u64| {
             let too_long = |_| Error::usage(format!("{option} must be 1ms to {}", Span::<false>(max_ms)));
             within(option, ms, max_ms).map_err(too_long)
@@ -116,19 +110,20 @@ impl Plan {
         within("--speed", self.speed().into(), nemesis::clock::SPEED_MAX.into())?;
         within("--rate", self.rate.into(), RATE_MAX.into())?;
         time_within("--operation-timeout", self.operation_timeout_ms, TIMEOUT_MAX_MS)?;
-        self.idle_ms.map_or(Ok(()), |idle_ms| time_within("--idle", idle_ms, self.time_limit_ms / 4))?;
+        time_within("--operation-timeout", self.short_timeout_ms.unwrap_or(1), TIMEOUT_MAX_MS)?;
         if let Some(bytes) = self.value_bytes {
             within("--value-bytes", bytes.into(), 64 << 20)?;
-            if !self.takes_large_values() {
+            if self.client_options().object != Object::Register || !self.system().client.takes_large_values()
+            {
                 return Err(Error::usage("--value-bytes: these clients cannot make values large")
                     .help("choose --workload register; [client.http-kv] needs `large_values = true`"));
             }
         }
-        time_within("--tcp-rto-min", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
-        within("--tcp-initial-window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
+        time_within("--tcp rto_min_ms", self.tcp.rto_min_ms.into(), TCP_RTO_MIN_MAX_MS)?;
+        within("--tcp initial_window", self.tcp.initial_window.into(), TCP_WINDOW_MAX)?;
         if !is_plain_name(&self.tcp.congestion) || self.tcp.congestion.len() > TCP_NAME_BYTES_MAX {
             return Err(Error::usage(
-                "--tcp-congestion must be the name of an algorithm, such as cubic or reno",
+                "--tcp congestion must be the name of an algorithm, such as cubic or reno",
             ));
         }
         for (option, ms) in [
@@ -148,33 +143,49 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the system, the workload, and those operations of the workload that the clients of the system support. Fails
+    /// The reason why fast clocks would make a check more lenient than the user has asked for, or wrong.
+    pub(super) fn needs_real_time(&self) -> Option<&'static str> {
+        if self.client_options().lease.is_some() {
+            Some("the clients of this workload renew leases in real time")
+        } else if let Consistency::StaleWithinMs(_) = self.expectations.consistency {
+            Some("the age of a read is measured in real time")
+        } else {
+            self.expectations.unavailable_max_ms.and(Some("--unavailable-max is a limit in real time"))
+        }
+    }
+
+    /// Returns those operations of the workload that the clients of the system support. Fails
     /// if the system does not support the settings or the workload.
-    pub(super) fn supported_operations(
-        &self,
-    ) -> Result<(&'static dyn System, &'static Workload, Vec<OpKind>)> {
-        let system = systems::of(&self.system, self.described.as_ref())?;
-        self.settings.parameters.check(system, self.nodes)?;
+    pub(super) fn supported_operations(&self) -> Result<Vec<OpKind>> {
+        let system = self.system();
+        if self.simulation.is_some() {
+            check_simulated(system)?;
+            if !self.tcp.is_default() {
+                return Err(
+                    Error::usage("--tcp: TCP parameters cannot be simulated").help("remove --simulated")
+                );
+            }
+        }
         system.check(self.nodes, self.program.as_ref(), &self.settings)?;
         let workload = workload::find(&self.workload)?;
-        let facts = system.facts();
+
         let refuse = |reason: &str, others: &str| {
-            let message = format!("--workload {}: {} {reason}", workload.name, system.name());
+            let message = format!("--workload {}: {} {reason}", workload.name, system.name);
             Err(Error::usage(message).help(format!("choose --system etcd, or --workload {others}")))
         };
-        if workload.lease.is_some() && !facts.has_leases {
+        if workload.lease.is_some() && !system.client.has_leases() {
             return refuse("has no leases", "lock");
         }
-        if workload.guard == Guard::Unguarded && !facts.has_unguarded_updates {
+        if workload.guard == Guard::Unguarded && !system.client.has_unguarded_updates() {
             return refuse("has a client that guards every update of a list or counter", "append or counter");
         }
         if workload.operation_kinds.contains(&OpKind::Watch) && !system.supports(OpKind::Watch) {
             return refuse("has no client that watches from a revision", "register");
         }
-        if workload.guard == Guard::Range && !facts.compares_ranges {
+        if workload.guard == Guard::Range && !system.client.has_leases() {
             return refuse("has no transactions that compare ranges of keys", "register");
         }
-        Ok((system, workload, workload::operation_kinds(workload, system)?))
+        workload::operation_kinds(workload, system)
     }
 
     /// Refuses a consistency level that no checker supports for the workload, because every verdict would be unknown.
@@ -203,37 +214,56 @@ impl Plan {
             _ => Ok(()),
         }
     }
-}
 
-/// Checks that the system has each process, action and failpoint that a step names.
-pub(super) fn check_steps(schedule: &Schedule, system: &dyn System) -> Result<()> {
-    let (facts, name) = (system.facts(), system.name());
-    let further = facts
-        .described
-        .iter()
-        .flat_map(|file| file.description.processes.keys().map(String::as_str))
-        .collect::<Vec<_>>();
-    for Step { fault, params, .. } in &schedule.steps {
-        let is_known =
-            |process: &&str| further.contains(process) || *process == MAIN_PROCESS && !further.is_empty();
-        if let Some(process) = params.optional_word(NAMED_PROCESS.name).filter(|process| !is_known(process)) {
-            let help = match further[..] {
-                [] => "remove the setting: without [processes] in a description, a node is a single unit"
-                    .to_owned(),
-                _ => format!("its processes are {MAIN_PROCESS}, {}", further.join(", ")),
-            };
-            return Err(Error::usage(format!("{fault}: {name} has no process `{process}`")).help(help));
+    /// Checks that the system has the process, the action and the failpoint that the settings of a fault name.
+    pub(super) fn check_injection(&self, fault: &Fault, params: &Params) -> Result<()> {
+        let name = &self.system;
+        if self.simulation.is_some() && !fault.is_simulated() {
+            return Err(Error::usage("it cannot be simulated").help("remove --simulated"));
         }
-        if params.has_word("stay", "learner") && facts.action(Action::Promote).is_none() {
-            return Err(Error::usage(format!("{fault}: the harness cannot promote a learner of {name}"))
+        if let Some(process) = params.optional_word(NAMED_PROCESS.name) {
+            let further: Vec<_> = self.system().processes.keys().map(String::as_str).collect();
+            let error = Error::usage(format!("{name} has no process `{process}`"));
+            if further.is_empty() {
+                return Err(error.help(
+                    "remove the setting: without [processes] in a description, a node is a single unit",
+                ));
+            }
+            if process != MAIN_PROCESS && !further.contains(&process) {
+                return Err(error.help(format!("its processes are {MAIN_PROCESS}, {}", further.join(", "))));
+            }
+        }
+        if params.has_word("stay", "learner") && !self.system().file.has(Action::Promote) {
+            return Err(Error::usage(format!("the harness cannot promote a learner of {name}"))
                 .help("add `actions.add` and `actions.promote` to its description"));
         }
+        if let Some(point) = nemesis::faults::failpoint(params)
+            && let Some(points) = &self.system().failpoints
+            && !points.all().contains(&point)
+        {
+            return Err(Error::usage(format!("{name} has no failpoint `{point}`"))
+                .help(format!("its failpoints are {}", points.all().join(", "))));
+        }
+        Ok(())
     }
-    let Some(points) = system.facts().failpoints else { return Ok(()) };
-    let mut named = schedule.steps.iter().filter_map(|step| nemesis::faults::failpoint(&step.params));
-    let Some(unknown) = named.find(|point| !points.all.contains(point)) else { return Ok(()) };
-    Err(Error::usage(format!("crash-at: {} has no failpoint `{unknown}`", system.name()))
-        .help(format!("its failpoints are {}", points.all.join(", "))))
+}
+
+pub(super) fn check_simulated(system: &System) -> Result<()> {
+    if [SYSTEM, BLACK_BOX].contains(&&*system.name) {
+        return Ok(());
+    }
+    Err(Error::usage(format!("{} cannot be simulated", system.name))
+        .help("only raft-kv runs in the simulation"))
+}
+
+/// Checks each step of a script for a cluster of this size.
+pub(super) fn check_script(script: &Script, nodes: u16) -> Result<()> {
+    let mut faults = 0;
+    for step in &script.steps {
+        script.check(step, faults, nodes).map_err(|error| Error::usage(format!("`{step}`: {error}")))?;
+        faults += usize::from(matches!(step, Step::Inject(_)));
+    }
+    Ok(())
 }
 
 fn within(option: &str, value: u64, max: u64) -> Result<()> {

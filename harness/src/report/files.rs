@@ -3,11 +3,11 @@
 //! The same code judges new and old runs, and reads all evidence from the run directory. So `harness check` reports the
 //! same findings for an old run, byte for byte.
 
+use std::fs;
 use std::path::Path;
-use std::{fs, thread};
 
 use checkers::transactions::Level;
-use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning, situations};
+use checkers::{Budget, CHECKERS, Evidence, Verdict, Warning};
 
 use super::page::RunPage;
 use crate::error::{Error, Result};
@@ -73,12 +73,10 @@ pub(crate) fn report(
         }
         return Ok(judgement);
     }
-    let judgement = thread::scope(|scope| {
-        let observing = scope.spawn(|| situations::observe(&evidence));
-        let judgement = judge(CHECKERS, &evidence, Budget::default(), warnings);
-        let situations = observing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Judgement { situations, ..judgement }
-    });
+    let judgement = Judgement {
+        counters: checkers::counters(&evidence),
+        ..judge(CHECKERS, &evidence, Budget::default(), warnings)
+    };
     let findings = checkers::explain::to_json(&judgement.findings, &evidence);
     if earlier.has_more_than(&judgement.findings)
         && let Err(error) = crate::os::write(&run.path().join("findings.earlier.json"), &earlier.text)
@@ -92,9 +90,9 @@ pub(crate) fn report(
     }
     // If the run already has a report, replace it, because the old report could contradict the current judgement.
     let report = (always || judgement.verdict != Verdict::Valid || run.report().exists()).then(|| {
-        let Judgement { findings, situations, diagnosis, picture, .. } = &judgement;
+        let Judgement { findings, diagnosis, picture, .. } = &judgement;
         let (diagnosis, picture) = (diagnosis.as_ref(), picture.as_deref());
-        RunPage { run, plan: &plan, evidence: &evidence, findings, situations, diagnosis, picture }.to_html()
+        RunPage { run, plan: &plan, evidence: &evidence, findings, diagnosis, picture }.to_html()
     });
     let written = [
         replace(&run.findings(), Some(&findings)),

@@ -3,7 +3,7 @@
 //! The page is static. It opens from disk without a network, and `harness report --serve` serves the same page.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use serde::Deserialize;
 use crate::error::{Error, Result};
 use crate::report::page::frame::{page, table_head};
 use crate::results::findings::{SavedFindings, read_findings};
-use crate::results::run_dir::{RunDir, date_of};
+use crate::results::run_dir::{RunDir, date_of, open_stored};
 
 /// The deepest runs are `replaced/SUITE/SERIES/repetitions/shrink/SYSTEM/RUN`.
 const DEPTH_MAX: u32 = 7;
@@ -74,7 +74,7 @@ fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
     for path in
         children.filter(|child| child.file_type().is_ok_and(|kind| kind.is_dir())).map(|child| child.path())
     {
-        if depth > 1 && !path.join("history.jsonl").exists() {
+        if depth > 1 && RunDir::open(&path).is_err() {
             all.extend(directories(&path, depth - 1).unwrap_or_default());
         }
         all.push(path);
@@ -84,7 +84,7 @@ fn directories(parent: &Path, depth: u32) -> Result<Vec<PathBuf>> {
 
 fn entry(run: &Path) -> Option<IndexedRun> {
     let mut header = String::new();
-    let history = File::open(run.join("history.jsonl")).ok()?;
+    let history = open_stored(&RunDir::open(run).ok()?.history()).ok()?;
     BufReader::new(history.take(HEADER_BYTES_MAX)).read_line(&mut header).ok()?;
     let HistoryStart { system, workload, seed } = serde_json::from_str(&header).ok()?;
     let judged = read_findings(run).ok();

@@ -1,6 +1,5 @@
 //! Formats the outcome of a run as one JSON object. All commands that judge a run use the same format.
 
-use checkers::situations::Observed;
 use checkers::{Finding, Verdict};
 use serde_json::{Value as Json, json};
 
@@ -26,18 +25,7 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
         let (kind, title) = anomaly.map(|anomaly| (anomaly.kind, &anomaly.title)).unzip();
         json!({ "checker": finding.checker, "verdict": finding.verdict(), "kind": kind, "title": title, "summary": finding.summary })
     };
-    let situation = |situation: &Observed| {
-        let first = situation.sightings.first();
-        let first =
-            first.map(|first| json!({ "time": first.time, "text": first.text, "events": first.events }));
-        json!({
-            "name": situation.name,
-            "reached": situation.reached(),
-            "times": situation.times,
-            "first": first,
-            "missing": situation.missing(),
-        })
-    };
+
     let file = |name: &str, exists: bool| run.filter(|_| exists).map(|run| format!("{}/{name}", run.path));
     json!({
         "format": FORMAT,
@@ -59,7 +47,7 @@ pub fn object(judgement: &Judgement, run: Option<&JudgedRun<'_>>) -> Json {
         "terms": judgement.summary.terms,
         "faults": judgement.summary.faults,
         "left_out": run.map(|run| &run.plan.left_out),
-        "situations": judgement.situations.iter().map(situation).collect::<Vec<_>>(),
+        "counters": judgement.counters,
         "not_checked": checkers::finding::not_checked(&judgement.findings),
         "exceptions": checkers::finding::exceptions(&judgement.findings),
         "problems": problems(&judgement.findings).into_iter().map(|(problem, _)| problem).collect::<Vec<_>>(),

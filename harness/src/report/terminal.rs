@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use checkers::plain::one_line;
 use checkers::text::count;
+use checkers::timeline::COUNTERS;
 use checkers::{Finding, NotChecked, Verdict};
 
 use crate::os::wrap;
@@ -39,8 +40,8 @@ pub struct NextSteps {
     pub left_out: LeftOut,
 }
 
-/// Formats the outcome of a run as lines of text. With `verbose`, the text also lists every checker and the situations
-/// that the run reached.
+/// Formats the outcome of a run as lines of text. With `verbose`, the text also lists every checker and every
+/// counter.
 pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String {
     let mut text = String::new();
     for warning in &judgement.warnings {
@@ -54,10 +55,12 @@ pub fn outcome(judgement: &Judgement, next: &NextSteps, verbose: bool) -> String
         line(&mut text, "model", &format!("{judged_as}{see}"));
     }
     line(&mut text, "ran", &run_summary(judgement));
-    let (reached, missed): (Vec<_>, Vec<_>) =
-        judgement.summary.exercised.iter().partition(|(_, times)| **times > 0);
-    let reached = reached.into_iter().map(|(aim, times)| format!("{aim} {times}"));
-    let aims = Vec::from_iter(reached.chain(missed.into_iter().map(|(aim, _)| format!("no {aim}"))));
+    let mut aims = Vec::new();
+    for counter in
+        COUNTERS.iter().filter(|counter| verbose || (counter.is_aim && !judgement.summary.faults.is_empty()))
+    {
+        aims.extend(judgement.counters.get(counter.name).map(|times| format!("{} {times}", counter.name)));
+    }
     if !aims.is_empty() {
         line(&mut text, "covered", &aims.join(" · "));
     }
@@ -197,17 +200,11 @@ fn proof(text: &mut String, judgement: &Judgement) {
     }
 }
 
-/// Appends the names of all checkers and the situations that the run reached.
+/// Appends the names of all checkers and what they did not check.
 fn details(text: &mut String, judgement: &Judgement) {
-    // Show how often the run reached each situation, because readers look for rare situations.
-    let reached = judgement.situations.iter().filter(|situation| situation.reached());
-    let reached = Vec::from_iter(reached.map(|situation| format!("{} {}", situation.name, situation.times)));
-    if !reached.is_empty() {
-        line(text, "reached", &reached.join(" · "));
-    }
     line(text, "checked", &Vec::from_iter(judgement.findings.iter().map(mark)).join(" · "));
     for NotChecked { checker, promise, missing } in checkers::finding::not_checked(&judgement.findings) {
-        line(text, "no data", &format!("{checker}: {promise} ({missing})"));
+        line(text, "", &format!("not checked by {checker}: {promise} ({missing})"));
     }
     for finding in judgement.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid) {
         line(text, &finding.verdict().to_string(), &format!("{}: {}", finding.checker, finding.summary));

@@ -1,7 +1,7 @@
 //! Gives a recorded plan the programs of this checkout, and says how they differ from the recorded ones.
 //!
 //! The paths in a plan are those of the machine that recorded it. They may not exist here, or belong to another checkout.
-//! The faults of scenarios and tactics are part of the plan, so their files are not needed.
+//! The faults of scenarios are part of the plan, so their files are not needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,7 +30,7 @@ pub(crate) struct Replacements {
     pub binary: Option<String>,
     /// Program file of the other version, for a run that changes versions
     #[arg(long, value_name = "PATH")]
-    pub other_binary: Option<String>,
+    pub other_version: Option<String>,
 }
 
 /// What a recorded plan runs on this machine.
@@ -67,20 +67,20 @@ pub(crate) fn localize(
         Some(text) => systems::find_version(text)?,
         None => (find_system(recorded, record)?, None),
     };
-    let facts = system.facts();
+
     let mut plan = recorded.clone();
     env!("CARGO_PKG_VERSION").clone_into(&mut plan.harness);
-    system.name().clone_into(&mut plan.system);
-    plan.described = facts.described.cloned();
+    system.name.clone_into(&mut plan.system);
+    plan.described = system.recorded().cloned();
     if plan.described != recorded.described {
-        let shown = facts.evidence();
+        let shown = system.evidence();
         plan.expectations.trace_coverage = shown.trace_coverage;
         plan.expectations.observables = shown.observables;
         let exceptions = &mut plan.expectations.exceptions;
         if let Some(old) = &recorded.described {
             exceptions.retain(|exception, _| !old.description.exceptions.contains_key(exception));
         }
-        if let Some(new) = facts.described {
+        if let Some(new) = system.recorded() {
             for (&exception, declared) in &new.description.exceptions {
                 exceptions.insert(exception, declared.reason().to_owned());
             }
@@ -92,24 +92,24 @@ pub(crate) fn localize(
     let absolute = |path: &String| std::path::absolute(path).map_err(Error::usage);
     let keeps_version = version.is_none() && plan.system == recorded.system;
     let mut is_named = named.system.is_some()
-        || (named.binary.is_some() && facts.described.is_none_or(DescriptionFile::is_bundled));
-    plan.program = match (&named.binary, &recorded.program, facts.described) {
+        || (named.binary.is_some() && system.recorded().is_none_or(DescriptionFile::is_bundled));
+    plan.program = match (&named.binary, &recorded.program, system.recorded()) {
         (Some(path), ..) => Some(own(absolute(path)?)),
         (None, _, None) => None,
         (None, Some(program), _) if keeps_version && was_given(recorded, program) => {
             is_named = false;
             Some(own(find_program(&program.path, record)?))
         }
-        (None, _, Some(file)) if facts.packages.is_empty() => {
+        (None, _, Some(file)) if system.download.is_empty() => {
             Some(own(file.program_path().map_err(|error| Error::from(error).help(HELP))?))
         }
         (None, Some(program), _) if keeps_version && named.system.is_none() => Some(program.clone()),
         (None, Some(program), _) if keeps_version => fetch::program(system, Some(&program.version))?,
         (None, ..) => fetch::program(system, version)?,
     };
-    match (&named.other_binary, &mut plan.other_program) {
+    match (&named.other_version, &mut plan.other_program) {
         (Some(_), None) => {
-            return Err(Error::usage("--other-binary has no effect on a run with one version"));
+            return Err(Error::usage("--other-version has no effect on a run with one version"));
         }
         (Some(path), Some(other)) => *other = own(absolute(path)?),
         (None, Some(other)) => {
@@ -119,7 +119,7 @@ pub(crate) fn localize(
                 if plan.program.as_ref().is_some_and(|program| program.path == other.path) {
                     let message =
                         format!("both versions of the record would be {}", shell::quoted(&other.path));
-                    return Err(Error::usage(message).help("name them with --binary and --other-binary"));
+                    return Err(Error::usage(message).help("name them with --binary and --other-version"));
                 }
             }
         }
@@ -161,7 +161,7 @@ pub(super) fn was_given(plan: &Plan, program: &Program) -> bool {
     program.package.is_none() && (has_option || !is_described)
 }
 
-fn find_system(recorded: &Plan, record: &Path) -> Result<&'static dyn System> {
+fn find_system(recorded: &Plan, record: &Path) -> Result<&'static System> {
     let Some(file) = recorded.described.as_ref().filter(|file| file.path.is_absolute()) else {
         return Ok(systems::find(&recorded.system)?);
     };
@@ -170,7 +170,7 @@ fn find_system(recorded: &Plan, record: &Path) -> Result<&'static dyn System> {
     for path in typed.into_iter().chain(places(&file.path, record)) {
         // A damaged description in this checkout must not lead to that of another checkout.
         let (system, _) = systems::find_version(&path.to_string_lossy())?;
-        if system.name() == recorded.system {
+        if system.name == recorded.system {
             return Ok(system);
         }
     }

@@ -4,8 +4,9 @@
 //! saved failure contains the plan, the history, the traces and the findings. For each saved failure, `harness check`
 //! must report the saved findings again. Logs, packets and data directories are not saved.
 
-use std::fs;
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use checkers::Verdict;
 
@@ -41,22 +42,28 @@ pub fn save(run: &RunDir, results: &Path, name: &str) -> Result<PathBuf> {
             .help("choose another name, or remove it first"),
         _ => Error::io("create", &place, &error),
     })?;
-    copy(run, &place)?;
+    copy(run, &place, true)?;
     Ok(place)
 }
 
-/// Copies the files that are needed to judge a run into an existing directory, and judges the copy.
+/// Copies the files that are needed to judge a run into an existing directory, and judges the copy. Files that
+/// will be committed are worth compressing.
 ///
 /// # Errors
 ///
 /// Fails if a file cannot be copied, or if the run cannot be judged.
-pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
+pub(crate) fn copy(run: &RunDir, place: &Path, compresses: bool) -> Result<()> {
     // Copy only the files that were judged: a run from an untrusted source could contain links to any file of the user.
     let copy = |from: PathBuf| -> Result<()> {
         let to = place.join(from.strip_prefix(run.path()).expect("these files are in the run directory"));
         let parent = to.parent().expect("the path is below the saved directory");
         fs::create_dir_all(parent).map_err(|error| Error::io("create", parent, &error))?;
-        fs::copy(&from, &to).map(|_bytes| ()).map_err(|error| Error::io("copy", &from, &error))
+        let copied = if compresses && to.extension() == Some("jsonl".as_ref()) {
+            compress(&from, &to)
+        } else {
+            fs::copy(&from, &to)
+        };
+        copied.map(drop).map_err(|error| Error::io("copy", &from, &error))
     };
     for file in [run.plan(), run.history()] {
         copy(file)?;
@@ -69,6 +76,11 @@ pub(crate) fn copy(run: &RunDir, place: &Path) -> Result<()> {
     }
     let saved = judge_run(&RunDir::open(place)?)?;
     saved.unwritten.into_iter().next().map_or(Ok(()), Err)
+}
+
+fn compress(from: &Path, to: &Path) -> io::Result<u64> {
+    let mut compressed = flate2::read::GzEncoder::new(File::open(from)?, flate2::Compression::best());
+    io::copy(&mut compressed, &mut File::create(to.with_added_extension("gz"))?)
 }
 
 /// The paths of all saved failures in a directory, sorted by name.

@@ -1,9 +1,9 @@
 //! Reads the evidence of a run from its directory: the plan, the history and the traces.
 
-use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use super::run_dir::open_stored;
 use checkers::history::{Event, HistoryReader, NodeId};
 use checkers::{Evidence, History, Malformed, Trace, Warning};
 
@@ -26,7 +26,7 @@ pub fn read_evidence(run: &RunDir) -> Result<(Evidence, Vec<Warning>)> {
 pub(crate) fn read_plan_and_history(run: &RunDir) -> Result<(Plan, History, Vec<Warning>)> {
     let plan = run.read_plan()?;
     let path = run.history();
-    let file = File::open(&path).map_err(|error| unreadable(&path, &error))?;
+    let file = open_stored(&path).map_err(|error| unreadable(&path, &error))?;
     let (history, warnings) = read_history(&mut BufReader::new(file), &path, "history.jsonl")?;
     check_belongs(run, &plan, &history)?;
     Ok((plan, history, warnings))
@@ -109,11 +109,12 @@ fn read_trace(run: &RunDir, node: NodeId) -> Result<Option<(Trace, Vec<Warning>)
     Trace::parse(&text, &name, node).map(Some).map_err(|malformed| damaged(&path, &malformed))
 }
 
-fn read(path: &Path) -> Result<String> {
-    // A run directory may come from an untrusted source. Reading a pipe in an untrusted run directory could block
-    // forever.
-    let read = if path.is_file() { fs::read(path) } else { Err(io::Error::other("not a regular file")) };
-    text(read.map_err(|error| unreadable(path, &error))?, path, 0)
+pub(crate) fn read(path: &Path) -> Result<String> {
+    let mut bytes = Vec::new();
+    open_stored(path)
+        .and_then(|mut file| file.read_to_end(&mut bytes))
+        .map_err(|error| unreadable(path, &error))?;
+    text(bytes, path, 0)
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Error {

@@ -1,11 +1,11 @@
 //! The result of the checkers for a run or a history, with what the reports show beside it.
 
 use checkers::history::Phase;
-use checkers::situations::Observed;
 use checkers::transactions::{self, Boundary};
 use checkers::{
     Budget, Checker, Diagnosis, Evidence, Finding, Summary, UnknownReason, Verdict, Warning, picture,
 };
+use std::collections::BTreeMap;
 
 use crate::error::Error;
 
@@ -19,8 +19,8 @@ pub struct Judgement {
     pub summary: Summary,
     /// The cause of the violation, if the run is invalid.
     pub diagnosis: Option<Diagnosis>,
-    /// How often the run reached each known situation. Empty for a history without a run directory.
-    pub situations: Vec<Observed>,
+    /// The counters by name. Empty for a history without a run directory.
+    pub counters: BTreeMap<String, u64>,
     /// Defects in the files of the run that did not prevent the checkers from judging the run.
     pub warnings: Vec<Warning>,
     /// The counterexample as an SVG timeline, if a finding has a counterexample.
@@ -61,7 +61,7 @@ pub(super) fn judgement(
         findings,
         summary,
         diagnosis,
-        situations: Vec::new(),
+        counters: BTreeMap::new(),
         warnings,
         picture,
         has_report: false,

@@ -14,11 +14,12 @@
 //!                      disk.log (requests to the disk, if disk faults were injected; kept on failure)
 //! ```
 
-use std::fs;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use std::{fs, io};
 
 use checkers::history::NodeId;
 use serde_json::json;
@@ -39,6 +40,26 @@ pub enum Purpose {
 #[derive(Clone, Debug)]
 pub struct RunDir {
     path: PathBuf,
+}
+
+/// The path of the compressed file, if only that exists, as in a saved failure.
+pub(crate) fn stored(path: PathBuf) -> PathBuf {
+    let compressed = path.with_added_extension("gz");
+    if !path.exists() && compressed.exists() { compressed } else { path }
+}
+
+/// Opens a history or a trace, which may be compressed.
+pub(crate) fn open_stored(path: &Path) -> io::Result<Box<dyn Read>> {
+    // A run directory may come from anyone, and a pipe in it could block forever.
+    if !path.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    let file = File::open(path)?;
+    Ok(if path.extension() == Some("gz".as_ref()) {
+        Box::new(flate2::read::GzDecoder::new(file))
+    } else {
+        Box::new(file)
+    })
 }
 
 impl RunDir {
@@ -144,7 +165,7 @@ impl RunDir {
 
     /// The path of `history.jsonl`.
     pub fn history(&self) -> PathBuf {
-        self.path.join("history.jsonl")
+        stored(self.path.join("history.jsonl"))
     }
 
     /// The path of `findings.json`.
@@ -184,7 +205,7 @@ impl RunDir {
 
     /// The path of a node's `trace.jsonl`.
     pub fn trace(&self, node: NodeId) -> PathBuf {
-        self.node(node).join("trace.jsonl")
+        stored(self.node(node).join("trace.jsonl"))
     }
 
     /// The mount point of a node's disk during a run with disk faults.

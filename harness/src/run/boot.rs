@@ -11,7 +11,7 @@ use std::time::Duration;
 use checkers::history::{Completion, ExitIntent, NodeId};
 use checkers::log_lines::{is_error, printable};
 use nemesis::net::{Endpoint, Network, foreign};
-use systems::{Action, Client, ClientEndpoint, NodeSpec};
+use systems::{Action, Client, NodeSpec};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, ErrorOrigin, Result};
@@ -48,7 +48,7 @@ pub async fn boot(
     check_client_port(&cluster)?;
     let workload = workload::find(&plan.workload)?;
     let began = Instant::now();
-    let in_order = cluster.system().facts().starts_in_order;
+    let in_order = cluster.system().starts_in_order();
     if !in_order {
         cluster.node_ids().into_iter().try_for_each(|node| cluster.start_first(node))?;
     }
@@ -82,7 +82,7 @@ pub async fn boot(
 
 /// Without namespaces, the nodes share the ports of this machine. They would report a conflict later, and less clearly.
 fn check_client_port(cluster: &RunningCluster) -> Result<()> {
-    let Some(port) = cluster.system().facts().client_endpoint.map(ClientEndpoint::port) else {
+    let Some(port) = cluster.system().client.port() else {
         return Ok(());
     };
     foreign::check_port((cluster.network().address(Endpoint::Harness), port).into()).map_err(|error| {
@@ -99,7 +99,7 @@ async fn wait_until_serving(
     began: Instant,
     stop: &StopRequest,
 ) -> Result<()> {
-    let facts = cluster.system().facts();
+    let system = cluster.system();
     let mut client = cluster.system().client(cluster.spec(node), plan.client_options());
     let (mut last_death, mut deaths) = (None::<Death>, BTreeMap::<NodeId, usize>::new());
     for attempt in 1.. {
@@ -122,11 +122,11 @@ async fn wait_until_serving(
             .collect::<Vec<_>>();
         let is_loop = looping.contains(&node) || 2 * looping.len() >= plan.nodes.into();
         if let Some(death) = last_death.as_ref().filter(|death| {
-            !facts.restarts && death.intent != Some(ExitIntent::Retry)
+            !system.node.restart && death.intent != Some(ExitIntent::Retry)
                 || is_loop && looping.contains(&death.node)
         }) {
             let times =
-                if facts.restarts { format!(" {} times", deaths[&death.node]) } else { String::new() };
+                if system.node.restart { format!(" {} times", deaths[&death.node]) } else { String::new() };
             let message = format!("{} ended{times} while booting: {}", death.node, death.status);
             return Err(Error::harness(message)
                 .help(cluster.unsupported().to_text() + &log_excerpts(cluster.specs(), death.node)));
@@ -134,8 +134,8 @@ async fn wait_until_serving(
         if stop.requested() {
             return Err(Error::harness("stopped while booting"));
         }
-        if began.elapsed() > facts.boot_limit {
-            let message = format!("{node} did not serve within {} s; {obstacle}", facts.boot_limit.as_secs());
+        if began.elapsed().as_secs() >= system.node.boot_limit_s {
+            let message = format!("{node} did not serve within {} s; {obstacle}", system.node.boot_limit_s);
             let ended =
                 last_death.map(|death| format!("{} ended and was restarted: {}\n", death.node, death.status));
             let origin =
@@ -155,9 +155,7 @@ async fn wait_until_serving(
 /// still promotes its members, but it then tolerates fewer faults.
 fn all_vote(cluster: &RunningCluster, node: NodeId) -> std::result::Result<(), String> {
     let nodes = cluster.node_ids();
-    if nodes.last() != Some(&node)
-        || !cluster.system().facts().described.is_some_and(|file| file.has(Action::Members))
-    {
+    if nodes.last() != Some(&node) || !cluster.system().file.has(Action::Members) {
         return Ok(());
     }
     let voters =

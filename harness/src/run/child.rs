@@ -51,8 +51,7 @@ pub struct RunResult {
 pub struct Runner {
     /// The directory in which run directories are created.
     pub results: PathBuf,
-    /// The path of the TUN device.
-    pub tun: PathBuf,
+
     /// Whether a run continues until its time limit even after a violation, so that all runs have the same length.
     pub keep_going: bool,
     /// Whether a valid run keeps its packets and its long logs.
@@ -63,14 +62,8 @@ pub struct Runner {
 
 impl Runner {
     /// A runner that ends a run at its first violation. By default, it repeats a plan on all processors.
-    pub fn new(results: PathBuf, tun: &Path, jobs: Option<u32>) -> Self {
-        Self {
-            results,
-            tun: tun.to_owned(),
-            keep_going: false,
-            keep_files: false,
-            jobs: jobs.unwrap_or(pool::cores() as u32),
-        }
+    pub fn new(results: PathBuf, jobs: Option<u32>) -> Self {
+        Self { results, keep_going: false, keep_files: false, jobs: jobs.unwrap_or(pool::cores() as u32) }
     }
 
     /// Returns a runner whose runs do not end early at a violation of linearizability, unless that is one of these kinds.
@@ -120,8 +113,10 @@ impl Runner {
     fn run_child(&self, children: &ChildProcesses, plan: &Admitted<Plan>) -> Result<RunResult> {
         let mut command = this_program();
         command.args(["test", "--json", "--allow-programs", "--localized", "--plan", "/dev/stdin"]);
-        command.arg("--results").arg(&self.results).arg("--tun").arg(&self.tun);
-        command.args(self.keep_going.then_some("--keep-going")).args(self.keep_files.then_some("--pcap"));
+        command.arg("--results").arg(&self.results);
+        command
+            .args(self.keep_going.then_some("--keep-going"))
+            .args(self.keep_files.then_some("--keep-files"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // SAFETY: prctl is async-signal-safe and allocates no memory. The kernel sends SIGTERM to the child process
         // when the thread that started the child process ends. This thread waits for the child process, so the thread

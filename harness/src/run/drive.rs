@@ -16,10 +16,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::monotonic_ns;
 use checkers::history::{Completion, NodeId, Op, Phase};
 use checkers::sort::OrderBy;
+use checkers::timeline::Moment;
 use checkers::{Consistency, overload};
-use nemesis::schedule::Schedule;
+use nemesis::script::Schedule;
 use nemesis::{actor, mutant};
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
@@ -30,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
 use crate::os::stop::StopRequest;
-use crate::plan::{OPERATION_TIMEOUT_MS, Plan, idle_time};
+use crate::plan::{OPERATION_TIMEOUT_MS, Plan, RandomStream};
 use crate::report::ProgressView;
 use crate::run::cluster::RunningCluster;
 use crate::run::recorder::Recorder;
@@ -72,12 +74,13 @@ impl Driver {
         let monitor = super::overload::monitor(Arc::clone(recorder))?;
         let sent_before = self.packets_sent();
         tokio::select! {
-            healed = self.nemesis(progress) => healed?,
+            healed = self.nemesis() => healed?,
             () = self.show_progress(progress) => unreachable!("`show_progress` never returns"),
         }
         let packets = self.packets_sent() - sent_before;
         if !stop.requested() {
-            let healed = if plan.schedule.steps.is_empty() { "" } else { "all faults are healed; " };
+            let healed =
+                if plan.schedule.injections().next().is_none() { "" } else { "all faults are healed; " };
             progress.phase("recover", &format!("{healed}waiting until every node serves"));
             let probes = self.ready(self.probes()).await;
             recorder.phase(Phase::Recovery);
@@ -121,33 +124,32 @@ impl Driver {
         links.filter(|(from, to)| from != to).map(|(from, to)| network.counters(from, to).seen).sum()
     }
 
-    /// Runs the nemesis in its own thread until the time limit or a request to stop. The nemesis then heals all faults.
-    async fn nemesis(self: &Arc<Self>, progress: &ProgressView) -> Result<()> {
+    /// Runs the nemesis in its own thread until its schedule has ended, or a request to stop. The nemesis then heals all faults.
+    async fn nemesis(self: &Arc<Self>) -> Result<()> {
         let end = Arc::new(actor::NemesisStop::default());
         let time_limit = Instant::now() + Duration::from_millis(self.plan.time_limit_ms);
-        let limit = self.plan.nemesis_limit();
-        let failover = self.plan.failover(Duration::from_nanos(self.recorder.now()));
-        let (driver, ended) = (Arc::clone(self), Arc::clone(&end));
+        let driver = Arc::clone(self);
+        let ended = Arc::clone(&end);
+        let span = tracing::Span::current();
         let mut thread = tokio::task::spawn_blocking(move || {
             let Self { plan, cluster, recorder, .. } = &*driver;
-            let schedule =
-                if mutant::is("nemesis-does-nothing") { &Schedule::default() } else { &plan.schedule };
-            let mut record = |record: actor::FaultRecord| recorder.fault(&record);
+            let _entered = span.enter();
+            let mut execution = plan.execution(Duration::from_nanos(recorder.now()));
+            let nothing = Schedule::default();
+            if mutant::is("nemesis-does-nothing") {
+                execution.schedule = &nothing;
+            }
+            let mut record = |record: actor::FaultRecord| {
+                recorder.fault(&record);
+                cluster.observer().follow(Moment::Incident(&record.into_event(monotonic_ns())));
+            };
             let pace = actor::RealTime::new(&ended).at_speed(plan.speed());
-            actor::run(
-                &pace,
-                schedule,
-                limit,
-                failover,
-                &mut cluster.clone(),
-                plan.streams.targets,
-                &mut record,
-            )
+            actor::run(&mut cluster.clone(), &pace, execution, &mut record)
         });
         let joined = tokio::select! {
             joined = &mut thread => {
                 // The last fault may end before the time limit. The clients continue until the time limit.
-                if matches!(joined, Ok(Ok(_))) {
+                if matches!(joined, Ok(Ok(()))) {
                     self.stop.sleep(time_limit.saturating_duration_since(Instant::now())).await;
                 }
                 joined
@@ -157,14 +159,9 @@ impl Driver {
                 thread.await
             }
         };
-        let cut_short =
-            joined.map_err(|error| Error::harness(format!("the nemesis panicked: {error}")))?.map_err(
-                |error| Error::harness(error).help("the events recorded so far are in the run directory"),
-            )?;
-        for step in cut_short {
-            progress.warn(&format!("the time limit of {} s: {step}", limit.as_secs_f64()));
-        }
-        Ok(())
+        joined.map_err(|error| Error::harness(format!("the nemesis panicked: {error}")))?.map_err(|error| {
+            Error::harness(error).help("the events recorded so far are in the run directory")
+        })
     }
 
     /// Waits until the clients of these processes have started, or the run is stopped.
@@ -187,7 +184,7 @@ impl Driver {
 
     /// Lets the processes work until `end` is requested.
     fn start_clients(&self, workers: Vec<ClientProcess>, end: &StopRequest) -> JoinSet<()> {
-        let mut seeds = Pcg64Mcg::seed_from_u64(self.plan.streams.operations);
+        let mut seeds = Pcg64Mcg::seed_from_u64(self.plan.seed_of(RandomStream::Operations));
         // `plan.rate` is the total rate of all processes.
         let period = Duration::from_secs_f64(f64::from(self.plan.concurrency) / f64::from(self.plan.rate));
         let mut tasks = JoinSet::new();
@@ -271,7 +268,7 @@ impl Driver {
 
     /// Waits until some node has reported an index that the others must reach. A cluster that has just been restored has none.
     async fn wait_for_a_status(&self) {
-        if self.cluster.system().facts().action(Action::Status).is_none() {
+        if self.cluster.system().action(Action::Status).is_none() {
             return;
         }
         let (observer, nodes, is_late) =
@@ -285,7 +282,7 @@ impl Driver {
     /// Waits until every node reports the highest index that any node has reported so far, or until the recovery limit has
     /// passed. The checker `replication` then decides.
     async fn wait_for_laggards(&self) {
-        if self.cluster.system().facts().action(Action::Status).is_none() {
+        if self.cluster.system().action(Action::Status).is_none() {
             return;
         }
         let (observer, nodes) = (self.cluster.observer(), self.cluster.node_ids());
@@ -335,7 +332,7 @@ impl Driver {
                 time_limit: self.duration.max(began.elapsed()),
                 ok: self.recorder.ok_operations(),
                 leader: observer.leader(),
-                leader_changes: observer.leader_changes(),
+                leader_changes: observer.counts().get("leader_changes", None),
                 in_force: self.recorder.in_force(),
                 roles: self.cluster.node_ids().into_iter().map(|node| (node, observer.role(node))).collect(),
             });
@@ -359,8 +356,7 @@ impl ClientProcess {
     /// Sends about one operation per `period`, until `end` is requested and the process holds no lock.
     async fn work(mut self, period: Duration, mut rng: Pcg64Mcg, end: StopRequest) {
         // Random start times prevent the processes from sending at the same moments.
-        let began = Instant::now();
-        let mut due = began + period.mul_f64(rng.random());
+        let mut due = Instant::now() + period.mul_f64(rng.random());
         // `wait_until_due` returns at once when the clients must end, because at a low rate, the next operation
         // may be due much later.
         while self.wait_until_due(due, &end).await || self.holds().is_some() {
@@ -375,7 +371,7 @@ impl ClientProcess {
             // After a late operation, skip the operations that were due in the meantime, because they would
             // cause a burst of operations after each fault.
             due = (due + period.mul_f64(rng.random_range(0.5..1.5))).max(Instant::now());
-            due += idle_time(self.driver.plan.idle_ms, due - began);
+
             due = self.holds().map_or(due, |time| Instant::now() + time);
             due += self.driver.generator.lock().silence(self.slot);
         }
@@ -384,7 +380,9 @@ impl ClientProcess {
     /// Sends operations until a write has succeeded, which shows that the node can commit. If the client then holds a
     /// lock, it continues until it has released the lock.
     async fn probe(mut self) {
-        let mut rng = Pcg64Mcg::seed_from_u64(self.driver.plan.streams.operations ^ u64::from(self.node.0));
+        let mut rng = Pcg64Mcg::seed_from_u64(
+            self.driver.plan.seed_of(RandomStream::Operations) ^ u64::from(self.node.0),
+        );
         let mut written = false;
         loop {
             let op = self.next(&mut rng);
@@ -460,7 +458,7 @@ impl ClientProcess {
     async fn perform(&mut self, op: &Op) -> Completion {
         let Driver { cluster, recorder, generator, .. } = &*self.driver;
         self.client.ready().await;
-        let request = cluster.observer().invoked(self.node, op);
+        let requested_at = cluster.observer().follow(Moment::Request(self.node, op));
         let operation = async {
             recorder.ledger.invoke(self.id, self.node, op, || recorder.invoke(self.id, self.node, op));
             let completion = self.client.invoke(op).await;
@@ -472,11 +470,8 @@ impl ClientProcess {
         generator.lock().completed(self.slot, op, &completion);
         match completion {
             Completion::Ok(_) => {
-                cluster.observer().acknowledged(
-                    self.node,
-                    request,
-                    has_written(op, &completion).then_some(op),
-                );
+                let write = has_written(op, &completion).then_some((op, requested_at));
+                cluster.observer().follow(Moment::Answer { node: self.node, write });
             }
             Completion::Info { .. } => self.id = recorder.new_process(),
             Completion::Fail { .. } => (),

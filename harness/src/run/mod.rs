@@ -1,4 +1,4 @@
-//! Executes a complete run: boot, drive, judge.
+//! Executes a complete run: boot, drive, stop, judge.
 
 pub mod boot;
 pub(crate) mod child;
@@ -22,14 +22,15 @@ use nemesis::net::{Network, NetworkOptions, Sandbox};
 use crate::error::{Error, Result};
 use crate::os::clock::monotonic_ns;
 use crate::os::stop::StopRequest;
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, RandomStream};
 use crate::report::ProgressView;
 use crate::report::files::report;
 use crate::results::evidence::{read_plan_and_history, with_traces};
 use crate::results::judgement::Judgement;
 use crate::results::run_dir::RunDir;
 use crate::run::boot::boot;
+use crate::run::cluster::RunningCluster;
 use crate::run::ledger::Ledger;
 use crate::run::recorder::Recorder;
 use crate::spec::left_out::{LeftOut, Omitted};
@@ -55,8 +56,7 @@ pub async fn run(
     progress: &ProgressView,
     stop: &StopRequest,
 ) -> Result<Judgement> {
-    let (planned, plan) = (plan, &plan.admit(plan.in_real_time())?);
-    let network = network(plan, sandbox, Some(run.pcap()))?;
+    let real = plan.admit(plan.in_real_time())?;
     let header = Header {
         origin_ns: monotonic_ns(),
         system: plan.system_label(),
@@ -64,101 +64,129 @@ pub async fn run(
         seed: plan.seed,
     };
     let recorder = Arc::new(Recorder::create(&run.history(), &header, stop.clone())?);
-    let cluster = boot(plan, run, network, progress, stop).await.map_err(|error| match plan.speed() {
-        1 => error,
-        speed => Error {
-            message: format!("{} (the clocks ran {speed} times faster; try --speed 1)", error.message),
-            ..error
-        },
-    })?;
-    cluster.sync_disks()?;
-    // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
-    let is_restored = plan.schedule.needs(Needs::Backups);
-    let is_judged_live = crate::workload::find(&plan.workload)?.object == Object::Register
-        && plan.expectations.consistency == Consistency::Linearizable;
-    if is_judged_live && !is_restored && !options.keep_going {
-        recorder.judge_live();
-    }
-
-    let supervisor = cluster.supervise(Arc::clone(&recorder))?;
-    let driver = drive::Driver {
-        plan: Plan::clone(plan),
-        duration: planned.duration(),
-        cluster: cluster.clone(),
-        recorder: Arc::clone(&recorder),
-        generator: (crate::workload::find(&plan.workload)?.generator)().into(),
-        stop: stop.clone(),
-    };
-    let driven = Arc::new(driver).drive(progress).await;
-
-    for (endpoint, packets) in cluster.network().interface_drops() {
-        tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
-    }
-    let switch_is_running = cluster.network().is_running();
-    if driven.is_ok() {
-        cluster.record_states()?;
-        cluster.record_real_time()?;
-        cluster.record_requests(progress)?;
-        // A trace has the members already.
-        if cluster.system().facts().described.is_some_and(|file| file.has(systems::Action::Members))
-            && !stop.requested()
-        {
-            cluster.record_configurations()?;
-        }
-    }
-    // A node can also crash while it answers the requests above.
-    drop(supervisor);
-    cluster.stop_all();
-    let mut completed = Plan::clone(planned);
-    completed.left_out.set_features(&cluster.unsupported());
-    completed.left_out.extend(&lacking(sandbox));
-    if completed.left_out != plan.left_out {
-        completed.write(&run.plan()).unwrap_or_else(|error| progress.warn(&error.message));
-    }
-    let observed = cluster
-        .observer()
-        .finish()
-        .map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")));
-    let full_disks = cluster.copy_disks_to_run_dir();
-    drop(cluster);
-    for node in plan.node_ids() {
-        // The mount point exists only if the plan contains disk faults.
-        let _ = std::fs::remove_dir(run.mount_point(node));
-    }
-    progress.clear();
-    // Only warn about errors in files that the checkers do not need: a full disk must not hide the verdict.
-    let warn = |error: Error| progress.warn(&error.message);
-    for node in full_disks.map_err(warn).unwrap_or_default() {
-        let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
-        progress.warn(&format!(
-            "the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"
-        ));
-    }
-    let driven = driven.map(|packets| run.write_traffic(packets).unwrap_or_else(warn));
-    if let Some(key) = recorder.violation() {
-        progress.phase("stop", &format!("the run ends early: the operations on {key} are not linearizable"));
-    }
-    if !switch_is_running {
+    let phases = Phases { plan, run, sandbox, options, progress, stop, recorder };
+    let cluster = phases.boot(&real).await?;
+    let driven = phases.drive(&real, &cluster).await;
+    let has_switch = cluster.network().is_running();
+    let stopped = phases.stop(cluster);
+    if !has_switch {
         return Err(Error::harness(
             "the switch or the relay ended unexpectedly, which cut all links; the run cannot be judged",
         )
         .help(format!("the cause may be in {}", run.log().display())));
     }
-    // A warning is enough, because the verdict is never `valid` if the end of the history is missing. Such a
-    // history cannot agree with the ledger.
-    let ledger = recorder.finish().map_err(warn).is_ok().then_some(&recorder.ledger);
+    phases.judge(driven.and(stopped))
+}
 
-    progress.phase("check", "reading and judging the run");
-    let judgement = judge_new_run(run, ledger, options.always_reports)?;
-    match driven.and(observed) {
-        // A warning is enough, because the recorded events already prove a violation.
-        Err(error) if judgement.verdict == Verdict::Invalid => warn(error),
-        ended => ended?,
+/// What the phases of a run share.
+struct Phases<'a> {
+    plan: &'a Plan,
+    run: &'a RunDir,
+    sandbox: &'a Sandbox,
+    options: RunOptions,
+    progress: &'a ProgressView,
+    stop: &'a StopRequest,
+    recorder: Arc<Recorder>,
+}
+
+impl Phases<'_> {
+    /// Starts the nodes, and waits until all serve. `real` is the plan in real time.
+    async fn boot(&self, real: &Admitted<Plan>) -> Result<RunningCluster> {
+        let network = network(real, self.sandbox, Some(self.run.pcap()))?;
+        let mut booted = boot(real, self.run, network, self.progress, self.stop).await;
+        if let (Err(error), speed @ 2..) = (&mut booted, real.speed()) {
+            error.message += &format!(" (the clocks ran {speed} times faster; try --speed 1)");
+        }
+        let cluster = booted?;
+        cluster.sync_disks()?;
+        Ok(cluster)
     }
-    if judgement.verdict == Verdict::Valid {
-        remove_unneeded_files(run, plan, options.keep_pcap).unwrap_or_else(warn);
+
+    /// Runs the clients and the nemesis, and then asks the nodes for their final states.
+    async fn drive(&self, real: &Plan, cluster: &RunningCluster) -> Result<()> {
+        let workload = crate::workload::find(&real.workload)?;
+        // Only linearizability of registers can be checked during the run, and only if no restoration discards writes.
+        let can_judge = workload.object == Object::Register
+            && real.expectations.consistency == Consistency::Linearizable
+            && !real.schedule.needs(Needs::Backups);
+        if can_judge && !self.options.keep_going {
+            self.recorder.judge_live();
+        }
+        // A node can also crash while it answers the last requests.
+        let _supervisor = cluster.supervise(Arc::clone(&self.recorder))?;
+        let driver = drive::Driver {
+            plan: real.clone(),
+            duration: self.plan.duration(),
+            cluster: cluster.clone(),
+            recorder: Arc::clone(&self.recorder),
+            generator: (workload.generator)().into(),
+            stop: self.stop.clone(),
+        };
+        let packets = Arc::new(driver).drive(self.progress).await?;
+        self.warn(self.run.write_traffic(packets));
+        cluster.record_states()?;
+        cluster.record_real_time()?;
+        cluster.record_requests(self.progress)?;
+        if cluster.system().file.has(systems::Action::Members) && !self.stop.requested() {
+            cluster.record_configurations()?;
+        }
+        Ok(())
     }
-    Ok(judgement)
+
+    /// Ends the nodes, and completes the files of the run.
+    fn stop(&self, cluster: RunningCluster) -> Result<()> {
+        for (endpoint, packets) in cluster.network().interface_drops() {
+            tracing::warn!(%endpoint, packets, "a network interface dropped packets without a fault");
+        }
+        cluster.stop_all();
+        let mut completed = self.plan.clone();
+        completed.left_out.set_features(&cluster.unsupported());
+        completed.left_out.extend(&lacking(self.sandbox));
+        if completed.left_out != self.plan.left_out {
+            self.warn(completed.write(&self.run.plan()));
+        }
+        let observed = cluster.observer().finish();
+        for node in self.warn(cluster.copy_disks_to_run_dir()).unwrap_or_default() {
+            let capacity_mib = nemesis::disk::CAPACITY_BYTES >> 20;
+            self.progress.warn(&format!(
+                "the disk of {node} was full without a fault; its capacity is {capacity_mib} MiB"
+            ));
+        }
+        drop(cluster);
+        for node in self.plan.node_ids() {
+            // The mount point exists only if the plan contains disk faults.
+            let _ = std::fs::remove_dir(self.run.mount_point(node));
+        }
+        self.progress.clear();
+        observed.map_err(|error| Error::harness(format!("failed to write the traces of the nodes: {error}")))
+    }
+
+    /// Judges the files of the run. `ended` is the result of the earlier phases.
+    fn judge(&self, ended: Result<()>) -> Result<Judgement> {
+        if let Some(key) = self.recorder.violation() {
+            self.progress
+                .phase("stop", &format!("the run ends early: the operations on {key} are not linearizable"));
+        }
+        // A history without its end is never valid, and cannot agree with the ledger.
+        let ledger = self.warn(self.recorder.finish()).and(Some(&self.recorder.ledger));
+        self.progress.phase("check", "reading and judging the run");
+        let judgement = judge_new_run(self.run, ledger, self.options.always_reports)?;
+        if judgement.verdict == Verdict::Invalid {
+            // The recorded events prove a violation, whatever went wrong afterwards.
+            self.warn(ended);
+        } else {
+            ended?;
+        }
+        if judgement.verdict == Verdict::Valid {
+            self.warn(remove_unneeded_files(self.run, self.plan, self.options.keep_pcap));
+        }
+        Ok(judgement)
+    }
+
+    /// Turns an error into a warning. A full disk must not hide the verdict.
+    fn warn<T>(&self, result: Result<T>) -> Option<T> {
+        result.inspect_err(|error| self.progress.warn(&error.message)).ok()
+    }
 }
 
 /// What a sandbox without namespaces lacks, and how to get it.
@@ -174,7 +202,7 @@ fn lacking(sandbox: &Sandbox) -> LeftOut {
 /// Creates the network of a plan.
 pub fn network(plan: &Plan, sandbox: &Sandbox, pcap: Option<PathBuf>) -> Result<Network> {
     let options = NetworkOptions {
-        seed: plan.streams.packets,
+        seed: plan.seed_of(RandomStream::Packets),
         pcap,
         tcp: plan.tcp.clone(),
         ..NetworkOptions::default()

@@ -10,7 +10,7 @@ use super::suite::SuiteEntry;
 use super::tally::{Sample, Tally};
 use crate::report::statistics::{self, Estimate, median};
 
-/// The measures that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
+/// The counters that `harness compare` tests, with the words for an amount of each. Each further one would need more pairs.
 pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("lost_writes", "lost write"),
     ("term_rise", "new term"),
@@ -19,10 +19,10 @@ pub(crate) const DECISIVE: [(&str, &str); 5] = [
     ("write_gap_ms", "without writes"),
 ];
 
-/// The statistics of one measure, over all pairs in which both runs have a value for it.
+/// The statistics of one counter, over all pairs in which both runs have a value for it.
 #[derive(Debug, Serialize)]
-pub(super) struct MeasureRow {
-    pub measure: String,
+pub(super) struct CounterRow {
+    pub counter: String,
     pub a: Estimate,
     pub b: Estimate,
     /// The median of B − A within pairs.
@@ -30,7 +30,7 @@ pub(super) struct MeasureRow {
     /// The numbers of pairs in which A, and in which B, was higher.
     pub higher: [usize; 2],
     pub pairs: usize,
-    /// Whether the pairs show a difference; `false` means undecided. `None` if the measure is not tested.
+    /// Whether the pairs show a difference; `false` means undecided. `None` if the counter is not tested.
     pub differs: Option<bool>,
 }
 
@@ -52,7 +52,11 @@ impl PairCounts {
     pub(super) fn of(tallies: &[Tally]) -> Self {
         let mut counts = Self::default();
         for pair @ (a, b) in samples(tallies, u64::MAX) {
-            *if is_judged(&pair) { &mut counts.used } else { &mut counts.replaced } += 1;
+            if is_judged(&pair) {
+                counts.used += 1;
+            } else {
+                counts.replaced += 1;
+            }
             counts.unequal += u64::from(a.schedule != b.schedule);
         }
         counts
@@ -82,33 +86,33 @@ fn is_judged((a, b): &(&Sample, &Sample)) -> bool {
 }
 
 /// The values of the pairs with a seed below `end` whose runs are both valid or invalid.
-fn pairs(tallies: &[Tally], measure: &str, end: u64) -> Vec<(f64, f64)> {
+fn pairs(tallies: &[Tally], counter: &str, end: u64) -> Vec<(f64, f64)> {
     let judged = samples(tallies, end).into_iter().filter(is_judged);
-    judged.filter_map(|(a, b)| Some((*a.values.get(measure)?, *b.values.get(measure)?))).collect()
+    judged.filter_map(|(a, b)| Some((*a.values.get(counter)?, *b.values.get(counter)?))).collect()
 }
 
 fn differences(pairs: &[(f64, f64)]) -> Vec<f64> {
     pairs.iter().map(|(a, b)| b - a).collect()
 }
 
-/// Whether the pairs with a seed below `end` differ in a tested measure.
+/// Whether the pairs with a seed below `end` differ in a tested counter.
 pub(super) fn differs(entry: &SuiteEntry, tallies: &[Tally], end: u64) -> bool {
     entry
         .compare
         .iter()
-        .any(|measure| statistics::differs(&differences(&pairs(tallies, measure, end)), entry.compare.len()))
+        .any(|counter| statistics::differs(&differences(&pairs(tallies, counter, end)), entry.compare.len()))
 }
 
-/// One row per measure. Empty if the entry is no comparison.
-pub(super) fn rows(entry: &SuiteEntry, tallies: &[Tally]) -> Vec<MeasureRow> {
+/// One row per counter. Empty if the entry is no comparison.
+pub(super) fn rows(entry: &SuiteEntry, tallies: &[Tally]) -> Vec<CounterRow> {
     let untested =
-        entry.measures.iter().filter(|measure| !entry.compare.is_empty() && !entry.compare.contains(measure));
-    let row = |measure: &String| {
-        let pairs = pairs(tallies, measure, u64::MAX);
-        let ((a, b), differences): ((Vec<_>, Vec<_>), _) =
-            (pairs.iter().copied().unzip(), differences(&pairs));
-        Some(MeasureRow {
-            measure: measure.clone(),
+        entry.counters.iter().filter(|counter| !entry.compare.is_empty() && !entry.compare.contains(counter));
+    let row = |counter: &String| {
+        let pairs = pairs(tallies, counter, u64::MAX);
+        let (a, b): (Vec<_>, Vec<_>) = pairs.iter().copied().unzip();
+        let differences = differences(&pairs);
+        Some(CounterRow {
+            counter: counter.clone(),
             a: median(&a)?,
             b: median(&b)?,
             difference: median(&differences)?,
@@ -117,14 +121,14 @@ pub(super) fn rows(entry: &SuiteEntry, tallies: &[Tally]) -> Vec<MeasureRow> {
             pairs: pairs.len(),
             differs: entry
                 .compare
-                .contains(measure)
+                .contains(counter)
                 .then(|| statistics::differs(&differences, entry.compare.len())),
         })
     };
     entry.compare.iter().chain(untested).filter_map(row).collect()
 }
 
-impl MeasureRow {
+impl CounterRow {
     /// Whether this side, 0 for A or 1 for B, is significantly higher.
     pub(super) fn is_higher(&self, side: usize) -> bool {
         self.differs == Some(true) && self.higher[side] > self.higher[1 - side]
@@ -132,14 +136,14 @@ impl MeasureRow {
 }
 
 /// Says in one sentence which side is better. Less is better.
-pub(super) fn answer(labels: [&str; 2], rows: &[MeasureRow]) -> String {
-    let amount = |row: &&MeasureRow| {
-        let (by, known) =
-            (row.difference.value.abs(), DECISIVE.iter().find(|(name, _)| *name == row.measure));
+pub(super) fn answer(labels: [&str; 2], rows: &[CounterRow]) -> String {
+    let amount = |row: &&CounterRow| {
+        let by = row.difference.value.abs();
+        let known = DECISIVE.iter().find(|(name, _)| *name == row.counter);
         match known {
             Some((name, what)) if name.ends_with("_ms") => format!("{:.1} s {what}", by / 1000.0),
             Some((_, what)) => format!("{} {what}{}", number(by), if by == 1.0 { "" } else { "s" }),
-            None => format!("{} {}", number(by), row.measure),
+            None => format!("{} {}", number(by), row.counter),
         }
     };
     let sentence = |better: usize| {

@@ -64,14 +64,17 @@ fn table_lines(rows: &[(Option<SeriesVerdict>, Vec<String>)], space: usize) -> V
         let width = rows.iter().map(|(_, row)| row[nth].chars().count()).max().unwrap_or(0);
         rows.iter().map(|(_, row)| format!("  {:<width$}", row[nth])).collect()
     };
-    let (mut lines, mut part) = (Vec::new(), column(0));
+    let mut lines = Vec::new();
+    let mut part = column(0);
     for nth in 1..rows[0].1.len() {
         let cells = column(nth);
         if nth > 1 && part[0].chars().count() + cells[0].chars().count() > space {
             lines.extend(std::mem::replace(&mut part, column(0)));
             lines.push(String::new());
         }
-        part.iter_mut().zip(cells).for_each(|(line, cell)| *line += &cell);
+        for (line, cell) in part.iter_mut().zip(cells) {
+            *line += &cell;
+        }
     }
     [lines, part].concat()
 }
@@ -88,8 +91,8 @@ pub(super) fn markdown(blocks: &[ReportBlock]) -> String {
             let line = |(_, row): &(_, Vec<String>)| {
                 format!("| {} |\n", row.iter().map(|cell| plain(cell)).collect::<Vec<_>>().join(" | "))
             };
-            let (rule, body) =
-                ("---|".repeat(rows[0].1.len()), rows[1..].iter().map(line).collect::<String>());
+            let rule = "---|".repeat(rows[0].1.len());
+            let body = rows[1..].iter().map(line).collect::<String>();
             format!("{}|{rule}\n{body}", line(&rows[0]))
         }
         ReportBlock::Item(name, lines, example) => {

@@ -1,8 +1,7 @@
-//! The expected result of a case, and the known finds that a failure resembles.
+//! The expected result of a case.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::LazyLock;
 
 use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, Outcome};
@@ -11,15 +10,9 @@ use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
 
-use super::suite::{Suite, SuiteEntry};
 use crate::error::{Error, Result};
-use crate::plan::Plan;
 use crate::results::{run_dir::RunDir, signature::Problem};
 use crate::spec::refuse_unused;
-
-/// The entries of the suite `finds`.
-pub(super) static FINDS: LazyLock<Vec<SuiteEntry>> =
-    LazyLock::new(|| Suite::find("finds", false).expect("a test parses the built-in suites").entries);
 
 /// What the runs of a case must show. By default, all must be valid. [`Problem::is_of_kind`] describes the kinds of violations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,9 +33,9 @@ pub(crate) struct Expect {
     pub log: Option<String>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
-    /// The least value of these measures in each valid run.
+    /// The least value of these counters in each valid run.
     pub at_least: BTreeMap<String, u64>,
-    /// A compared measure must be significantly higher than in the control. This can stand in for a violation.
+    /// A compared counter must be significantly higher than in the control. This can stand in for a violation.
     pub higher: bool,
     /// Whether the case passes even if no run shows the violation.
     pub optional: bool,
@@ -88,7 +81,7 @@ impl Expect {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
     }
 
-    /// An unknown finding for the first of these measures that is below its minimum.
+    /// An unknown finding for the first of these counters that is below its minimum.
     pub(super) fn too_low(&self, values: &BTreeMap<String, f64>) -> Option<Finding> {
         self.at_least.iter().find_map(|(name, least)| {
             let value = match values.get(name) {
@@ -137,61 +130,7 @@ impl fmt::Display for Expect {
             (true, true) => f.write_str("valid")?,
             (true, false) => write!(f, "valid, or invalid by {}", self.allowed.join(" or "))?,
         }
-        self.at_least.iter().try_for_each(|(measure, least)| write!(f, ", {measure} at least {least}"))?;
+        self.at_least.iter().try_for_each(|(counter, least)| write!(f, ", {counter} at least {least}"))?;
         f.write_str(if self.higher { ", or higher than the control" } else { "" })
-    }
-}
-
-/// The first find whose symptoms a problem has, unless the plan has a fixed version or lacks the parameters of the find.
-pub(super) fn known_find(
-    plan: &Plan,
-    problem: &Problem,
-    evidence: &Evidence,
-    run: &RunDir,
-) -> Option<&'static str> {
-    let (variation, set) = (format!("system={}", plan.system_label()), plan.settings.parameters.to_string());
-    let is_affected = |affected: &String| {
-        affected.split('@').next() == variation.split('@').next()
-            && affected.split(",param.").skip(1).all(|needed| set.split(',').any(|one| one == needed))
-    };
-    let is_possible =
-        |find: &&SuiteEntry| find.vary.iter().any(is_affected) && !find.controls.contains(&variation);
-    let explains = |expect: &Expect| {
-        let related = expect.allowed.iter().filter(|kind| *kind != "any").chain(&expect.violations);
-        problem.is_of_kind(&related.cloned().collect::<Vec<_>>()) && expect.fits(evidence, Some(run))
-    };
-    let mut possible = FINDS.iter().filter(is_possible);
-    possible.find(|find| find.expect.as_ref().is_some_and(explains)).map(|find| &*find.name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn saved_failures_resemble_only_their_finds() {
-        let find_in = |name: &str, edit: &dyn Fn(&mut Plan)| {
-            let run =
-                RunDir::open(format!("{}/../results/saved/{name}", env!("CARGO_MANIFEST_DIR")).as_ref())
-                    .expect(name);
-            let (evidence, _) = crate::results::evidence::read_evidence(&run).expect(name);
-            let mut plan = run.read_plan().expect(name);
-            edit(&mut plan);
-            let findings = crate::results::findings::read_findings(run.path()).expect(name).findings;
-            crate::results::signature::problems(&findings)
-                .iter()
-                .find_map(|(problem, _)| known_find(&plan, problem, &evidence, &run))
-        };
-        let find = |name| find_in(name, &|_| ());
-        for (parameters, expected) in [("unseal=repeat", Some("vault-stays-active")), ("unseal=once", None)] {
-            let as_vault = |plan: &mut Plan| {
-                plan.system = "vault".to_owned();
-                plan.settings.parameters = parameters.parse().expect("it has a value");
-            };
-            assert_eq!(find_in("zookeeper-lost-write", &as_vault), expected);
-        }
-        assert_eq!(find("etcd-failed-fsync"), Some("etcd-failed-fsync"));
-        assert_eq!(find("zookeeper-lost-write"), Some("zookeeper-lost-write"));
-        assert_eq!(find("power-loss-without-fsync"), None);
     }
 }

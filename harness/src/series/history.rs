@@ -1,4 +1,7 @@
 //! What the nights so far show about each signature: whether it is new, known or gone.
+//!
+//! Each night leaves one small file with its numbers of runs and its failures. A rare bug is absent in most nights, so its
+//! absence counts only after as many clean runs as its earlier rate requires.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +37,7 @@ impl Night {
         for (case, runs) in &self.runs {
             night.runs.entry(case.clone()).and_modify(|most| *most = *runs.max(most)).or_insert(*runs);
         }
-        crate::os::write(&path, &super::json(&night))
+        crate::os::write(&path, &super::encode::json(&night))
     }
 }
 
@@ -100,7 +103,8 @@ pub(super) fn rows(nights: &[Night]) -> Vec<TrackedFailure> {
             if !is_seen && runs > 0 {
                 row.clean += runs;
                 if row.clean >= needed_to_be_gone(row.failures, row.runs) {
-                    (row.is_news, row.state) = (row.state != Recurrence::Gone, Recurrence::Gone);
+                    row.is_news = row.state != Recurrence::Gone;
+                    row.state = Recurrence::Gone;
                 }
             }
         }

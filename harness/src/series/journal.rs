@@ -1,4 +1,7 @@
 //! The journal of one shard of a series: a header, one line per finished unit of work, and a last line when it has ended.
+//!
+//! The journal is the only state of a series. Each line is synced before the work counts, so a killed series continues from
+//! it, and the reports of one shard or of all are computed from journals alone.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -18,6 +21,9 @@ use crate::results::run_dir::fresh_directory;
 use crate::results::signature::Signature;
 
 pub(crate) const FILE: &str = "journal.jsonl";
+
+/// The reports beside a journal whose series has ended.
+pub(super) const REPORTS: [&str; 4] = ["summary.md", "junit.xml", "index.html", "summary.json"];
 
 /// Part `number` of a series, counted from 1, for one of several machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +59,7 @@ pub(super) struct SeriesHeader {
 }
 
 /// A finished unit: a run on real processes, or a batch of simulated runs.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     /// The position of the case.
     pub case: usize,
@@ -126,15 +132,7 @@ impl SeriesJournal {
                 "this series has ended before".to_owned()
             }
             Ok((_, lines, length)) => {
-                journal.file.set_len(length).map_err(failed)?;
-                // If this attempt is killed, no earlier end may stand for it.
-                journal
-                    .append(&JournalLine::End(SeriesEnd { is_interrupted: true, ..SeriesEnd::default() }))?;
-                super::report::FILES.iter().for_each(|name| drop(fs::remove_file(directory.join(name))));
-                let work = |line| if let JournalLine::Work(record) = line { Some(*record) } else { None };
-                let done = lines.into_iter().filter_map(work).collect::<Vec<_>>();
-                let runs = done.iter().map(|record| record.tally.runs).sum::<u64>();
-                print_progress(&format!("continuing after {runs} runs"));
+                let done = journal.resume(lines, length)?;
                 return Ok((journal, done));
             }
         };
@@ -146,6 +144,25 @@ impl SeriesJournal {
         let (mut journal, done) = Self::open(directory, journal.header.clone(), budget)?;
         journal.take_over(&place)?;
         Ok((journal, done))
+    }
+
+    /// Continues after the complete lines, which end at byte `length`. Returns the finished units.
+    fn resume(&self, lines: Vec<JournalLine>, length: u64) -> Result<Vec<Record>> {
+        self.file.set_len(length).map_err(|error| Error::io("write", &self.directory.join(FILE), &error))?;
+        // If this attempt is killed, no earlier end may stand for it.
+        self.append(&JournalLine::End(SeriesEnd { is_interrupted: true, ..SeriesEnd::default() }))?;
+        for name in REPORTS {
+            let _ = fs::remove_file(self.directory.join(name));
+        }
+        let mut done = Vec::new();
+        for line in lines {
+            if let JournalLine::Work(record) = line {
+                done.push(*record);
+            }
+        }
+        let runs: u64 = done.iter().map(|record| record.tally.runs).sum();
+        print_progress(&format!("continuing after {runs} runs"));
+        Ok(done)
     }
 
     /// Returns the directories of earlier nights of this shard that neither have a report nor are still running.
@@ -189,7 +206,9 @@ impl SeriesJournal {
         for line in lines {
             match line {
                 JournalLine::Work(record) => {
-                    record.tally.failures.into_iter().for_each(|group| add_group(&mut groups, group));
+                    for group in record.tally.failures {
+                        add_group(&mut groups, group);
+                    }
                 }
                 JournalLine::Carried(group) => add_group(&mut groups, *group),
                 _ => {}
@@ -210,7 +229,7 @@ impl SeriesJournal {
 
     pub(super) fn append(&self, line: &JournalLine) -> Result<()> {
         let written = (&self.file)
-            .write_all((super::json(line) + "\n").as_bytes())
+            .write_all((super::encode::json(line) + "\n").as_bytes())
             .and_then(|()| self.file.sync_data());
         written.map_err(|error| Error::io("write", &self.directory.join(FILE), &error))
     }
@@ -224,7 +243,7 @@ impl Drop for SeriesJournal {
 }
 
 fn is_reported(directory: &Path) -> bool {
-    super::report::FILES.iter().all(|name| directory.join(name).exists())
+    REPORTS.iter().all(|name| directory.join(name).exists())
 }
 
 /// Moves the directory of a series into `replaced`, and returns its new place.
@@ -279,12 +298,16 @@ impl SeriesHeader {
 
     /// Names what differs, if the headers differ.
     pub(super) fn difference(&self, other: &Self) -> &'static str {
-        match () {
-            () if self.label != other.label => "the night or the entries",
-            () if self.suite != other.suite || self.entries != other.entries => "the entries",
-            () if self.shard.of != other.shard.of => "the number of shards",
-            () if self.harness != other.harness => "the build of the harness",
-            () => "a program, description, scenario or tactic",
+        if self.label != other.label {
+            "the night or the entries"
+        } else if self.suite != other.suite || self.entries != other.entries {
+            "the entries"
+        } else if self.shard.of != other.shard.of {
+            "the number of shards"
+        } else if self.harness != other.harness {
+            "the build of the harness"
+        } else {
+            "a program, description or scenario"
         }
     }
 }

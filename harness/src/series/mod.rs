@@ -11,11 +11,16 @@
 mod case;
 mod compare;
 mod document;
+mod encode;
 mod examples;
 mod expect;
-mod guided;
+mod finds;
 mod history;
+mod investigate;
 mod journal;
+mod junit;
+mod options;
+mod picture;
 mod report;
 mod runner;
 pub(crate) mod suite;
@@ -23,46 +28,32 @@ mod summary;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod wording;
 mod work;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use case::Prepared;
 pub(crate) use compare::DECISIVE;
 pub(crate) use journal::{FILE as JOURNAL, Shard};
 use journal::{JournalLine, SeriesHeader, SeriesJournal};
+pub(crate) use options::{Judging, SeriesOptions};
 pub(crate) use report::{Finished, write as write_report};
 use runner::SeriesRunner;
 use suite::Suite;
-pub(crate) use summary::Judging;
-use systems::program::{sha256, sha256_of};
+use systems::program::sha256;
 
 use crate::error::{Error, Result};
 use crate::report::print_progress;
 use crate::run::child::cancel_on_signals;
+use crate::series::encode::digest;
+use crate::series::work::Worker;
 
 /// The budget of a suite with an entry that has no number of runs.
 const BUDGET: Duration = Duration::from_secs(3600);
 /// How often a series starts anew because a program under test changes while it runs.
 const RESTARTS_MAX: u32 = 3;
-
-/// How a series runs, and where it writes.
-pub(crate) struct SeriesOptions {
-    /// The date from which the seeds come, for entries that have no seed.
-    pub night: String,
-    pub shard: Shard,
-    pub budget: Option<Duration>,
-    /// The number of runs at the same time. `None`: as many as the processors sustain.
-    pub jobs: Option<u32>,
-    /// Whether every case gets all its runs, even if its entry is decided.
-    pub is_exhaustive: bool,
-    pub keeps_runs: bool,
-    pub allows_programs: bool,
-    pub results: PathBuf,
-    pub tun: PathBuf,
-    pub judging: Judging,
-}
 
 /// Runs a series, or the rest of an interrupted one.
 ///
@@ -71,11 +62,15 @@ pub(crate) struct SeriesOptions {
 /// Fails if an entry is invalid or a file cannot be written. An error of a single run is part of the result.
 pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
     let is_open = suite.entries.iter().any(|entry| entry.runs.is_none());
-    let (budget, began) = (options.budget.or(is_open.then_some(BUDGET)), Instant::now());
-    let (night, shard) = (suite.is_night().then(|| options.night.clone()), options.shard);
+    let budget = options.budget.or(is_open.then_some(BUDGET));
+    let began = Instant::now();
+    let night = suite.is_night().then(|| options.night.clone());
+    let shard = options.shard;
     let mut entries = suite.entries.clone();
     let first_seed = journal::first_seed(&options.night)?;
-    entries.iter_mut().for_each(|entry| entry.seed = entry.seed.or(Some(first_seed)));
+    for entry in &mut entries {
+        entry.seed.get_or_insert(first_seed);
+    }
     let label = night.clone().unwrap_or_else(|| digest(&entries)[..8].to_owned());
     let directory = options.results.join(&suite.name).join(format!("{label}-{shard}"));
     let harness = sha256(Path::new("/proc/self/exe"))?;
@@ -96,19 +91,20 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
         if restarts == 0 {
             cancel_on_signals()?;
         }
-        let runner = SeriesRunner::new(&cases, &journal, done, earlier.last(), budget, options);
-        runner.collect_interrupted()?;
+        let worker = Worker::new(&cases, &journal, options);
+        let runner = SeriesRunner::new(&worker, done, earlier.last(), budget);
+        worker.collect_interrupted()?;
         let Some(mut end) = runner.run()? else {
             print_progress("a program under test has changed");
             continue;
         };
         if end.is_interrupted {
-            runner.collect_interrupted()?;
+            worker.collect_interrupted()?;
         }
         if let Some(saved) = &suite.saved {
-            end.problems.extend(examples::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
+            end.problems.extend(investigate::check_saved(saved).unwrap_or_else(|error| vec![error.message]));
         }
-        examples::investigate(&runner, &earlier)?;
+        investigate::investigate(&runner, &earlier)?;
         journal.append(&JournalLine::End(end))?;
         let shards = std::slice::from_ref(&directory);
         return write_report(shards, Some(&directory), &options.results, &options.judging);
@@ -120,12 +116,4 @@ pub(crate) fn run(suite: &Suite, options: &SeriesOptions) -> Result<Finished> {
 pub(crate) fn is_named_as_shard(directory: &Path) -> bool {
     let name = directory.file_name().unwrap_or_default().to_string_lossy();
     name.rsplit_once('-').is_some_and(|(_, shard)| Shard::parse(&shard.replace("of", "/")).is_ok())
-}
-
-fn json(value: &impl serde::Serialize) -> String {
-    serde_json::to_string(value).expect("all keys are strings")
-}
-
-fn digest(value: &impl serde::Serialize) -> String {
-    sha256_of(json(value).as_bytes())
 }

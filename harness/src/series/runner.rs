@@ -5,9 +5,6 @@
 //! soon as the processors have had the time that the previous one is expected to use. This also spreads the peaks of booting
 //! and judging.
 
-use super::guided::TIMEOUTS_PER_RUN;
-use crate::plan::RunConfig;
-use crate::plan::consent::Admitted;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -17,14 +14,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::case::Prepared;
 use super::history::Night;
-use super::journal::{JournalLine, Record, SeriesEnd, SeriesJournal};
-use super::suite::SuiteEntry;
+use super::journal::{JournalLine, Record, SeriesEnd};
 use super::tally::{FailureGroup, Tally};
-use super::{SeriesOptions, compare, examples};
+use super::work::{Unit, Worker};
+use super::{compare, examples};
 use crate::error::{Error, Result};
 use crate::os::pool::{cores, work_on};
 use crate::report::ProgressView;
-use crate::results::signature::Signature;
 use crate::run::child::is_interrupted;
 
 /// The part of the processor time that runs may use. They have peaks.
@@ -33,27 +29,15 @@ const CPU_SHARE: f64 = 0.75;
 const CORES_ASSUMED: f64 = 0.4;
 /// The maximum number of runs per processor, which limits their memory.
 const JOBS_PER_CORE: usize = 5;
-/// The time that a run needs to boot, recover and be judged, in seconds.
-const OVERHEAD_S: f64 = 3.0;
+
 /// The maximum number of simulated runs in a unit.
 const BATCH_MAX: u64 = 50;
 /// A case ends after this many successive units without a verdict.
 const ERRORS_MAX: u32 = 3;
 
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Unit {
-    pub case: usize,
-    /// `None` if the unit repeats a failure of the last night.
-    pub number: Option<u64>,
-    pub seeds: Range<u64>,
-    /// The expected processor time, in seconds.
-    cpu_s: f64,
-}
-
 pub(super) struct SeriesRunner<'a> {
-    pub cases: &'a [Prepared],
-    pub journal: &'a SeriesJournal,
-    pub options: &'a SeriesOptions,
+    pub worker: &'a Worker<'a>,
+    cases: &'a [Prepared],
     pub budget: Option<Duration>,
     began: Instant,
     /// The time that earlier attempts have used, in seconds.
@@ -64,8 +48,8 @@ pub(super) struct SeriesRunner<'a> {
 #[derive(Default)]
 pub(super) struct RunnerState {
     pub tallies: Vec<Tally>,
-    /// The signatures that have an example.
-    pub examples: BTreeSet<Signature>,
+    /// The time of the last line of progress, in seconds.
+    printed_s: f64,
     cases: Vec<CaseProgress>,
     /// Failures of the last night, which are tried first: case and seed.
     retries: VecDeque<(usize, u64)>,
@@ -98,13 +82,12 @@ fn runs_of(unit: u64, is_simulated: bool) -> Range<u64> {
 
 impl<'a> SeriesRunner<'a> {
     pub(super) fn new(
-        cases: &'a [Prepared],
-        journal: &'a SeriesJournal,
+        worker: &'a Worker<'a>,
         done: Vec<Record>,
         last_night: Option<&Night>,
         budget: Option<Duration>,
-        options: &'a SeriesOptions,
     ) -> Self {
+        let Worker { cases, journal, options, .. } = *worker;
         let failed = last_night.into_iter().flat_map(|night| &night.failures).flat_map(|group| &group.seeds);
         let failed = failed.filter_map(|(name, seed)| {
             Some((cases.iter().position(|known| known.case.name == *name)?, *seed))
@@ -121,13 +104,20 @@ impl<'a> SeriesRunner<'a> {
             ..RunnerState::default()
         };
         let used_s = done.iter().map(|record| record.ended_s).fold(0.0, f64::max);
-        let runner =
-            Self { cases, journal, options, budget, began: Instant::now(), used_s, state: Mutex::new(state) };
+        let runner = Self { worker, cases, budget, began: Instant::now(), used_s, state: Mutex::new(state) };
         let mut state = runner.state();
-        done.iter().for_each(|record| state.cases[record.case].started.extend(record.unit));
-        (0..cases.len()).for_each(|case| runner.advance(&mut state, case));
-        done.into_iter().for_each(|record| runner.add(&mut state, record));
-        (0..journal.header.entries.len()).for_each(|entry| runner.decide(&mut state, entry));
+        for record in &done {
+            state.cases[record.case].started.extend(record.unit);
+        }
+        for case in 0..cases.len() {
+            runner.advance(&mut state, case);
+        }
+        for record in done {
+            runner.add(&mut state, record);
+        }
+        for entry in 0..journal.header.entries.len() {
+            runner.decide(&mut state, entry);
+        }
         drop(state);
         runner
     }
@@ -140,85 +130,90 @@ impl<'a> SeriesRunner<'a> {
         self.used_s + self.began.elapsed().as_secs_f64()
     }
 
-    pub(super) fn entry(&self, case: usize) -> &'a SuiteEntry {
-        &self.journal.header.entries[self.cases[case].case.entry]
-    }
-
-    /// The positions of the cases of an entry.
-    pub(super) fn cases_of(&self, entry: usize) -> Range<usize> {
-        self.cases.partition_point(|known| known.case.entry < entry)
-            ..self.cases.partition_point(|known| known.case.entry <= entry)
-    }
-
     /// Performs units until none is left or fits. Returns `None` if a program under test has changed.
     pub(super) fn run(&self) -> Result<Option<SeriesEnd>> {
         let is_simulated = self.cases.iter().all(|known| known.case.spec.simulated);
-        let is_paced = self.options.jobs.is_none() && !is_simulated;
+        let is_paced = self.worker.options.jobs.is_none() && !is_simulated;
         let most = cores() * if is_simulated { 1 } else { JOBS_PER_CORE };
-        let jobs = self.options.jobs.map_or(most, |jobs| jobs as usize);
-        let all_runs = (0..self.cases.len()).filter_map(|case| self.entry(case).runs).sum::<u64>()
-            / self.options.shard.of;
+        let jobs = self.worker.options.jobs.map_or(most, |jobs| jobs as usize);
+        let all_runs = (0..self.cases.len()).filter_map(|case| self.worker.entry(case).runs).sum::<u64>()
+            / self.worker.options.shard.of;
         let parts = self.budget.map_or(all_runs, |budget| budget.as_secs());
-        let progress = ProgressView::new(&self.journal.header.suite, parts);
+        let progress = ProgressView::new(&self.worker.journal.header.suite, parts);
         progress.line(&format!(
             "{}; the journal is in {}",
             count(self.cases.len(), "case"),
-            self.journal.directory.display()
+            self.worker.journal.directory.display()
         ));
-        let printed_s = Mutex::new(self.elapsed_s());
         work_on(std::iter::from_fn(|| self.next(is_paced)), jobs, |unit| {
-            let record = self.perform(&unit);
-            let has_changed = self.cases[unit.case].has_changed();
-            let mut state = self.state();
-            state.has_changed |= has_changed;
-            if is_interrupted() || has_changed {
-                // The unit will be repeated, but a failure on real processes may not recur.
-                let is_real = !self.cases[unit.case].case.spec.simulated;
-                for group in record
-                    .tally
-                    .failures
-                    .into_iter()
-                    .filter(|group| is_real && group.signature.problem.is_of_system())
-                {
-                    state.error =
-                        state.error.take().or(self.journal.append(&JournalLine::Carried(group.into())).err());
-                }
-                return;
+            let covered = self.state().tallies[unit.case].covered.clone();
+            let mut record = self.worker.perform(&unit, covered);
+            record.ended_s = self.elapsed_s();
+            if let Err(error) = self.finish(&unit, record, &progress) {
+                self.state().error.get_or_insert(error);
             }
-            let (name, now_s) = (&self.cases[unit.case].case.name, record.ended_s);
-            let mut printed_s = printed_s.lock();
-            // Simulated runs are too many for a line each.
-            if !self.cases[unit.case].case.spec.simulated || now_s - *printed_s > 10.0 {
-                *printed_s = now_s;
-                let (seed, result) = (record.seed, result(&record.tally));
-                progress.line(&format!("after {now_s:.0} s · {name} · seed {seed} · {result}"));
-            }
-            let line = JournalLine::Work(record.into());
-            state.error = state.error.take().or(self.journal.append(&line).err());
-            state.running.retain(|other| *other != unit);
-            if let JournalLine::Work(record) = line {
-                self.add(&mut state, *record);
-            }
-            self.decide(&mut state, self.cases[unit.case].case.entry);
-            let runs = state.tallies.iter().map(|tally| tally.runs).sum::<u64>();
-            progress
-                .at(if self.budget.is_some() { now_s as u64 } else { runs }, &count(runs as usize, "run"));
         });
         progress.clear();
         let mut state = self.state();
-        state.error.take().map_or(Ok(()), Err)?;
+        match state.error.take() {
+            Some(error) => Err(error),
+            None if state.has_changed && !is_interrupted() => Ok(None),
+            None => Ok(Some(self.end(&state))),
+        }
+    }
+
+    /// Writes a unit into the journal, and counts it.
+    fn finish(&self, unit: &Unit, record: Record, progress: &ProgressView) -> Result<()> {
+        let case = &self.cases[unit.case].case;
+        let has_changed = self.cases[unit.case].has_changed();
+        let mut state = self.state();
+        state.has_changed |= has_changed;
+        if is_interrupted() || has_changed {
+            // The unit will be repeated, but a failure on real processes may not recur.
+            for group in record.tally.failures {
+                if !case.spec.simulated && group.signature.problem.is_of_system() {
+                    self.worker.journal.append(&JournalLine::Carried(group.into()))?;
+                }
+            }
+            return Ok(());
+        }
+        let now_s = record.ended_s;
+        // Simulated runs are too many for a line each.
+        if !case.spec.simulated || now_s - state.printed_s > 10.0 {
+            state.printed_s = now_s;
+            progress.line(&format!(
+                "after {now_s:.0} s · {} · seed {} · {}",
+                case.name,
+                record.seed,
+                result(&record.tally)
+            ));
+        }
+        self.worker.journal.append(&JournalLine::Work(record.clone().into()))?;
+        state.running.retain(|other| other != unit);
+        self.add(&mut state, record);
+        self.decide(&mut state, case.entry);
+        let runs: u64 = state.tallies.iter().map(|tally| tally.runs).sum();
+        progress.at(if self.budget.is_some() { now_s as u64 } else { runs }, &count(runs as usize, "run"));
+        Ok(())
+    }
+
+    /// Returns how the series has ended, with the cases that have not got all their runs.
+    fn end(&self, state: &RunnerState) -> SeriesEnd {
         let mut end = SeriesEnd { is_interrupted: is_interrupted(), ..SeriesEnd::default() };
         for (case, prepared) in self.cases.iter().enumerate() {
             if let Err(error) = &prepared.planner {
                 end.unfinished.insert(case, error.message.clone());
-            } else if self.open_seeds(&state, case).is_some() && !end.is_interrupted {
+            } else if self.open_seeds(state, case).is_some() && !end.is_interrupted {
                 end.budget = self.budget;
-                let reason = "the budget ended before its last run; a higher --budget continues it";
-                let is_short = self.entry(case).runs.is_some() || state.tallies[case].runs == 0;
-                end.unfinished.extend(is_short.then(|| (case, reason.to_owned())));
+                if self.worker.entry(case).runs.is_some() || state.tallies[case].runs == 0 {
+                    end.unfinished.insert(
+                        case,
+                        "the budget ended before its last run; a higher --budget continues it".to_owned(),
+                    );
+                }
             }
         }
-        Ok((!state.has_changed || end.is_interrupted).then_some(end))
+        end
     }
 
     /// Waits until the next unit may start. Returns `None` if none is left, or fits into the budget.
@@ -235,7 +230,7 @@ impl<'a> SeriesRunner<'a> {
                     return Some(unit);
                 }
                 // A pair that is still running may have to be replaced.
-                if state.running.iter().all(|unit| !self.entry(unit.case).replaces_pairs()) {
+                if state.running.iter().all(|unit| !self.worker.entry(unit.case).replaces_pairs()) {
                     return None;
                 }
             }
@@ -251,7 +246,7 @@ impl<'a> SeriesRunner<'a> {
         let left_s =
             self.budget.map_or(f64::INFINITY, |budget| budget.as_secs_f64() * share) - self.elapsed_s();
         let fits = |state: &RunnerState, case: usize| {
-            state.cases[case].longest_s.max(self.shortest_s(case)) <= left_s
+            state.cases[case].longest_s.max(self.cases[case].run_s) <= left_s
         };
         let unit = |state: &RunnerState, case, number, seeds: Range<u64>| Unit {
             case,
@@ -265,7 +260,8 @@ impl<'a> SeriesRunner<'a> {
             }
         }
         let order = |&case: &usize| {
-            let (cases, next) = (self.cases_of(self.cases[case].case.entry), state.cases[case].next);
+            let cases = self.worker.cases_of(self.cases[case].case.entry);
+            let next = state.cases[case].next;
             let running =
                 state.running.iter().filter(|unit| cases.contains(&unit.case)).map(|unit| unit.cpu_s);
             let spent_s =
@@ -273,13 +269,14 @@ impl<'a> SeriesRunner<'a> {
             // Pairs begin with either case in turn.
             let turn =
                 if state.cases[case].started.len().is_multiple_of(2) { case } else { usize::MAX - case };
-            let share_ms = (spent_s * 1000.0) as u64 / u64::from(self.entry(case).weight.unwrap_or(1));
+            let share_ms = (spent_s * 1000.0) as u64 / u64::from(self.worker.entry(case).weight.unwrap_or(1));
             (share_ms, cases.start, next, turn)
         };
         let case = (0..self.cases.len())
             .filter(|&case| fits(state, case) && self.open_seeds(state, case).is_some())
             .min_by_key(order)?;
-        let (number, seeds) = (state.cases[case].next, self.open_seeds(state, case)?);
+        let number = state.cases[case].next;
+        let seeds = self.open_seeds(state, case)?;
         state.cases[case].started.insert(number);
         self.advance(state, case);
         Some(unit(state, case, Some(number), seeds))
@@ -287,32 +284,37 @@ impl<'a> SeriesRunner<'a> {
 
     /// The seeds of the next unit of a case, if it needs one.
     fn open_seeds(&self, state: &RunnerState, case: usize) -> Option<Range<u64>> {
-        let (entry, known, progress) = (self.entry(case), &self.cases[case].case, &state.cases[case]);
+        let entry = self.worker.entry(case);
+        let known = &self.cases[case].case;
+        let progress = &state.cases[case];
         // A comparison has no batches, because its number of runs can still grow.
         let runs = runs_of(progress.next, known.spec.simulated && !entry.replaces_pairs());
         let first = entry.seed?;
-        let replacements = compare::replacements(entry, &state.tallies[self.cases_of(known.entry)]);
-        let end =
-            runs.end.min(entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.options.shard.of));
+        let replacements = compare::replacements(entry, &state.tallies[self.worker.cases_of(known.entry)]);
+        let end = runs
+            .end
+            .min(entry.runs.map_or(u64::MAX, |runs| runs + replacements * self.worker.options.shard.of));
         // The last round is completed, so that each run has its control.
         let is_in_round = || {
-            self.cases_of(known.entry).any(|other| state.cases[other].started.last() >= Some(&progress.next))
+            self.worker
+                .cases_of(known.entry)
+                .any(|other| state.cases[other].started.last() >= Some(&progress.next))
         };
         let is_decided =
             self.has_shown_flaw(state, case) || state.decided.contains(&known.entry) && !is_in_round();
         let is_broken = self.cases[case].planner.is_err() || progress.successive_errors >= ERRORS_MAX;
-        (runs.start < end && !is_broken && (self.options.is_exhaustive || !is_decided))
+        (runs.start < end && !is_broken && (self.worker.options.is_exhaustive || !is_decided))
             .then(|| first + runs.start..first + end)
     }
 
     fn has_shown_flaw(&self, state: &RunnerState, case: usize) -> bool {
-        state.tallies[case].hits > 0 && self.entry(case).measures.is_empty()
+        state.tallies[case].hits > 0 && self.worker.entry(case).counters.is_empty()
     }
 
     fn advance(&self, state: &mut RunnerState, case: usize) {
         let progress = &mut state.cases[case];
         while progress.started.contains(&progress.next)
-            || !self.options.shard.has(self.cases[case].case.entry, progress.next)
+            || !self.worker.options.shard.has(self.cases[case].case.entry, progress.next)
         {
             progress.next += 1;
         }
@@ -327,24 +329,17 @@ impl<'a> SeriesRunner<'a> {
 
     /// An entry is decided when its cases have shown their flaws, or differ significantly.
     fn decide(&self, state: &mut RunnerState, entry: usize) {
-        let cases = self.cases_of(entry);
+        let cases = self.worker.cases_of(entry);
         let mut flawed = cases.clone().filter(|&case| self.cases[case].case.expect.is_flaw()).peekable();
         let is_found = flawed.peek().is_some() && flawed.all(|case| self.has_shown_flaw(state, case));
         // The test takes the pairs in the order of their seeds, because the order in which they end depends on them.
         let running = state.running.iter().filter(|unit| cases.contains(&unit.case));
         let end = running.map(|unit| unit.seeds.start).min().unwrap_or(u64::MAX);
-        if is_found || compare::differs(&self.journal.header.entries[entry], &state.tallies[cases], end) {
+        if is_found
+            || compare::differs(&self.worker.journal.header.entries[entry], &state.tallies[cases], end)
+        {
             state.decided.insert(entry);
         }
-    }
-
-    fn shortest_s(&self, case: usize) -> f64 {
-        let (known, config) = (&self.cases[case].case, self.cases[case].config());
-        let length = |config: &Admitted<RunConfig>| match known.is_guided && known.spec.time_limit.is_none() {
-            true => Duration::from_millis(TIMEOUTS_PER_RUN * config.settings.election_ms) / config.speed(),
-            false => config.duration(),
-        };
-        config.map_or(0.0, |config| length(config).as_secs_f64() + OVERHEAD_S)
     }
 
     /// The expected processor time of a run: the mean of its case, or what the other cases of its system suggest.
@@ -354,12 +349,15 @@ impl<'a> SeriesRunner<'a> {
             return tally.cpu_s / tally.runs as f64;
         }
         let system = |case: usize| self.cases[case].config().map(|config| &config.system);
-        let similar = (0..self.cases.len())
-            .filter(|&other| system(other) == system(case))
-            .map(|other| &state.tallies[other]);
-        let (cpu_s, seconds) =
-            similar.fold((0.0, 0.0), |sums, tally| (sums.0 + tally.cpu_s, sums.1 + tally.seconds));
-        self.shortest_s(case).max(0.1) * if cpu_s > 0.0 { cpu_s / seconds } else { CORES_ASSUMED }
+        let mut cpu_s = 0.0;
+        let mut seconds = 0.0;
+        for (other, tally) in state.tallies.iter().enumerate() {
+            if system(other) == system(case) {
+                cpu_s += tally.cpu_s;
+                seconds += tally.seconds;
+            }
+        }
+        self.cases[case].run_s.max(0.1) * if cpu_s > 0.0 { cpu_s / seconds } else { CORES_ASSUMED }
     }
 }
 

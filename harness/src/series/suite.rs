@@ -10,8 +10,9 @@ use systems::{file, names};
 
 use super::expect::Expect;
 use crate::error::{Error, Result};
-use crate::simulation::BLACK_BOX;
+use crate::plan::BLACK_BOX;
 use crate::spec::RunSpec;
+use crate::spec::syntax::merge;
 
 /// The built-in suites that are files, each with its text. The first is the default.
 pub(crate) const FILES: [(&str, &str); 5] = [
@@ -23,7 +24,7 @@ pub(crate) const FILES: [(&str, &str); 5] = [
 ];
 /// The number of runs of a search in the black box: three minutes on two cores.
 const BLACK_BOX_RUNS: u64 = 60;
-/// The measure that is not computed from the history: packets per second between nodes, or simulated messages.
+/// The counter that is not computed from the history: packets per second between nodes, or simulated messages.
 pub(crate) const PACKETS: &str = "packets_per_s";
 
 #[derive(Clone, Debug, Default)]
@@ -60,21 +61,21 @@ pub(crate) struct SuiteEntry {
     /// The share of the processor time, relative to other entries.
     pub weight: Option<u32>,
     pub search: Option<SearchKind>,
-    /// The measures that the report shows.
-    pub measures: Vec<String>,
-    /// The measures in which the two cases are tested for a difference.
+    /// The counters that the report shows.
+    pub counters: Vec<String>,
+    /// The counters in which the two cases are tested for a difference.
     pub compare: Vec<String>,
-    /// Whether a run need not reach the situations and bounds of its scenario, which assume Raft.
+    /// Whether a run need not meet the expectations of its scenario, which assume Raft.
     pub faults_only: bool,
 }
 
 /// How the plans of an entry are drawn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum SearchKind {
     /// Each seed has the plan of a single run
     Random,
-    /// Tactics take turns, and choose the nodes, settings, workload and speed of each run
+    /// Each seed also draws the nodes, settings and clients; scenarios take turns to choose them
     Guided,
 }
 
@@ -107,10 +108,9 @@ impl Suite {
     /// A suite whose one entry comes from the command line. Its runs must be valid, and have the seeds from 1 on.
     pub(crate) fn single(name: &str, entry: SuiteEntry) -> Self {
         // A described system gets the search, unless the user has chosen its faults or wants a comparison.
-        let is_described =
-            entry.run.cluster.system().is_ok_and(|(system, _)| system.facts().described.is_some());
-        let (name, search) =
-            (name.to_owned(), entry.search.or((!is_described).then_some(SearchKind::Random)));
+        let is_described = entry.run.cluster.system().is_ok_and(|(system, _)| !system.is_built_in);
+        let name = name.to_owned();
+        let search = (!is_described && entry.run.scenario.is_none()).then_some(SearchKind::Random);
         let entry = SuiteEntry {
             name: name.clone(),
             expect: Some(Expect::default()),
@@ -123,23 +123,27 @@ impl Suite {
 
     /// The suite `bugs` for a system without a trace: the default search for each planted bug. Any violation counts.
     pub(crate) fn black_box(is_simulated: bool) -> Result<Self> {
-        let entry = |name: &str, about: &str, bug: Option<&str>| {
-            let violations = Vec::from_iter(bug.map(|_| "any"));
-            let Json::Object(entry) = json!({
-                "name": name, "about": about, "run": { "system": BLACK_BOX, "bug": bug }, "expect": { "violations": violations },
-                "runs": BLACK_BOX_RUNS * if is_simulated && bug.is_none() { 25 } else { 1 }, "search": SearchKind::Guided, "seed": 1,
-            }) else {
-                unreachable!("this is an object")
-            };
-            entry
+        let correct = SuiteEntry {
+            name: "correct".to_owned(),
+            about: "the same search without a bug".to_owned(),
+            run: RunSpec::from_settings(&format!("system={BLACK_BOX}"))?,
+            runs: Some(BLACK_BOX_RUNS * if is_simulated { 25 } else { 1 }),
+            seed: Some(1),
+            ..SuiteEntry::default()
         };
-        let bugs = BUGS.iter().map(|bug| entry(bug.name, bug.about, Some(bug.name)));
-        let entries =
-            [entry("correct", "the same search without a bug", None)].into_iter().chain(bugs).collect();
-        Ok(Self {
-            is_built_in: true,
-            ..Self::of("black-box", SuiteFile { entries, ..SuiteFile::default() })?
-        })
+        let mut entries = vec![correct.clone()];
+        for bug in &*BUGS {
+            let mut entry = SuiteEntry {
+                name: bug.name.to_owned(),
+                about: bug.about.to_owned(),
+                runs: Some(BLACK_BOX_RUNS),
+                expect: Some(Expect { violations: vec!["any".to_owned()], ..Expect::default() }),
+                ..correct.clone()
+            };
+            entry.run.cluster.bug = Some(bug.name.to_owned());
+            entries.push(entry);
+        }
+        Ok(Self { name: BLACK_BOX.to_owned(), entries, is_built_in: true, ..Self::default() })
     }
 
     /// Reads a file, or returns the built-in suite with this name. The suite `bugs` has more runs if it `is_simulated`.
@@ -150,7 +154,7 @@ impl Suite {
                 "each planted bug of raft-kv must be found, and the correct system must cause no alarm"
                     .to_owned();
             let entries = BUGS.iter().flat_map(|bug| bug_entries(bug, is_simulated)).collect();
-            return Self::of(text, SuiteFile { about, entries, ..SuiteFile::default() }).map(built_in);
+            return Ok(built_in(Self { name: text.to_owned(), about, entries, ..Self::default() }));
         } else if let Some((_, toml)) = FILES.iter().find(|(name, _)| *name == text) {
             return Self::parse(text, toml).map(built_in);
         } else if !text.contains(['.', '/']) {
@@ -168,32 +172,10 @@ impl Suite {
 
     fn parse(name: &str, text: &str) -> Result<Self> {
         let help = "`harness init` writes an example with comments";
-        Self::of(name, toml::from_str(text).map_err(|error| Error::usage(error).help(help))?)
-    }
-
-    fn of(name: &str, SuiteFile { about, saved, defaults, entries }: SuiteFile) -> Result<Self> {
-        let entry = |own: Map<String, Json>| {
-            let place = format!("entry {}", own.get("name").and_then(Json::as_str).unwrap_or_default());
-            let mut fields = Map::new();
-            for mut table in [defaults.clone(), own] {
-                // These words replace the whole table.
-                let words = [("valid", json!({})), ("invalid", json!({ "violations": ["any"] }))];
-                if let Some((_, expect)) =
-                    words.into_iter().find(|(word, _)| table.get("expect").is_some_and(|own| own == word))
-                {
-                    fields.remove("expect");
-                    table["expect"] = expect;
-                }
-                merge(&mut fields, table);
-            }
-            // Serde does not name a field with a wrong type.
-            for (field, value) in &fields {
-                SuiteEntry::deserialize(json!({ field: value }))
-                    .map_err(|error| Error::usage(format!("{place}: {field}: {error}")))?;
-            }
-            SuiteEntry::deserialize(Json::Object(fields)).map_err(Error::usage)
-        };
-        let entries = entries.into_iter().map(entry).collect::<Result<Vec<_>>>()?;
+        let SuiteFile { about, saved, defaults, entries } =
+            toml::from_str(text).map_err(|error| Error::usage(error).help(help))?;
+        let entries =
+            entries.into_iter().map(|own| entry(defaults.clone(), own)).collect::<Result<Vec<_>>>()?;
         cases(&entries)?;
         Ok(Self { name: name.to_owned(), about, saved, entries, ..Self::default() })
     }
@@ -216,7 +198,10 @@ impl Suite {
 
     /// Replaces the variations of all entries. One that an entry with `vary` does not list there is a control.
     pub(crate) fn vary(&mut self, variations: &[String]) {
-        for entry in self.entries.iter_mut().filter(|_| !variations.is_empty()) {
+        if variations.is_empty() {
+            return;
+        }
+        for entry in &mut self.entries {
             let is_listed = |text: &String| {
                 entry.vary.contains(text) || entry.vary.is_empty() && !entry.controls.contains(text)
             };
@@ -235,14 +220,21 @@ impl Suite {
     }
 }
 
-/// Sets fields, also within tables.
-fn merge(base: &mut Map<String, Json>, fields: Map<String, Json>) {
-    for (name, value) in fields {
-        match (base.get_mut(&name), value) {
-            (Some(Json::Object(base)), Json::Object(fields)) => merge(base, fields),
-            (_, value) => drop(base.insert(name, value)),
+/// Reads an entry from its own fields and the defaults of its file.
+fn entry(defaults: Map<String, Json>, own: Map<String, Json>) -> Result<SuiteEntry> {
+    let mut fields = json!({});
+    for table in [defaults, own] {
+        merge(&mut fields, table.into());
+        // These words replace the whole table.
+        match fields["expect"].as_str() {
+            Some("valid") => fields["expect"] = json!({}),
+            Some("invalid") => fields["expect"] = json!({ "violations": ["any"] }),
+            _ => {}
         }
     }
+    serde_path_to_error::deserialize(&fields).map_err(|error| {
+        Error::usage(format!("entry {}: {error}", fields["name"].as_str().unwrap_or_default()))
+    })
 }
 
 /// Checks the entries and returns their cases. The controls of an entry come first.
@@ -265,22 +257,31 @@ pub(crate) fn cases(entries: &[SuiteEntry]) -> Result<Vec<SuiteCase>> {
 
 impl SuiteEntry {
     fn cases(&self, position: usize) -> Result<Vec<SuiteCase>> {
-        let known = || checkers::measures::MEASURES.iter().map(|measure| measure.name).chain([PACKETS]);
+        self.check()?;
+        let mut cases = Vec::new();
+        for control in &self.controls {
+            cases.push(self.case(position, control, true)?);
+        }
+        for variation in &self.vary {
+            cases.push(self.case(position, variation, false)?);
+        }
+        if self.vary.is_empty() {
+            cases.push(self.case(position, "", false)?);
+        }
+        Ok(cases)
+    }
+
+    fn check(&self) -> Result<()> {
         let bounded = self.expect.iter().flat_map(|expect| expect.at_least.keys());
-        let mut measures = self.measures.iter().chain(&self.compare).chain(bounded);
-        if let Some(name) = measures.find(|name| !known().any(|known| known == *name)) {
-            return Err(names::unknown("measure", name, known(), "harness list measures").into());
+        for name in self.counters.iter().chain(&self.compare).chain(bounded) {
+            names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
-        let plain = [String::new()];
-        let varied = if self.vary.is_empty() { &plain[..] } else { &self.vary };
-        let variations =
-            self.controls.iter().map(|text| (text, true)).chain(varied.iter().map(|text| (text, false)));
         let is_higher = self.expect.as_ref().is_some_and(|expect| expect.higher);
         let require = |holds: bool, rule: &str| if holds { Ok(()) } else { Err(Error::usage(rule)) };
         require(self.weight != Some(0) && self.runs != Some(0), "weight and runs must be at least 1")?;
         require(
-            self.compare.is_empty() || variations.clone().count() == 2,
+            self.compare.is_empty() || self.controls.len() + self.vary.len().max(1) == 2,
             "compare needs exactly two cases",
         )?;
         require(
@@ -290,47 +291,42 @@ impl SuiteEntry {
         let has_control = !self.compare.is_empty() && self.controls.len() == 1;
         require(has_control || !is_higher, "expect.higher needs compare and one control")?;
         let last_seed = self.seed.unwrap_or(0).checked_add(self.runs.unwrap_or(1 << 40));
-        require(last_seed.is_some(), "--seed: choose a smaller seed")?;
-        let case = |(variation, is_control): (&String, bool)| {
-            let spec = RunSpec::from_settings(variation)
-                .map_err(|error| error.within(format!("`{variation}`")))?
-                .over(&self.run);
-            let is_chosen = spec.faults.is_some() || spec.scenario.is_some() || spec.swarm;
-            let has_tactics = spec.tactics.is_some()
-                || spec.cluster.system().is_ok_and(|(system, _)| spec.allows_tactics(system));
-            let is_dense = spec.simulated && spec.cluster.system.as_deref() != Some(BLACK_BOX);
-            if is_chosen && self.search == Some(SearchKind::Guided) {
-                return Err(Error::usage("a guided search chooses its faults")
-                    .help("remove faults, scenario and swarm"));
-            }
-            crate::spec::refuse_unused(
-                "without a scenario",
-                &[("faults-only", self.faults_only && spec.scenario.is_none())],
-            )?;
-            let is_guided = self.search.map_or(has_tactics && !is_dense && !self.is_measured(), |search| {
-                search == SearchKind::Guided
-            });
-            let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
-            let expect =
-                self.expect.clone().or(bug.map(Expect::of_bug)).filter(|_| !is_control).unwrap_or_default();
-            let name =
-                if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-            let may_miss_aim = expect.at_least.is_empty()
-                && (is_guided
-                    || expect.is_flaw()
-                    || !self.compare.is_empty()
-                    || self.run.cluster.bug.is_some());
-            Ok(SuiteCase {
-                entry: position,
-                may_miss_aim,
-                name,
-                variation: variation.clone(),
-                spec,
-                expect,
-                is_guided,
-            })
+        require(last_seed.is_some(), "--seed: choose a smaller seed")
+    }
+
+    fn case(&self, position: usize, variation: &str, is_control: bool) -> Result<SuiteCase> {
+        let spec = RunSpec::from_settings(variation)
+            .map_err(|error| error.within(format!("`{variation}`")))?
+            .over(&self.run);
+        let draws_scenarios = spec.cluster.system().is_ok_and(|(system, _)| spec.draws_scenarios(system));
+        let is_dense =
+            spec.simulated && spec.scenario.is_none() && spec.cluster.system.as_deref() != Some(BLACK_BOX);
+        crate::spec::refuse_unused(
+            "without a scenario",
+            &[("faults-only", self.faults_only && spec.scenario.is_none())],
+        )?;
+        let is_guided = self.search.map_or(draws_scenarios && !is_dense && !self.is_measured(), |search| {
+            search == SearchKind::Guided
+        });
+        let bug = spec.cluster.bug.as_deref().and_then(raft_kv::bugs::find);
+        let expect = if is_control {
+            Expect::default()
+        } else {
+            self.expect.clone().or(bug.map(Expect::of_bug)).unwrap_or_default()
         };
-        variations.map(case).collect()
+        let name =
+            if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
+        let may_miss_aim = expect.at_least.is_empty()
+            && (is_guided || expect.is_flaw() || !self.compare.is_empty() || self.run.cluster.bug.is_some());
+        Ok(SuiteCase {
+            entry: position,
+            may_miss_aim,
+            name,
+            variation: variation.to_owned(),
+            spec,
+            expect,
+            is_guided,
+        })
     }
 
     /// Whether the entry is a comparison that gets another pair for each one with an unknown run. The search for a flaw
@@ -339,14 +335,14 @@ impl SuiteEntry {
         !self.compare.is_empty() && self.expect.as_ref().is_none_or(|expect| !expect.is_flaw())
     }
 
-    /// Whether the measures of the runs are recorded. All runs then last until their time limit.
+    /// Whether the counters of the runs are recorded. All runs then last until their time limit.
     pub(super) fn is_measured(&self) -> bool {
-        !self.measures.is_empty() || !self.compare.is_empty()
+        !self.counters.is_empty() || !self.compare.is_empty()
     }
 }
 
 /// The entries of a planted bug: under the faults that expose it, and under faults that are drawn without knowledge of it.
-fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
+fn bug_entries(bug: &Bug, is_simulated: bool) -> [SuiteEntry; 2] {
     let spec = |words: &str| RunSpec::from_words(words).expect("a test parses the options of all bugs");
     // Short runs with little load, so that many fit on one machine. A scenario has its own values.
     let short = if bug.exposed_by.contains("--scenario") { "" } else { "--time-limit 10s --rate 100" };
@@ -354,23 +350,25 @@ fn bug_entries(bug: &Bug, is_simulated: bool) -> [Map<String, Json>; 2] {
         if is_simulated { "" } else { "--faults all --time-limit 20s --rate 60 --snapshot-entries 100" };
     // Some bugs cause only elections or messages, each of which a fault could have caused too.
     let higher = bug.breaks.contains(&"stable-leader");
-    let entry = |kind: &str, mut run: RunSpec, real_runs: u32, optional: bool| {
+    let entry = |kind: &str, mut run: RunSpec, real_runs: u64, optional: bool| {
         run.cluster.bug = Some(bug.name.to_owned());
-        let Json::Object(entry) = json!({
-            "name": format!("{}/{kind}", bug.name),
-            "about": bug.about,
-            "run": run,
-            "controls": ["bug="],
-            "expect": Expect { optional, higher, ..Expect::of_bug(bug) },
-            "compare": if higher { vec!["leader_changes", "term_rise", PACKETS] } else { Vec::new() },
-            "runs": if is_simulated { 1000 } else { real_runs },
-            "search": SearchKind::Random,
+        SuiteEntry {
+            name: format!("{}/{kind}", bug.name),
+            about: bug.about.to_owned(),
+            run,
+            controls: vec!["bug=".to_owned()],
+            expect: Some(Expect { optional, higher, ..Expect::of_bug(bug) }),
+            compare: if higher {
+                ["leader_changes", "term_rise", PACKETS].map(str::to_owned).into()
+            } else {
+                Vec::new()
+            },
+            runs: Some(if is_simulated { 1000 } else { real_runs }),
+            search: Some(SearchKind::Random),
             // Each bug has its own seeds, so that no control run repeats another.
-            "seed": Hasher::default().field(bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1,
-        }) else {
-            unreachable!("this is an object")
-        };
-        entry
+            seed: Some(Hasher::default().field(bug.name.as_bytes()).finish() % 1_000_000 * 10_000 + 1),
+            ..SuiteEntry::default()
+        }
     };
     [
         entry("exposing", spec(bug.exposed_by).over(&spec(short)), 5, false),
@@ -389,8 +387,7 @@ mod tests {
             ("runs = 'many'", "entry a: runs: invalid type"),
             ("expect = { violations = ['linearisable'] }", "entry a: there is no checker `linearisable`"),
             ("vary = ['nodes=3', 'nodes=3']", "its own name"),
-            ("measures = ['speed']", "there is no measure `speed`"),
-            ("search = 'guided'\nrun = { faults = 'kill' }", "chooses its faults"),
+            ("counters = ['speed']", "there is no counter `speed`"),
         ] {
             let message =
                 Suite::parse("n", &format!("[[entries]]\nname = 'a'\n{fields}")).expect_err(fields).message;

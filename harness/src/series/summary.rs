@@ -9,48 +9,12 @@ use serde::Serialize;
 use super::compare::{self, PairCounts};
 use super::history::{self, Night, Recurrence, TrackedFailure};
 use super::journal::{self, JournalLine, SeriesHeader, Shard};
+use super::options::FailOn;
 use super::suite::{SuiteCase, cases};
 use super::tally::{FailureGroup, Tally, add_group};
 use crate::error::{Error, Result};
 use crate::results::signature::Signature;
-
-/// Which failures determine the exit status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum FailOn {
-    /// Failures that earlier nights did not have
-    New,
-    /// All failures
-    Any,
-}
-
-/// How the failures of a night are compared with earlier nights.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Judging {
-    /// Directory with one small file per night, which shows whether a failure is new [default: RESULTS/SUITE/history]
-    #[arg(long, value_name = "DIR")]
-    pub history: Option<PathBuf>,
-    /// Failures that determine the exit status of a night [default: new]
-    #[arg(long, value_name = "new|any", hide_possible_values = true)]
-    pub fail_on: Option<FailOn>,
-}
-
-impl Judging {
-    /// Refuses the options that need earlier nights, unless the series `is_night`. `case` describes any other series.
-    pub(crate) fn check(&self, case: &str, is_night: bool) -> Result<()> {
-        let options =
-            [("--history", self.history.is_some()), ("--fail-on new", self.fail_on == Some(FailOn::New))];
-        crate::spec::refuse_unused(case, if is_night { &[] } else { &options })
-    }
-
-    pub(super) fn history(&self, results: &Path, suite: &str) -> PathBuf {
-        self.history.clone().unwrap_or_else(|| results.join(suite).join("history"))
-    }
-
-    /// The nights before this one, oldest first. A series that is no night has none.
-    pub(super) fn earlier(&self, results: &Path, suite: &str, night: Option<&str>) -> Result<Vec<Night>> {
-        night.map_or(Ok(Vec::new()), |night| history::read(&self.history(results, suite), night))
-    }
-}
+use crate::series::Judging;
 
 /// The result of a series. It determines the exit status, which is 0 for the first two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, strum::Display)]
@@ -127,12 +91,65 @@ pub(super) struct SeriesSummary {
     pub cases: Vec<CaseResult>,
     pub failures: Vec<TrackedFailure>,
     /// The rows of each entry that is a comparison.
-    pub comparisons: BTreeMap<String, Vec<compare::MeasureRow>>,
+    pub comparisons: BTreeMap<String, Vec<compare::CounterRow>>,
     /// What the repetitions of examples have shown.
     pub remarks: Vec<(Signature, String)>,
     /// The history, which ends with this series.
     #[serde(skip)]
     pub nights: Vec<Night>,
+}
+
+/// The sum of the journals of a series.
+#[derive(Default)]
+struct Journals {
+    headers: Vec<SeriesHeader>,
+    problems: Vec<String>,
+    remarks: Vec<(Signature, String)>,
+    carried: Vec<FailureGroup>,
+    /// By the position of the case.
+    unfinished: BTreeMap<usize, String>,
+    tallies: BTreeMap<usize, Tally>,
+}
+
+impl Journals {
+    fn add(&mut self, directory: &Path) -> Result<()> {
+        if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
+            self.problems.push(format!("{} contains no journal", directory.display()));
+            return Ok(());
+        }
+        let (header, lines, _) = journal::read(directory)?;
+        for other in &self.headers {
+            check_same_series(directory, &header, other)?;
+        }
+        match lines.last() {
+            Some(JournalLine::End(end)) if !end.is_interrupted => {
+                self.problems.extend(end.problems.clone());
+                self.unfinished.extend(end.unfinished.clone());
+            }
+            _ if header.shard == Shard::WHOLE => {
+                self.problems.push("the series was interrupted; the same command continues it".to_owned());
+            }
+            _ => self.problems.push(format!(
+                "shard {} has not ended: it was interrupted or killed, or still runs",
+                header.shard
+            )),
+        }
+        for line in lines {
+            match line {
+                JournalLine::Work(mut record) => {
+                    for run in record.tally.samples.values_mut().flat_map(|sample| &mut sample.run) {
+                        *run = directory.join(&run);
+                    }
+                    self.tallies.entry(record.case).or_default().add(record.tally);
+                }
+                JournalLine::Carried(group) => self.carried.push(*group),
+                JournalLine::Example(signature, remark) => self.remarks.push((signature, remark)),
+                JournalLine::Header(_) | JournalLine::End(_) => (),
+            }
+        }
+        self.headers.push(header);
+        Ok(())
+    }
 }
 
 impl SeriesSummary {
@@ -143,110 +160,113 @@ impl SeriesSummary {
         results: &Path,
         judging: &Judging,
     ) -> Result<Self> {
-        let (mut problems, mut remarks, mut unfinished) = (Vec::new(), Vec::new(), BTreeMap::new());
-        let (mut headers, mut tallies) = (Vec::<SeriesHeader>::new(), BTreeMap::<usize, Tally>::new());
-        let mut carried = Vec::new();
+        let mut journals = Journals::default();
         for directory in directories {
-            if !directory.join(journal::FILE).metadata().is_ok_and(|file| file.len() > 0) {
-                problems.push(format!("{} contains no journal", directory.display()));
-                continue;
-            }
-            let (header, lines, _) = journal::read(directory)?;
-            headers.iter().try_for_each(|other| check_same_series(directory, &header, other))?;
-            match lines.last() {
-                Some(JournalLine::End(end)) if !end.is_interrupted => {
-                    problems.extend(end.problems.clone());
-                    unfinished.extend(end.unfinished.clone());
-                }
-                _ if header.shard == Shard::WHOLE => {
-                    problems.push("the series was interrupted; the same command continues it".to_owned());
-                }
-                _ => problems.push(format!(
-                    "shard {} has not ended: it was interrupted or killed, or still runs",
-                    header.shard
-                )),
-            }
-            for line in lines {
-                match line {
-                    JournalLine::Work(mut record) => {
-                        let runs = record.tally.samples.values_mut().flat_map(|sample| &mut sample.run);
-                        runs.for_each(|run| *run = directory.join(&run));
-                        tallies.entry(record.case).or_default().add(record.tally);
-                    }
-                    JournalLine::Carried(group) => carried.push(*group),
-                    JournalLine::Example(signature, remark) => remarks.push((signature, remark)),
-                    JournalLine::Header(_) | JournalLine::End(_) => (),
-                }
-            }
-            headers.push(header);
+            journals.add(directory)?;
         }
-        let mut header = headers
-            .first()
-            .cloned()
-            .ok_or_else(|| Error::usage(problems.join("\n")).help("name the directories of the shards"))?;
+        let Journals { headers, mut problems, remarks, carried, unfinished, mut tallies } = journals;
+        let Some(mut header) = headers.first().cloned() else {
+            return Err(Error::usage(problems.join("\n")).help("name the directories of the shards"));
+        };
         if is_merged {
-            let all = (1..=header.shard.of).map(|number| Shard { number, ..header.shard });
-            let missing = all.filter(|shard| headers.iter().all(|known| known.shard != *shard));
-            problems.extend(missing.map(|shard| format!("shard {shard} is missing")));
+            for number in 1..=header.shard.of {
+                if headers.iter().all(|known| known.shard.number != number) {
+                    problems.push(format!("shard {} is missing", Shard { number, ..header.shard }));
+                }
+            }
             header.shard = Shard::WHOLE;
         }
         let cases = cases(&header.entries)?;
+        let mut tallies: Vec<_> =
+            (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect();
         for group in carried {
             // The case may have been renamed since.
             let case = cases.iter().position(|case| group.cases.contains_key(&case.name)).unwrap_or(0);
-            add_group(&mut tallies.entry(case).or_default().failures, group);
+            add_group(&mut tallies[case].failures, group);
         }
-        let tallies =
-            (0..cases.len()).map(|case| tallies.remove(&case).unwrap_or_default()).collect::<Vec<_>>();
-        let mut night = Night { night: header.label.clone(), ..Night::default() };
-        let (mut comparisons, mut all) = (BTreeMap::new(), Vec::new());
-        let mut pairs = BTreeMap::new();
-        for (position, (case, tally)) in cases.into_iter().zip(tallies.iter().cloned()).enumerate() {
-            let entry = &header.entries[case.entry];
-            if !entry.compare.is_empty() && !comparisons.contains_key(&entry.name) {
-                comparisons
-                    .insert(entry.name.clone(), compare::rows(entry, &tallies[position..position + 2]));
-                pairs.insert(case.entry, PairCounts::of(&tallies[position..position + 2]));
+        judging.check("for a series that is no night", header.night().is_some())?;
+        let nights = judging.earlier(results, &header.suite, header.night())?;
+        let mut summary = Self {
+            format: 1,
+            verdict: SeriesVerdict::Valid,
+            status: 0,
+            header,
+            problems,
+            cases: Vec::new(),
+            failures: Vec::new(),
+            comparisons: BTreeMap::new(),
+            remarks,
+            nights,
+        };
+        summary.add_cases(cases, &tallies, unfinished);
+        summary.decide(judging);
+        Ok(summary)
+    }
+
+    /// Compares each case with its expectation, and adds the series to the nights.
+    fn add_cases(
+        &mut self,
+        cases: Vec<SuiteCase>,
+        tallies: &[Tally],
+        mut unfinished: BTreeMap<usize, String>,
+    ) {
+        let mut night = Night { night: self.header.label.clone(), ..Night::default() };
+        let mut pairs = PairCounts::default();
+        for (position, (case, tally)) in cases.into_iter().zip(tallies).enumerate() {
+            let entry = &self.header.entries[case.entry];
+            if !entry.compare.is_empty() && !self.comparisons.contains_key(&entry.name) {
+                let sides = &tallies[position..position + 2];
+                self.comparisons.insert(entry.name.clone(), compare::rows(entry, sides));
+                pairs = PairCounts::of(sides);
             }
             let is_higher =
-                comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
+                self.comparisons.get(&entry.name).is_some_and(|rows| rows.iter().any(|row| row.is_higher(1)));
             let unfinished = unfinished.remove(&position);
-            let pairs = pairs.get(&case.entry).copied().filter(|_| entry.replaces_pairs());
-            let outcome =
-                outcome(&case, &tally, pairs, is_higher, unfinished.is_some(), header.shard == Shard::WHOLE);
-            let is_incomplete = matches!(outcome, CaseOutcome::Missed | CaseOutcome::Untested);
-
+            let pairs = entry.replaces_pairs().then_some(pairs);
+            let outcome = outcome(
+                &case,
+                tally,
+                pairs,
+                is_higher,
+                unfinished.is_some(),
+                self.header.shard == Shard::WHOLE,
+            );
             // With some planted bugs, a cluster does not even boot.
             if case.spec.cluster.bug.is_none() || !case.expect.is_flaw() || tally.runs == 0 {
-                problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
+                self.problems.extend(tally.errors.iter().map(|error| format!("{}: {error}", case.name)));
             }
             night.runs.insert(case.name.clone(), tally.runs.saturating_sub(tally.unjudged));
-            tally.failures.iter().for_each(|group| add_group(&mut night.failures, group.clone()));
-            let (name, options) = (case.name.clone(), case.spec.to_options());
-            all.push(CaseResult {
-                name,
-                options,
+            for group in &tally.failures {
+                add_group(&mut night.failures, group.clone());
+            }
+            self.cases.push(CaseResult {
+                name: case.name.clone(),
+                options: case.spec.to_options(),
                 case,
                 outcome,
-                is_incomplete,
+                is_incomplete: matches!(outcome, CaseOutcome::Missed | CaseOutcome::Untested),
                 unfinished,
                 not_checked: tally.not_checked(),
                 pairs,
-                tally,
+                tally: tally.clone(),
             });
         }
-        judging.check("for a series that is no night", header.night().is_some())?;
-        let mut nights = judging.earlier(results, &header.suite, header.night())?;
-        nights.push(night);
-        let failures = history::rows(&nights);
+        self.nights.push(night);
+    }
+
+    /// Sorts the failures into new and known ones, and derives the verdict and the exit status.
+    fn decide(&mut self, judging: &Judging) {
+        self.failures = history::rows(&self.nights);
         let is_known = |group: &FailureGroup| {
             let has_it = |row: &TrackedFailure| {
                 row.state == Recurrence::Known && row.group.signature == group.signature
             };
-            judging.fail_on != Some(FailOn::Any) && failures.iter().any(has_it)
+            judging.fail_on != Some(FailOn::Any) && self.failures.iter().any(has_it)
         };
-        let mut verdict = if problems.is_empty() { SeriesVerdict::Valid } else { SeriesVerdict::Unknown };
-        for case in &mut all {
+        if !self.problems.is_empty() {
+            self.verdict = SeriesVerdict::Unknown;
+        }
+        for case in &mut self.cases {
             // The failure that decides comes first in all reports.
             case.tally.failures.order_by(|group| (is_known(group), !group.is_violation()));
             let of_failures = match case.tally.failures.first() {
@@ -258,26 +278,18 @@ impl SeriesSummary {
             if of_failures.verdict() > case.outcome.verdict() {
                 case.outcome = of_failures;
             }
-            verdict = verdict.max(case.outcome.verdict());
+            self.verdict = self.verdict.max(case.outcome.verdict());
         }
-        let status = match verdict {
+        self.status = match self.verdict {
             SeriesVerdict::Invalid => 1,
-            SeriesVerdict::Unknown if !problems.is_empty() => 255,
+            SeriesVerdict::Unknown if !self.problems.is_empty() => 255,
             SeriesVerdict::Unknown => 2,
             SeriesVerdict::Valid | SeriesVerdict::Known => 0,
         };
-        Ok(Self {
-            format: 1,
-            verdict,
-            status,
-            header,
-            problems,
-            cases: all,
-            failures,
-            comparisons,
-            remarks,
-            nights,
-        })
+    }
+
+    pub(super) fn cases_of(&self, entry: usize) -> Vec<&CaseResult> {
+        self.cases.iter().filter(|result| result.case.entry == entry).collect()
     }
 }
 
@@ -316,14 +328,18 @@ fn outcome(
         None if case.may_miss_aim && !case.is_guided => tally.unjudged < tally.runs,
         None => 2 * tally.unjudged < tally.runs,
     };
-    match () {
-        _ if tally.hits > 0 || expect.higher && is_higher => CaseOutcome::AsExpected,
-        _ if !is_whole && !is_unfinished && (expect.is_flaw() || tally.runs == 0) => CaseOutcome::Open,
-        _ if tally.runs == 0 => CaseOutcome::Untested,
-        _ if expect.optional && !is_unfinished => CaseOutcome::Open,
-        _ if expect.optional => CaseOutcome::Untested,
-        _ if expect.is_flaw() => CaseOutcome::Missed,
-        _ if is_unfinished || !is_enough => CaseOutcome::Untested,
-        _ => CaseOutcome::AsExpected,
+    if tally.hits > 0 || (expect.higher && is_higher) {
+        return CaseOutcome::AsExpected;
     }
+    let is_left_to_others = !is_whole && (expect.is_flaw() || tally.runs == 0);
+    if !is_unfinished && (is_left_to_others || (expect.optional && tally.runs > 0)) {
+        return CaseOutcome::Open;
+    }
+    if tally.runs == 0 || expect.optional {
+        return CaseOutcome::Untested;
+    }
+    if expect.is_flaw() {
+        return CaseOutcome::Missed;
+    }
+    if is_unfinished || !is_enough { CaseOutcome::Untested } else { CaseOutcome::AsExpected }
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use checkers::{CHECKERS, Summary, Verdict};
+use checkers::{CHECKERS, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::suite::SuiteCase;
-use crate::plan::Plan;
+use crate::plan::{Covered, Dimension};
 use crate::results::findings::SavedFindings;
 use crate::results::signature::{Problem, Signature, problems};
 use crate::spec::left_out::LeftOut;
@@ -40,7 +40,7 @@ pub(super) struct Tally {
     /// The findings that count against the case, and the others that are not valid, sorted by signature.
     pub failures: Vec<FailureGroup>,
     pub tolerated: Vec<FailureGroup>,
-    /// The measures of each run, by seed, if the entry is measured.
+    /// The counters of each run, by seed, if the entry is measured.
     pub samples: BTreeMap<u64, Sample>,
     /// The boots that were too slow for fast clocks, and were attempted again at a lower speed.
     pub slow_boots: BTreeSet<String>,
@@ -85,67 +85,6 @@ pub(super) struct FailureGroup {
 impl FailureGroup {
     pub(super) fn is_violation(&self) -> bool {
         self.verdict == Verdict::Invalid
-    }
-}
-
-/// A dimension of the coverage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Dimension {
-    /// Installed injections. A fault that was planned but never installed has the number 0.
-    Faults,
-    /// The counts of [`checkers::AIMS`], also if they are 0.
-    Exercised,
-    Situations,
-    Tactics,
-    Workloads,
-    /// The speeds of runs, and of those in which the machine was overloaded or the cluster did not keep up.
-    Speeds,
-    Strained,
-
-    /// The exceptions that the checkers made, in uses.
-    Exceptions,
-}
-
-/// How often each item was covered: faults in injections, all others in runs.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Covered(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
-
-impl Covered {
-    /// The faults of one run. They are taken from the evidence, not from the plan.
-    pub(super) fn of(plan: &Plan, summary: &Summary) -> Self {
-        let mut coverage = Self::default();
-        plan.schedule.steps.iter().for_each(|step| coverage.add(Dimension::Faults, &step.fault, 0));
-        summary.faults.iter().for_each(|fault| coverage.add(Dimension::Faults, &fault.name, fault.installed));
-        summary.exercised.iter().for_each(|(aim, times)| coverage.add(Dimension::Exercised, aim, *times));
-        if plan.has_tactics() {
-            // Steps are injected in order, and a run that ends early skips the rest.
-            let attempts =
-                summary.faults.iter().map(|fault| fault.installed + fault.indeterminate).sum::<u64>();
-            let last_ms =
-                plan.schedule.steps.iter().take(attempts as usize).next_back().map_or(0, |step| step.at_ms);
-            let begun = plan.schedule.tactic_starts().filter(|(_, at_ms)| *at_ms <= last_ms);
-            let names = BTreeSet::from_iter(begun.map(|(name, _)| name));
-            names.into_iter().for_each(|name| coverage.add(Dimension::Tactics, name, 1));
-            coverage.add(Dimension::Workloads, &plan.workload, 1);
-        }
-        if plan.simulation.is_none() && (plan.speed() > 1 || plan.has_tactics()) {
-            coverage.add(Dimension::Speeds, &plan.speed().to_string(), 1);
-        }
-        coverage
-    }
-
-    /// The items that are listed, but were never covered.
-    pub(super) fn never(&self, kind: Dimension) -> impl Iterator<Item = &str> {
-        self.0.get(&kind).into_iter().flatten().filter(|(_, times)| **times == 0).map(|(name, _)| &**name)
-    }
-
-    pub(super) fn add(&mut self, kind: Dimension, name: &str, times: u64) {
-        *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
-    }
-
-    pub(super) fn times(&self, kind: Dimension, name: &str) -> u64 {
-        self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
     }
 }
 
@@ -226,11 +165,17 @@ impl Tally {
         self.cpu_s += other.cpu_s;
         self.leader_changes += other.leader_changes;
         for (kind, items) in other.covered.0 {
-            items.iter().for_each(|(name, times)| self.covered.add(kind, name, *times));
+            for (name, times) in &items {
+                self.covered.add(kind, name, *times);
+            }
         }
         self.left_out = self.left_out.take().into_iter().chain(other.left_out).reduce(LeftOut::common);
-        other.failures.into_iter().for_each(|group| add_group(&mut self.failures, group));
-        other.tolerated.into_iter().for_each(|group| add_group(&mut self.tolerated, group));
+        for group in other.failures {
+            add_group(&mut self.failures, group);
+        }
+        for group in other.tolerated {
+            add_group(&mut self.tolerated, group);
+        }
         self.samples.extend(other.samples);
         self.slow_boots.extend(other.slow_boots);
         for (name, other) in other.checkers {
@@ -250,7 +195,9 @@ pub(super) fn add_group(groups: &mut Vec<FailureGroup>, group: FailureGroup) {
         Ok(position) => &mut groups[position],
         Err(position) => return groups.insert(position, group),
     };
-    group.cases.into_iter().for_each(|(case, runs)| *known.cases.entry(case).or_default() += runs);
+    for (case, runs) in group.cases {
+        *known.cases.entry(case).or_default() += runs;
+    }
 
     if group.seeds.first() < known.seeds.first() {
         known.summary = group.summary;

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::expect::Expect;
-use super::journal::{JournalLine, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
+use super::journal::{JournalLine, REPORTS, Record, SeriesEnd, SeriesHeader, SeriesJournal, Shard};
 use super::suite::{SearchKind, SuiteEntry, cases};
 use super::tally::{Sample, Tally};
 use super::{Finished, Judging, write_report};
@@ -198,7 +198,7 @@ impl GreenSeries {
 /// Requires that all formats agree with the exit status, and name the addition exactly if it is not 0.
 fn require(status: u8, (finished, directory): &(Finished, PathBuf), context: &str) {
     assert_eq!(finished.status, status, "{context}\n{}", finished.text);
-    let files = super::report::FILES.map(|name| fs::read_to_string(directory.join(name)).expect(name));
+    let files = REPORTS.map(|name| fs::read_to_string(directory.join(name)).expect(name));
     for text in files.iter().chain([&finished.text]) {
         assert_eq!(text.contains(ADDITION), status != 0, "{context}\n{text}");
     }

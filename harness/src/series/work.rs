@@ -1,33 +1,53 @@
 //! Performs a unit of work, and compares each of its runs with the expectation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use checkers::history::{Event, Phase};
-use checkers::measures::measure;
-use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict, situations};
+use checkers::history::{Event, Outcome, Phase};
+use checkers::{Evidence, Expectations, Summary, TraceCoverage, UnknownReason, Verdict};
+use journal::SeriesJournal;
 use nix::time::{ClockId, clock_gettime};
+use parking_lot::Mutex;
 
-use super::examples;
-use super::expect::known_find;
+use super::finds::known_find;
 use super::journal::{self, JournalLine, Record};
-use super::runner::{SeriesRunner, Unit};
 use super::suite::PACKETS;
-use super::tally::{Covered, Dimension, FailureGroup, Sample, Tally};
-use crate::error::{Error, ErrorOrigin, Result};
-use crate::plan::Plan;
+use super::tally::{FailureGroup, Sample, Tally};
+use super::{Prepared, examples};
+use crate::error::{ErrorOrigin, Result};
+use crate::plan::{Covered, Dimension, Plan};
 use crate::report::files::judge_run;
 use crate::report::print_progress;
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{SavedFindings, read_findings};
+use crate::results::findings::{EXAMPLE_OF, SavedFindings, read_findings};
 use crate::results::run_dir::RunDir;
 use crate::results::signature::{Signature, problems};
 use crate::run::child::{self, is_interrupted};
+use crate::series::SeriesOptions;
+use crate::series::suite::SuiteEntry;
 use crate::simulation::{self, simulate};
 
-/// Situations are counted only in this many simulated runs of a case, because that takes longer than the run.
-pub(super) const OBSERVED_RUNS: u64 = 1000;
+/// A run on real processes, or a batch of simulated runs.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Unit {
+    pub case: usize,
+    /// `None` if the unit repeats a failure of the last night.
+    pub number: Option<u64>,
+    pub seeds: Range<u64>,
+    /// The expected processor time, in seconds.
+    pub cpu_s: f64,
+}
+
+/// What the threads that perform units share.
+pub(super) struct Worker<'a> {
+    pub cases: &'a [Prepared],
+    pub journal: &'a SeriesJournal,
+    pub options: &'a SeriesOptions,
+    /// The signatures for which some thread has begun to save an example.
+    examples: Mutex<BTreeSet<Signature>>,
+}
 
 /// A judged run.
 struct FinishedRun<'a> {
@@ -40,116 +60,155 @@ struct FinishedRun<'a> {
     packets: Option<u64>,
 }
 
-impl SeriesRunner<'_> {
-    /// Performs a unit.
-    pub(super) fn perform(&self, unit: &Unit) -> Record {
+impl<'a> Worker<'a> {
+    pub(super) fn new(cases: &'a [Prepared], journal: &'a SeriesJournal, options: &'a SeriesOptions) -> Self {
+        Self { cases, journal, options, examples: Mutex::default() }
+    }
+
+    pub(super) fn entry(&self, case: usize) -> &'a SuiteEntry {
+        &self.journal.header.entries[self.cases[case].case.entry]
+    }
+
+    /// The positions of the cases of an entry.
+    pub(super) fn cases_of(&self, entry: usize) -> Range<usize> {
+        self.cases.partition_point(|known| known.case.entry < entry)
+            ..self.cases.partition_point(|known| known.case.entry <= entry)
+    }
+
+    /// Performs a unit. `covered` is what its case has covered so far.
+    pub(super) fn perform(&self, unit: &Unit, mut covered: Covered) -> Record {
         let own_cpu =
             || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
-        let (began, cpu_before, mut tally, mut run) = (Instant::now(), own_cpu(), Tally::default(), None);
-        for seed in unit.seeds.clone().take_while(|_| !is_interrupted()) {
-            let mut result = self.attempt(unit.case, seed);
-            // No other error is attempted again, because the second attempt could hide a rare crash.
-            if let Err(error) = &result
-                && error.origin == ErrorOrigin::SlowBoot
-            {
-                let cause = error.help.iter().flat_map(|help| help.lines()).next().unwrap_or_default();
-                let remark = format!("seed {seed}: {}", cause.trim_start_matches("error: "));
-                print_progress(&format!("{remark}; attempting it again at a lower speed"));
-                tally.slow_boots.insert(remark);
-                result = self.attempt(unit.case, seed);
+        let began = Instant::now();
+        let cpu_before = own_cpu();
+        let mut record = Record {
+            case: unit.case,
+            unit: unit.number,
+            seed: unit.seeds.start,
+            run: None,
+            ended_s: 0.0,
+            tally: Tally::default(),
+        };
+        for seed in unit.seeds.clone() {
+            if is_interrupted() {
+                break;
             }
-            match result {
-                Ok((of_run, kept)) => {
-                    tally.add(of_run);
-                    run = kept;
-                }
-                Err(error) => drop(tally.errors.insert(format!("seed {seed}: {error}"))),
+            if let Err(error) = self.attempt(seed, &mut covered, &mut record) {
+                record.tally.errors.insert(format!("seed {seed}: {error}"));
             }
         }
         if unit.number.is_none() {
             // A repeated failure is no random sample, so it does not change the counts from which rates are computed.
-            tally.failures.iter_mut().flat_map(|group| group.cases.values_mut()).for_each(|runs| *runs = 0);
-            tally = Tally { failures: tally.failures, errors: tally.errors, ..Tally::default() };
+            let Tally { mut failures, errors, .. } = record.tally;
+            for runs in failures.iter_mut().flat_map(|group| group.cases.values_mut()) {
+                *runs = 0;
+            }
+            record.tally = Tally { failures, errors, ..Tally::default() };
         }
-        tally.seconds = began.elapsed().as_secs_f64();
-        tally.cpu_s += own_cpu().saturating_sub(cpu_before).as_secs_f64();
-        let (seed, ended_s) = (unit.seeds.start, self.elapsed_s());
-        Record { case: unit.case, unit: unit.number, seed, run, ended_s, tally }
+        record.tally.seconds = began.elapsed().as_secs_f64();
+        record.tally.cpu_s += own_cpu().saturating_sub(cpu_before).as_secs_f64();
+        record
     }
 
-    /// Performs one run. Returns its directory too, if that is kept.
-    fn attempt(&self, case: usize, seed: u64) -> Result<(Tally, Option<PathBuf>)> {
-        let (prepared, entry, directory) = (&self.cases[case], self.entry(case), &self.journal.directory);
-        let covered = prepared.case.is_guided.then(|| self.state().tallies[case].covered.clone());
-        let all = &self.cases[self.cases_of(prepared.case.entry)];
-        let plan = prepared.plan(entry, all, seed, &covered.unwrap_or_default())?;
-        let is_first = |group: &&FailureGroup| {
-            self.state().examples.insert(group.signature.clone())
-                && !examples::exists(directory, &group.signature)
-        };
-        // An error after the verdict must not discard it.
-        let warn = |error: Error| print_progress(&format!("warning  {}", error.message));
-        let Some(config) = prepared.config() else {
-            let recording = simulate(&plan)?;
-            let (evidence, packets) = (&recording.evidence, Some(recording.messages));
-            let tally = self.tally(
-                case,
-                FinishedRun { plan: &plan, evidence, found: recording.judge().into(), run: None, packets },
-            );
-            for group in tally.failures.iter().filter(is_first) {
-                simulation::save(&directory.join(examples::path(&group.signature)), &plan)
-                    .map(drop)
-                    .unwrap_or_else(warn);
-            }
-            return Ok((tally, None));
-        };
-        let mut runner = child::Runner::new(directory.join("runs"), &self.options.tun, None);
+    /// Performs one run, and adds it to the record.
+    fn attempt(&self, seed: u64, covered: &mut Covered, record: &mut Record) -> Result<()> {
+        let prepared = &self.cases[record.case];
+        let entry = self.entry(record.case);
+        let plan = prepared.plan(entry, &self.cases[self.cases_of(prepared.case.entry)], seed, covered)?;
+        let Some(config) = prepared.config() else { return self.simulate(&plan, record) };
+        let mut runner = child::Runner::new(self.journal.directory.join("runs"), None);
         // A known or allowed violation must not hide what the rest of the run would show.
         runner.keep_going = entry.is_measured() || !prepared.case.expect.allows_all();
-        let speed = plan.speed().to_string();
-        let child::RunResult { found, run, cpu_s } = match runner.run(&config.admit(plan.clone())?) {
-            Ok(result) => result,
-            Err(error)
-                if error.origin == ErrorOrigin::SlowBoot && prepared.case.is_guided && plan.speed() > 1 =>
-            {
-                // This counts double, so that a cluster that does not even boot gets a lower speed at once.
-                self.state().tallies[case].covered.add(Dimension::Strained, &speed, 2);
-                return Err(error);
-            }
-            Err(error) => return Err(Error { origin: ErrorOrigin::Machine, ..error }),
+        runner.keep_files = self.options.keeps_runs;
+        let error = match runner.run(&config.admit(plan.clone())?) {
+            Ok(result) => return self.add_real(&plan, result, record),
+            Err(error) => error,
         };
-        let first_allowed = problems(&found.findings)
+        // No other error is attempted again, because the second attempt could hide a rare crash.
+        if error.origin != ErrorOrigin::SlowBoot || !prepared.case.is_guided || plan.speed() == 1 {
+            return Err(error);
+        }
+        // This counts double, so that a cluster that does not even boot gets a lower speed at once.
+        for covered in [&mut *covered, &mut record.tally.covered] {
+            covered.add(Dimension::Strained, &plan.speed().to_string(), 2);
+        }
+        if !record.tally.slow_boots.is_empty() {
+            return Err(error);
+        }
+        let cause = error.help.iter().flat_map(|help| help.lines()).next().unwrap_or_default();
+        let remark = format!("seed {seed}: {}", cause.trim_start_matches("error: "));
+        print_progress(&format!("{remark}; attempting it again at a lower speed"));
+        record.tally.slow_boots.insert(remark);
+        self.attempt(seed, covered, record)
+    }
+
+    fn simulate(&self, plan: &Plan, record: &mut Record) -> Result<()> {
+        let simulated = simulate(plan)?;
+        let finished = FinishedRun {
+            plan,
+            evidence: &simulated.evidence,
+            found: simulated.judge().into(),
+            run: None,
+            packets: Some(simulated.messages),
+        };
+        let tally = self.tally(record.case, finished);
+        for FailureGroup { signature, .. } in &tally.failures {
+            if self.needs_example(signature) {
+                let place = self.journal.directory.join(examples::path(signature));
+                warn(simulation::save(&place, plan).and_then(|_| {
+                    crate::os::write(&place.join(EXAMPLE_OF), &super::encode::json(signature))
+                }));
+            }
+        }
+        record.tally.add(tally);
+        Ok(())
+    }
+
+    /// Adds a run on real processes, saves examples of it, and removes its directory unless that is needed.
+    fn add_real(&self, plan: &Plan, result: child::RunResult, record: &mut Record) -> Result<()> {
+        let child::RunResult { found, run, cpu_s } = result;
+        let directory = &self.journal.directory;
+        // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
+        let expected = &self.cases[record.case].case.expect.violations;
+        let typical = problems(&found.findings)
             .into_iter()
             .map(|(problem, _)| problem)
-            .min_by_key(|problem| !problem.is_of_kind(&prepared.case.expect.violations));
-        let (evidence, packets) = (&read_evidence(&run)?.0, run.read_traffic());
-        let mut tally =
-            self.tally(case, FinishedRun { plan: &plan, evidence, found, run: Some(&run), packets });
+            .min_by_key(|problem| !problem.is_of_kind(expected));
+        let evidence = &read_evidence(&run)?.0;
+        let mut tally = self.tally(
+            record.case,
+            FinishedRun { plan, evidence, found, run: Some(&run), packets: run.read_traffic() },
+        );
         tally.cpu_s = cpu_s;
-        let overloads = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
-            Event::Overload { time, began, .. } => Some(time - began),
-            _ => None,
-        });
-        let is_overloaded = 2 * overloads.sum::<u64>() > evidence.history.last_time();
-        if plan.speed() > 1 && (is_overloaded || tally.unjudged > 0) {
-            tally.covered.add(Dimension::Strained, &speed, 1);
+        if plan.speed() > 1 && (is_overloaded(evidence) || tally.unjudged > 0) {
+            tally.covered.add(Dimension::Strained, &plan.speed().to_string(), 1);
         }
-        let mut is_kept = self.options.keeps_runs || !entry.measures.is_empty();
-        // One example of what is tolerated is enough: that of the expected violation, or else of the likely cause.
+        let mut is_kept = self.options.keeps_runs || !self.entry(record.case).counters.is_empty();
         let tolerated =
-            tally.tolerated.iter().filter(|group| first_allowed.as_ref() == Some(&group.signature.problem));
-        for group in tally.failures.iter().chain(tolerated).filter(is_first) {
-            examples::copy(&run, directory, &group.signature).unwrap_or_else(warn);
-            // Only the complete run has the data of the nodes and the packets.
-            is_kept |= tally.failures.contains(group);
+            tally.tolerated.iter().filter(|group| typical.as_ref() == Some(&group.signature.problem));
+        for group in tally.failures.iter().chain(tolerated) {
+            if self.needs_example(&group.signature) {
+                warn(examples::copy(&run, directory, &group.signature));
+                // Only the complete run has the data of the nodes and the packets.
+                is_kept |= tally.failures.contains(group);
+            }
         }
-        let root = directory.canonicalize().ok().filter(|_| is_kept);
-        let kept = root.and_then(|root| Some(run.path().strip_prefix(root).ok()?.to_owned()));
-        tally.samples.values_mut().for_each(|sample| sample.run.clone_from(&kept));
         if !is_kept {
-            run.remove().unwrap_or_else(warn);
+            warn(run.remove());
+        } else if let Ok(root) = directory.canonicalize() {
+            record.run = run.path().strip_prefix(root).ok().map(Path::to_owned);
         }
-        Ok((tally, kept))
+        for sample in tally.samples.values_mut() {
+            sample.run.clone_from(&record.run);
+        }
+        record.tally.add(tally);
+        Ok(())
+    }
+
+    /// Returns `true` once for each signature that has no example.
+    fn needs_example(&self, signature: &Signature) -> bool {
+        self.examples.lock().insert(signature.clone())
+            && !examples::exists(&self.journal.directory, signature)
     }
 
     /// Adds the violations of runs that a signal has ended, in this attempt or in an earlier one. No unit has counted them.
@@ -177,8 +236,7 @@ impl SeriesRunner<'_> {
                 if group.is_violation() && !examples::exists(directory, &group.signature) {
                     let signature = group.signature.clone();
                     self.journal.append(&JournalLine::Carried(group.into()))?;
-                    examples::copy(&run, directory, &signature)
-                        .unwrap_or_else(|error| print_progress(&format!("warning  {}", error.message)));
+                    warn(examples::copy(&run, directory, &signature));
                 }
             }
         }
@@ -191,7 +249,8 @@ impl SeriesRunner<'_> {
         let found =
             read_findings(path).or_else(|_| judge_run(&run).and_then(|_| read_findings(path))).ok()?;
 
-        let (plan, (evidence, _)) = (run.read_plan().ok()?, read_evidence(&run).ok()?);
+        let plan = run.read_plan().ok()?;
+        let (evidence, _) = read_evidence(&run).ok()?;
         // The suite may have changed since, so take the most similar case.
         let similarity = |case: &usize| {
             self.cases[*case].config().map(|own| {
@@ -210,11 +269,7 @@ impl SeriesRunner<'_> {
         let entry = self.entry(case);
         let known = &self.cases[case].case;
         let expect = &known.expect;
-        let values = if entry.is_measured() || !expect.at_least.is_empty() {
-            measures(&judged)
-        } else {
-            BTreeMap::new()
-        };
+        let values = counters(&judged);
         let FinishedRun { plan, evidence, mut found, run, .. } = judged;
         if found.verdict == Verdict::Valid {
             found.findings.extend(expect.too_low(&values));
@@ -231,7 +286,7 @@ impl SeriesRunner<'_> {
         let mut tally = Tally {
             hits: is_hit.into(),
             leader_changes: summary.leader_changes,
-            covered: Covered::of(plan, &summary),
+            covered: covered(plan, evidence, &summary, &values),
             client_hits: (plan.described.is_some() && plan.settings.bug.is_some())
                 .then(|| (is_hit && is_seen_by_clients(evidence)).into()),
             left_out: Some(plan.left_out.clone()),
@@ -247,33 +302,84 @@ impl SeriesRunner<'_> {
                     && doubts.all(|doubt| doubt.reason != UnknownReason::MissedAim),
                 run: None,
                 values,
-                schedule: super::digest(&plan.schedule.steps),
+                schedule: super::encode::digest(&plan.schedule),
             };
             tally.samples.insert(plan.seed, sample);
-        }
-        if run.is_some() || plan.seed.wrapping_sub(entry.seed.unwrap_or(0)) < OBSERVED_RUNS {
-            let observed = situations::observe(evidence).into_iter().filter(situations::Observed::reached);
-            observed.for_each(|situation| tally.covered.add(Dimension::Situations, situation.name, 1));
         }
 
         tally
     }
 }
 
-fn measures(&FinishedRun { evidence, packets, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
+/// An error after a verdict must not discard it.
+fn warn(result: Result<()>) {
+    if let Err(error) = result {
+        print_progress(&format!("warning   {}", error.message));
+    }
+}
+
+/// Whether the machine was overloaded for most of the run.
+fn is_overloaded(evidence: &Evidence) -> bool {
+    let mut overloaded = 0;
+    for (_, event) in evidence.history.incidents() {
+        if let Event::Overload { time, began, .. } = event {
+            overloaded += time - began;
+        }
+    }
+    2 * overloaded > evidence.history.last_time()
+}
+
+/// What one run has covered. Its faults and scenarios count only if the evidence shows them.
+fn covered(plan: &Plan, evidence: &Evidence, summary: &Summary, values: &BTreeMap<String, f64>) -> Covered {
+    let mut covered = Covered::default();
+    for injection in plan.schedule.injections() {
+        covered.add(Dimension::Faults, injection.fault.name, 0);
+    }
+    for fault in &summary.faults {
+        covered.add(Dimension::Faults, &fault.name, fault.installed);
+    }
+    for counter in checkers::COUNTERS.iter().filter(|counter| counter.is_live()) {
+        if let Some(&times) = values.get(counter.name) {
+            covered.add(Dimension::Counters, counter.name, times as u64);
+        }
+    }
+    covered.add(Dimension::Workloads, &plan.workload, 1);
+    if plan.simulation.is_none() {
+        covered.add(Dimension::Speeds, &plan.speed().to_string(), 1);
+    }
+    // The scripts of random faults are named after these.
+    if plan.deadline_ms.is_none() {
+        let mut begun = BTreeSet::new();
+        for (_, event) in evidence.history.incidents() {
+            if let Event::Fault { injection: Some(number), receipt, .. } = event
+                && receipt.outcome != Outcome::Skipped
+            {
+                begun
+                    .extend(plan.schedule.script_of(*number).map(|position| &plan.schedule.0[position].name));
+            }
+        }
+        for name in begun {
+            covered.add(Dimension::Scenarios, name, 1);
+        }
+    }
+    covered
+}
+
+fn counters(&FinishedRun { evidence, packets, .. }: &FinishedRun<'_>) -> BTreeMap<String, f64> {
     let phase = |phase| evidence.history.phase_start(phase).unwrap_or_else(|| evidence.history.last_time());
     let driven_ns = phase(Phase::Recovery).saturating_sub(phase(Phase::Drive)).max(1);
     let packets = packets.map(|packets| (PACKETS.to_owned(), packets as f64 * 1e9 / driven_ns as f64));
-    measure(evidence)
+    checkers::counters(evidence)
         .into_iter()
-        .filter_map(|measured| Some((measured.measure, measured.value?)))
+        .map(|(name, value)| (name, value as f64))
         .chain(packets)
         .collect()
 }
 
 /// Whether the history alone has a violation, without any log or status.
 fn is_seen_by_clients(evidence: &Evidence) -> bool {
-    let (trace_coverage, observables) = (TraceCoverage::Nothing, Default::default());
+    let trace_coverage = TraceCoverage::Nothing;
+    let observables = Default::default();
     let expectations = Expectations { trace_coverage, observables, ..evidence.expectations.clone() };
     let blind = Evidence { history: evidence.history.clone(), traces: Vec::new(), expectations };
     checkers::verdict(&checkers::check(checkers::CHECKERS, &blind, checkers::Budget::default()))

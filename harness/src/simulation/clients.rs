@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use checkers::history::{Completion, Event, NodeId, Op, ProcessId, Time};
+use checkers::timeline::Moment;
 use raft_kv::api::{PendingReply, Response};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -67,10 +68,8 @@ pub(super) struct SimClient {
     pub(super) access: ClientAccess,
     /// The number of nodes, if the client moves to the next one after a failure.
     leaves_among: Option<u16>,
-    /// The term of the node at the last acknowledged write.
-    pub(super) written_term: u64,
-    /// The number of the current operation among those of all clients.
-    serial: u64,
+    /// The time of the current request.
+    requested_at: Time,
     pub(super) alarm: Time,
     process: ProcessId,
     /// The client code. During an operation, `operation` owns it.
@@ -82,7 +81,7 @@ pub(super) struct SimClient {
     /// The start of the current operation, or of the next one.
     due: Time,
     period: Time,
-    idle_ms: Option<u64>,
+
     timeout: Time,
     rng: Pcg64Mcg,
 }
@@ -111,8 +110,7 @@ impl SimClient {
             job,
             access: ClientAccess::Open,
             leaves_among: short_ms.filter(|_| patience == Patience::Leaves).map(|_| plan.nodes),
-            written_term: 0,
-            serial: 0,
+            requested_at: 0,
             alarm: due,
             process: shared.new_process(),
 
@@ -123,7 +121,7 @@ impl SimClient {
             replied: Arc::clone(&shared.replied[index(node)]).into(),
             due,
             period,
-            idle_ms: plan.idle_ms,
+
             timeout: short_ms.unwrap_or(plan.operation_timeout_ms) * MILLISECOND,
             rng,
         }
@@ -156,9 +154,7 @@ impl SimClient {
                 Poll::Pending => self.send(machine, shared),
                 Poll::Ready((client, op, completion)) => {
                     (self.idle, self.operation) = (Some(client), None);
-                    if let Some(raft) = machine.raft().filter(|_| has_written(&op, &completion)) {
-                        self.written_term = raft.term();
-                    }
+
                     self.complete(&op, completion, shared);
                 }
             }
@@ -184,7 +180,8 @@ impl SimClient {
             op: op.clone(),
         });
         self.due = shared.agenda.now;
-        self.serial = shared.succession.invoked(self.node, &op);
+        self.requested_at = shared.agenda.now;
+        shared.timeline.follow(self.requested_at, Moment::Request(self.node, &op));
         let mut client = self.idle.take().expect("a client has one operation at a time");
         self.operation = Some(Box::pin(async move {
             let completion = client.invoke(&op).await;
@@ -238,17 +235,16 @@ impl SimClient {
         let (now, is_ok, process) =
             (shared.agenda.now, matches!(completion, Completion::Ok(_)), self.process);
         let earliest = now + if is_ok { 0 } else { nanos(RETRY_DELAY) };
-        shared.acknowledged[index(self.node)] += u64::from(is_ok);
-        if has_written(op, &completion) {
-            shared.succession.wrote(self.node, op, self.serial);
+        if is_ok {
+            let write = has_written(op, &completion).then_some((op, self.requested_at));
+            shared.timeline.follow(now, Moment::Answer { node: self.node, write });
         }
         self.due = match self.job {
             Job::Work(slot) | Job::Finish(slot) => {
                 shared.generator.completed(slot, op, &completion);
                 let planned = self.due + self.period / 2 + self.rng.random_range(0..=self.period);
                 let planned = planned.max(earliest);
-                let planned = planned
-                    + nanos(crate::plan::idle_time(self.idle_ms, std::time::Duration::from_nanos(planned)));
+
                 shared.generator.holds(slot).map_or(planned, |time| earliest + nanos(time))
             }
             Job::Probe(slot) => {

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use checkers::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
+use checkers::timeline::CounterValues;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
-use nemesis::cluster::{NodeSignals, Signals};
 use nemesis::faults::{Fault, FaultError, InjectionParams};
-use raft_kv::raft::Raft;
 
 use super::agenda::{MILLISECOND, SECOND, nanos};
 use super::faults::InjectionState;
@@ -83,29 +82,17 @@ impl Injector for Simulated<'_> {
         self.0.borrow().machines[index(node)].raft().is_none()
     }
 
-    fn signals(&mut self) -> Signals {
-        let world = self.0.borrow();
-        let written_term = world.clients.iter().map(|client| client.written_term).max().unwrap_or(0);
-        let mut signals = Signals {
-            leader: world.leader(),
-            written_term,
-            succession: world.shared.succession.clone(),
-            ..Signals::default()
-        };
-        for machine in &world.machines {
-            let tracer = &machine.devices.tracer;
-
-            let mut node = NodeSignals {
-                acknowledged: world.shared.acknowledged[index(tracer.node)],
-                last_index: machine.raft().map_or(0, Raft::last_index),
-                commit_index: machine.raft().map_or(0, Raft::commit_index),
-                ..NodeSignals::default()
-            };
-            node.events.extend(tracer.counts.iter().filter(|(_, times)| *times > 0).cloned());
-            signals.elections += tracer.led.len() as u64;
-            signals.nodes.insert(tracer.node, node);
+    fn counts(&mut self) -> CounterValues {
+        let World { shared, machines, .. } = &mut *self.0.borrow_mut();
+        for machine in &mut *machines {
+            machine.devices.tracer.report(&mut shared.timeline);
         }
-        signals
+        let mut counts = shared.timeline.counts();
+        for tracer in machines.iter().map(|machine| &machine.devices.tracer) {
+            counts.add("packets", tracer.node, tracer.packets);
+            counts.add("syncs", tracer.node, tracer.syncs);
+        }
+        counts
     }
 
     fn inject(

@@ -13,7 +13,7 @@ use nemesis::clock::{self, ClockChange};
 use raft_kv::api::{ApiRequest, Gateway, Status};
 use raft_kv::failpoint::{ArmedFailpoints, Crashed};
 use raft_kv::node::{Host, Node, NodeError, RaftKvSettings, STEP_INPUTS_MAX, SnapshotJob, TICK};
-use raft_kv::raft::{Envelope, Input, Members, Raft, Role, Write};
+use raft_kv::raft::{Envelope, Input, Members, Raft, Write};
 use raft_kv::storage::{Files, Opened, Storage};
 use raft_kv::trace::TraceEvent;
 use rand::RngExt;
@@ -269,7 +269,7 @@ impl SimMachine {
             let batch = std::mem::replace(&mut devices.writes, later);
             inputs.extend(batch.last().map(|write| Input::Persisted { seq: write.seq }));
             storage.write(batch)?;
-            devices.tracer.count("sync");
+            devices.tracer.syncs += 1;
         }
         if devices.snapshot.0 <= now
             && let (_, Some(job)) = std::mem::replace(&mut devices.snapshot, (NEVER, None))
@@ -371,9 +371,6 @@ struct StepHost<'a> {
 
 impl Host for StepHost<'_> {
     fn trace(&mut self, event: TraceEvent) {
-        if let TraceEvent::Role { role: Role::Leader, .. } = event {
-            self.shared.succession.elected(self.devices.tracer.node);
-        }
         self.devices.tracer.trace(self.shared.agenda.stamp(), event);
     }
 
@@ -387,7 +384,7 @@ impl Host for StepHost<'_> {
     }
 
     fn send(&mut self, envelope: Envelope) {
-        self.devices.tracer.count("packet");
+        self.devices.tracer.packets += 1;
         self.shared.network.send(&envelope, &mut self.shared.agenda);
     }
 

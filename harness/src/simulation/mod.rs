@@ -10,14 +10,14 @@
 mod agenda;
 mod clients;
 mod clock;
-mod dense;
+
 mod disk;
 mod faults;
 mod injector;
 mod machine;
 mod network;
 mod operator;
-mod planner;
+
 mod saved;
 mod tracer;
 mod world;
@@ -25,16 +25,12 @@ mod world;
 use std::time::Duration;
 
 use checkers::{Budget, CHECKERS, Evidence, Finding};
-pub use planner::SimPlanner;
-pub use saved::{is_same, save, save_in};
-use systems::{RaftKv, System};
 
-use crate::error::{Error, Result};
+pub use saved::{is_same, save, save_in};
+
+use crate::error::Result;
 pub use crate::os::pool::sweep;
 use crate::plan::{Environment, Plan};
-
-/// The bundled description of raft-kv. In the simulation too, the checkers then get only its log and its status.
-pub(crate) const BLACK_BOX: &str = "black-box";
 
 /// The result of a simulated run.
 #[derive(Clone, Debug)]
@@ -62,7 +58,7 @@ impl SimulatedRun {
 ///
 /// Returns a usage error if the plan is invalid, or is for another system than raft-kv.
 pub fn simulate(plan: &Plan) -> Result<SimulatedRun> {
-    check_plan(plan).and_then(|()| world::run(plan, false))
+    world::run(plan, false)
 }
 
 /// Like [`simulate`], but also returns the text of the files of the run, which takes several times as long.
@@ -71,27 +67,5 @@ pub fn simulate(plan: &Plan) -> Result<SimulatedRun> {
 ///
 /// As for [`simulate`].
 pub fn simulate_with_files(plan: &Plan) -> Result<SimulatedRun> {
-    check_plan(plan).and_then(|()| world::run(plan, true))
-}
-
-/// Returns a usage error if the plan needs something that the simulation does not have.
-fn check_plan(plan: &Plan) -> Result<()> {
-    check_system(&plan.system)?;
-    let refuse =
-        |what: &str| Err(Error::usage(format!("{what} cannot be simulated")).help("remove --simulated"));
-    if !plan.tcp.is_default() {
-        return refuse("TCP parameters (--tcp-…, or [tcp] in a scenario)");
-    }
-    let mut faults = plan.schedule.steps.iter().filter_map(|step| nemesis::faults::find(&step.fault).ok());
-    faults
-        .find(|fault| !fault.is_simulated())
-        .map_or(Ok(()), |fault| refuse(&format!("the fault {}", fault.name)))
-}
-
-/// Returns a usage error unless the system with this name can be simulated.
-pub(crate) fn check_system(name: &str) -> Result<()> {
-    if name == RaftKv.name() || name == BLACK_BOX {
-        return Ok(());
-    }
-    Err(Error::usage(format!("{name} cannot be simulated")).help("only raft-kv runs in the simulation"))
+    world::run(plan, true)
 }

@@ -20,7 +20,7 @@ use rand_pcg::Pcg64Mcg;
 use super::Environment;
 use super::agenda::{Agenda, Due, MICROSECOND, MILLISECOND, SECOND, nanos};
 use super::world::index;
-use crate::plan::Plan;
+use crate::plan::{Plan, RandomStream};
 use nemesis::net::{Endpoint, Link};
 use std::collections::BTreeSet;
 
@@ -87,7 +87,8 @@ impl SimLink {
 
 impl SimNetwork {
     pub(super) fn new(plan: &Plan, environment: Environment, rules: &'static Rules) -> Self {
-        let (nodes, mut rng) = (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.streams.packets));
+        let (nodes, mut rng) =
+            (usize::from(plan.nodes), Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Packets)));
         let link = |_| SimLink {
             rule: None,
             switch: link::LinkMemory::new(Pcg64Mcg::new(rng.random())),

@@ -1,13 +1,12 @@
 //! Saves a simulated run as a run directory, and simulates a saved run again.
 
-use std::fs;
 use std::path::Path;
 
 use super::simulate_with_files;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::plan::Plan;
 use crate::report::files::judge_run;
-use crate::results::run_dir::{RunDir, dated_directory};
+use crate::results::run_dir::{RunDir, dated_directory, stored};
 
 /// Simulates a plan, writes its files into `directory`, and judges them.
 ///
@@ -39,7 +38,6 @@ pub fn save_in(parent: &Path, plan: &Plan) -> Result<RunDir> {
 /// Fails if the saved files cannot be read.
 pub fn is_same(run: &RunDir, plan: &Plan) -> Result<bool> {
     simulate_with_files(plan)?.files.iter().try_fold(true, |is_same, (name, text)| {
-        let path = run.path().join(name);
-        Ok(is_same && fs::read(&path).map_err(|error| Error::io("read", &path, &error))? == text.as_bytes())
+        Ok(is_same && crate::results::evidence::read(&stored(run.path().join(name)))? == *text)
     })
 }

@@ -1,6 +1,7 @@
 //! The trace of a simulated node. The checkers get its events directly, without the text of a trace file.
 
 use checkers::history::{NodeId, Time};
+use checkers::timeline::{Moment, Timeline};
 use checkers::trace::{Role, TraceEvent, TraceLine};
 use systems::Translator;
 
@@ -9,18 +10,29 @@ pub(super) struct SimTracer {
     pub(super) lines: Vec<TraceLine>,
     /// The number of lines that survive a crash.
     flushed: usize,
-    /// The events for which steps of the schedule wait, and how often each has occurred.
-    pub(super) counts: Vec<(String, u64)>,
-    /// The terms that the node has led.
-    pub(super) led: Vec<u64>,
+    /// The number of lines that the timeline has.
+    reported: usize,
+    /// The numbers of messages to other nodes, and of syncs.
+    pub(super) packets: u64,
+    pub(super) syncs: u64,
+    /// The last term that the node has led.
+    pub(super) led: u64,
     /// For the black box, the reader of its log. The events of the node are then ignored.
     reader: Option<Box<dyn Translator>>,
 }
 
 impl SimTracer {
-    pub(super) fn new(node: NodeId, counted: &[&str], reader: Option<Box<dyn Translator>>) -> Self {
-        let counts = counted.iter().map(|&event| (event.to_owned(), 0)).collect();
-        Self { node, lines: Vec::with_capacity(512), flushed: 0, counts, led: Vec::new(), reader }
+    pub(super) fn new(node: NodeId, reader: Option<Box<dyn Translator>>) -> Self {
+        Self {
+            node,
+            lines: Vec::with_capacity(512),
+            flushed: 0,
+            reported: 0,
+            packets: 0,
+            syncs: 0,
+            led: 0,
+            reader,
+        }
     }
 
     /// Handles an event of the node.
@@ -42,15 +54,8 @@ impl SimTracer {
     }
 
     pub(super) fn push(&mut self, at: Time, event: TraceEvent) {
-        self.count(event.name());
-        if let TraceEvent::Role { role, term } = event {
-            self.count(match role {
-                Role::Follower => "role follower",
-                Role::PreCandidate => "role pre_candidate",
-                Role::Candidate => "role candidate",
-                Role::Leader => "role leader",
-            });
-            self.led.extend((role == Role::Leader).then_some(term));
+        if let TraceEvent::Role { role: Role::Leader, term } = event {
+            self.led = term;
         }
         self.lines.push(TraceLine { at_ns: at, event });
     }
@@ -69,7 +74,11 @@ impl SimTracer {
         self.flush();
     }
 
-    pub(super) fn count(&mut self, name: &str) {
-        self.counts.iter_mut().filter(|(counted, _)| counted == name).for_each(|(_, times)| *times += 1);
+    /// Passes the new lines that no crash can lose to the timeline.
+    pub(super) fn report(&mut self, timeline: &mut Timeline) {
+        for line in &self.lines[self.reported..self.flushed] {
+            timeline.follow(line.at_ns, Moment::Traced(self.node, &line.event));
+        }
+        self.reported = self.flushed;
     }
 }

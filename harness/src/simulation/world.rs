@@ -6,13 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::history::{Event, Header, NodeId, Phase, ProcessId, Time, write_line};
+use checkers::timeline::{Moment, Timeline};
 use checkers::trace::{Digest, Members, Progress, ReportedSettings, TraceEvent};
 use checkers::{Evidence, History, Trace};
 use nemesis::actor::{self, FaultRecord};
-use nemesis::cluster::Succession;
-use nemesis::schedule::trigger::Condition;
 use raft_kv::api::Status;
-use raft_kv::node::RaftKvSettings;
+use raft_kv::node::{RaftKvSettings, Tuning};
 use raft_kv::raft::{Raft, Role};
 use raft_kv::transport::PeerAddresses;
 use rand::SeedableRng;
@@ -28,7 +27,7 @@ use super::network::{CLUSTER, SimNetwork};
 use super::tracer::SimTracer;
 use super::{Environment, SimulatedRun};
 use crate::error::{Error, Result};
-use crate::plan::Plan;
+use crate::plan::{Plan, RandomStream};
 use crate::workload::{self, ClientSlot, Generator};
 
 /// The interval at which the end of a phase is checked.
@@ -57,18 +56,20 @@ pub(super) struct SimContext {
     pub(super) rng: Pcg64Mcg,
     /// The seeds of the clients.
     pub(super) operations: Pcg64Mcg,
-    /// For each machine: whether it has replied, whether clients can use it, and the number of its successful operations.
+    /// For each machine: whether it has replied, and whether clients can use it.
     pub(super) replied: Vec<Arc<Replied>>,
     pub(super) access: Vec<ClientAccess>,
-    pub(super) acknowledged: Vec<u64>,
-    pub(super) succession: Succession,
+    pub(super) timeline: Timeline,
     history: Vec<Event>,
     processes: u32,
 }
 
 impl SimContext {
     pub(super) fn record(&mut self, event: impl FnOnce(Time) -> Event) {
-        self.history.push(event(self.agenda.stamp()));
+        let event = self.history.push_mut(event(self.agenda.stamp()));
+        if let Event::Fault { time, .. } = *event {
+            self.timeline.follow(time, Moment::Incident(event));
+        }
     }
 
     pub(super) fn new_process(&mut self) -> ProcessId {
@@ -84,6 +85,7 @@ pub(super) fn index(node: NodeId) -> usize {
 
 /// Runs all phases of a plan. If `with_files` is true, the recording also contains the text of the files.
 pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
+    plan.check_system()?;
     let mut world = World::new(plan)?;
     let (nodes, limit) = (world.nodes(), plan.recovery_limit_ms * MILLISECOND + PHASE_POLL);
     world.machines.iter_mut().for_each(|machine| machine.start(&mut world.shared));
@@ -133,47 +135,26 @@ pub(super) fn run(plan: &Plan, with_files: bool) -> Result<SimulatedRun> {
 /// Lets the nemesis of real runs execute the schedule. The cluster runs while the nemesis waits.
 fn inject_faults(plan: &Plan, world: World) -> Result<World> {
     let world = RefCell::new(world);
-    let (simulated, limit) = (Simulated(&world), plan.nemesis_limit());
-    let failover = plan.failover(Duration::from_nanos(world.borrow().shared.agenda.now));
+    let simulated = Simulated(&world);
+    let execution = plan.execution(Duration::from_nanos(world.borrow().shared.agenda.now));
     let mut record = |record: FaultRecord| world.borrow_mut().shared.record(|time| record.into_event(time));
-    actor::run_with(
-        simulated,
-        &simulated,
-        &plan.schedule,
-        limit,
-        failover,
-        plan.streams.targets,
-        &mut record,
-    )
-    .map_err(Error::usage)?;
+    actor::run_with(simulated, &simulated, execution, &mut record).map_err(Error::usage)?;
     Ok(world.into_inner())
 }
 
 impl World {
     fn new(plan: &Plan) -> Result<Self> {
         let environment = plan.simulation.expect("only a simulated plan is simulated");
-        let mut counted = Vec::new();
-        for step in &plan.schedule.steps {
-            let conditions = step
-                .trigger
-                .iter()
-                .map(|trigger| &trigger.when)
-                .chain(step.until.iter().map(|until| &until.when));
-            conditions.for_each(|condition| traced_events(condition, &mut counted));
-        }
-        plan.schedule.waits.iter().for_each(|wait| traced_events(&wait.when, &mut counted));
+
         let members =
             plan.node_ids().into_iter().map(|node| (node, [10, 77, 0, node.0 as u8].into())).collect();
-        let (system, first) = (
-            systems::of(&plan.system, plan.described.as_ref())?,
-            NodeSpec::new(NodeId(1), members, ".".as_ref()),
-        );
+        let first = NodeSpec::new(NodeId(1), members, ".".as_ref());
         let machine = |node| {
-            let reader = match system.observe(&NodeSpec { id: NodeId(node), ..first.clone() }) {
+            let reader = match plan.system().file.observe(&NodeSpec { id: NodeId(node), ..first.clone() }) {
                 Observe::Log { translator, .. } => Some(translator),
                 Observe::Trace(_) => None,
             };
-            SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), &counted, reader))
+            SimMachine::new(settings(plan, node), SimTracer::new(NodeId(node), reader))
         };
         Ok(Self {
             shared: SimContext {
@@ -181,14 +162,13 @@ impl World {
                 network: SimNetwork::new(plan, environment, systems::rules(plan.settings.bug.as_deref())?),
                 environment,
                 generator: (workload::find(&plan.workload)?.generator)(),
-                rng: Pcg64Mcg::seed_from_u64(plan.streams.nodes),
-                operations: Pcg64Mcg::seed_from_u64(plan.streams.operations),
+                rng: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes)),
+                operations: Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Operations)),
                 history: Vec::with_capacity(512),
                 processes: 0,
                 replied: (0..plan.nodes).map(|_| Arc::default()).collect(),
                 access: vec![ClientAccess::Open; plan.nodes.into()],
-                acknowledged: vec![0; plan.nodes.into()],
-                succession: Succession::default(),
+                timeline: Timeline::new(&plan.node_ids()),
             },
             machines: (1..=plan.nodes).map(machine).collect(),
             clients: Vec::new(),
@@ -203,7 +183,7 @@ impl World {
 
     /// The leader of the highest term that had a leader; `None` if this node no longer leads.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let newest = self.machines.iter().max_by_key(|machine| machine.devices.tracer.led.last())?;
+        let newest = self.machines.iter().max_by_key(|machine| machine.devices.tracer.led)?;
         (newest.raft()?.role() == Role::Leader).then_some(newest.devices.tracer.node)
     }
 
@@ -307,6 +287,7 @@ impl World {
             }
         };
         machines[machine].run(shared);
+        machines[machine].devices.tracer.report(&mut shared.timeline);
         Some(machine)
     }
 
@@ -351,16 +332,9 @@ impl World {
     }
 }
 
-fn traced_events<'a>(condition: &'a Condition, events: &mut Vec<&'a str>) {
-    if let Condition::All(all) = condition {
-        all.iter().for_each(|condition| traced_events(condition, events));
-    } else if let Condition::Traced { event, .. } = condition {
-        events.push(event);
-    }
-}
-
 fn settings(plan: &Plan, node: u16) -> RaftKvSettings {
     let (ids, settings) = (1..=u64::from(plan.nodes), &plan.settings);
+    let parameters = &settings.parameters;
     let peers = ids.clone().map(|id| (id, SocketAddr::from(([10, 77, 0, id as u8], 2380)))).collect();
     RaftKvSettings {
         membership: PeerAddresses { id: node.into(), peers, founders: ids.collect(), cluster: CLUSTER },
@@ -368,12 +342,20 @@ fn settings(plan: &Plan, node: u16) -> RaftKvSettings {
         logs: plan.described.is_some(),
         pre_vote: settings.has_pre_vote(),
         check_quorum: settings.has_check_quorum(),
-        lease_margin: (settings.reads == Reads::Lease).then(|| systems::RaftKv::lease_margin(settings)),
+        lease_margin: (settings.reads == Reads::Lease)
+            .then(|| parameters.get("lease_margin").unwrap_or(90.0) / 100.0),
         heartbeat_ms: settings.heartbeat_ms as u32,
         election_ms: settings.election_ms as u32,
         snapshot_entries: settings.snapshot_entries,
         seed: 0,
         bug: settings.bug.as_deref().and_then(raft_kv::bugs::find),
-        tuning: systems::RaftKv::tuning(settings),
+        tuning: Tuning {
+            segment_bytes: parameters.get("segment_bytes"),
+            snapshot_chunk_bytes: parameters.get("snapshot_chunk_bytes"),
+            append_entries_max: parameters.get("append_entries_max"),
+            pipeline_max: parameters.get("pipeline_max"),
+            request_timeout_ms: parameters.get("request_timeout_ms"),
+            retry_writes: parameters.get::<String>("retry_writes").is_some_and(|value| value == "on"),
+        },
     }
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use checkers::plain::one_line;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of tactics that one line names.
-const TACTICS_SHOWN: usize = 8;
+/// The maximum number of scenarios that one line names.
+const SCENARIOS_SHOWN: usize = 8;
 
 /// Everything that was left out of a run, or of a series of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,11 +23,10 @@ pub enum Omitted {
     Operation,
     /// A fault that is not injected.
     Fault,
-    /// A tactic that is not part of the schedule.
-    Tactic,
-    /// A situation that the run need not reach.
-    Situation,
-    /// A bound on a measure that is not checked.
+    /// A scenario that is not part of the schedule.
+    Scenario,
+
+    /// A bound on a counter that is not checked.
     Bound,
     /// Something that a node tried during the run, and that the sandbox does not provide.
     Feature,
@@ -87,8 +86,8 @@ impl LeftOut {
         }
         let lines = names.into_iter().map(|((kind, reason), names)| {
             // The plan has their names.
-            let is_long = kind == Omitted::Tactic && names.len() > TACTICS_SHOWN;
-            let names = if is_long { format!("{} tactics", names.len()) } else { names.join(", ") };
+            let is_long = kind == Omitted::Scenario && names.len() > SCENARIOS_SHOWN;
+            let names = if is_long { format!("{} scenarios", names.len()) } else { names.join(", ") };
             one_line(&format!("{names}: {reason}")).into_owned()
         });
         lines.collect()
@@ -96,7 +95,7 @@ impl LeftOut {
 
     /// The lines with their label, for the terminal.
     pub fn to_text(&self) -> String {
-        self.lines().iter().map(|line| format!("  left out {line}\n")).collect()
+        self.lines().iter().map(|line| format!("  not covered: {line}\n")).collect()
     }
 }
 

@@ -3,16 +3,13 @@
 //! The command line, a side of `compare` and an entry of a suite are all parsed into a [`RunSpec`]. Its fields have the
 //! names of the options of `harness test`. Fields that the user does not set get their value from the scenario, the
 //! workload, the system or a general default. The module `plan` sets these fields and checks the result.
-//! The plan also contains the complete specification.
 
-use checkers::Consistency;
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
 use serde::{Deserialize, Serialize};
-pub use span::{Span, Timeout};
+pub use span::{ClientTimeouts, Span, Timeout};
 use systems::parameters::Assignments;
 use systems::{Reads, Settings, System};
-pub use tcp::TcpSpec;
 
 use crate::error::{Error, Result};
 
@@ -20,9 +17,7 @@ pub(crate) mod faults;
 pub mod left_out;
 pub mod scenario;
 mod span;
-mod syntax;
-pub(crate) mod tactics;
-mod tcp;
+pub(crate) mod syntax;
 
 /// The value of an option that is `on` or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -106,24 +101,18 @@ pub struct RunSpec {
     #[command(flatten)]
     #[serde(flatten)]
     pub cluster: ClusterSpec,
-    /// Faults or groups, at random times, instead of tactics
+    /// Faults or groups, at random times
     ///
-    /// The default for raft-kv is `kill,pause,partition`; plain `harness test` runs the scenario `tour`.
-    /// For example `kill,pause:leader` or `all`; see `harness list faults`
-    /// and `harness list groups`
+    /// For example `kill,pause:leader` or `all`; see `harness list faults` and `harness list groups`. The default for raft-kv
+    /// is `kill,pause,partition`, but plain `harness test` runs the scenario `tour`
     #[arg(long, value_name = "LIST", value_parser = list)]
     pub faults: Option<String>,
-    /// A fixed sequence of faults instead of random ones
+    /// Scripts of faults and waits [default: all]
     ///
-    /// A name from `harness list scenarios`, or a scenario file
-    #[arg(long, value_name = "NAME", conflicts_with = "faults", value_parser = NonEmptyStringValueParser::new())]
+    /// Names from `harness list scenarios`, or files, which run in this order. With `all`, the seed draws them
+    #[arg(long, value_name = "LIST", conflicts_with = "faults", value_parser = list)]
     pub scenario: Option<String>,
-    /// Sequences of faults that aim at the rules of Raft [default for a described system: all]
-    ///
-    /// Names from `harness list tactics`, `all`, or files
-    #[arg(long, value_name = "LIST", conflicts_with_all = ["faults", "scenario", "swarm"], value_parser = list)]
-    pub tactics: Option<String>,
-    /// Run the clocks of all nodes N times faster [default: 1; with tactics, so that an election timeout takes 200ms]
+    /// Run the clocks of all nodes N times faster [default: 1; with --scenario all, so that an election timeout takes 200ms]
     ///
     /// All other times are those of the nodes, so the run is N times shorter; --rate stays per real second
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
@@ -135,7 +124,7 @@ pub struct RunSpec {
     pub workload: Option<String>,
     /// Duration of faults and requests [default: 30s]
     ///
-    /// The default is at least 30 election timeouts. A scenario has its own default
+    /// The default is at least 30 election timeouts. Named scenarios take the time that they need, and repeat within this limit
     #[arg(long, value_name = "TIME")]
     pub time_limit: Option<Span>,
     /// Simulate raft-kv in virtual time; starts no nodes
@@ -144,28 +133,12 @@ pub struct RunSpec {
     /// faults, and also the size, settings, workload and rate that you do not set
     #[arg(long)]
     pub simulated: bool,
-    /// In the simulation, also change the rates of clocks while nodes serve reads under leases, which makes stale reads possible
-    #[arg(long, help_heading = FAULT)]
-    pub skewed_clocks: bool,
-    /// Version of the system as which the fault `change-version` restarts nodes, downloaded if necessary
-    #[arg(long, value_name = "VERSION", value_parser = NonEmptyStringValueParser::new(), help_heading = FAULT)]
+    /// Version as which the fault `change-version` restarts nodes, or the path of its program, which contains a slash
+    #[arg(long, value_name = "VERSION|PATH", value_parser = NonEmptyStringValueParser::new(), help_heading = CLUSTER)]
     pub other_version: Option<String>,
-    /// Program file of the other version, instead of a downloaded one
-    #[arg(long, value_name = "PATH", help_heading = FAULT)]
-    pub other_binary: Option<String>,
-    /// Maximum number of faults that are active at the same time [default: 2]
-    #[arg(long, value_name = "N", help_heading = FAULT)]
-    pub max_concurrent_faults: Option<usize>,
-    /// Allow concurrent faults to affect so many nodes that no majority is left
-    #[arg(long, help_heading = FAULT)]
-    pub allow_quorum_loss: bool,
-    /// Vary the run with the seed: omit some faults other than kill, pause and partition, and change the settings of
-    /// cluster and clients
-    #[arg(long, conflicts_with = "scenario", help_heading = FAULT)]
-    pub swarm: bool,
-    /// Situations that the run must reach (`harness list situations`); otherwise the verdict is UNKNOWN
-    #[arg(long, value_name = "NAME,…", value_parser = list, help_heading = FAULT)]
-    pub require_situation: Option<String>,
+    /// TCP parameters of nodes and clients [default: congestion=cubic,rto_min_ms=200,initial_window=10,slow_start_after_idle=true]
+    #[arg(long, value_name = "LIST", help_heading = CLUSTER)]
+    pub tcp: Option<Assignments>,
     /// Requests per second, of all clients together [default: 300, or as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub rate: Option<u32>,
@@ -173,17 +146,13 @@ pub struct RunSpec {
     /// as in the scenario]
     #[arg(long, value_name = "N", help_heading = CLIENT)]
     pub concurrency: Option<u32>,
-    /// Size of large values, up to 64 MiB; so many values of registers are large that they amount to about 1 MB per second
-    /// [default: none, or drawn by --swarm]
+    /// Size of large values, up to 64 MiB; those of registers then amount to about 1 MB per second
     #[arg(long, value_name = "BYTES", help_heading = CLIENT)]
     pub value_bytes: Option<u32>,
-    /// Time for which all clients are idle, after each period of three times this length [default: none, or drawn by --swarm]
+    /// Time after which a client stops waiting for a response; with two times, such as 700ms..8s, some clients use each
+    /// [default: 2s; with --scenario all, 0.7 and 8 election timeouts]
     #[arg(long, value_name = "TIME", help_heading = CLIENT)]
-    pub idle: Option<Timeout>,
-    /// Time after which a client stops waiting for a response [default: drawn from the seed, 1s to 10s; 2s in scenarios and
-    /// in runs of less than 15s]
-    #[arg(long, value_name = "TIME", help_heading = CLIENT)]
-    pub operation_timeout: Option<Timeout>,
+    pub operation_timeout: Option<ClientTimeouts>,
     /// Consistency that the system promises [default: linearizable, or as in the workload]
     ///
     /// `linearizable`: operations take effect one at a time, in real-time order, on whichever node. `sequential`: operations
@@ -191,7 +160,7 @@ pub struct RunSpec {
     /// `stale-ms=N`: as `linearizable`, but a read may return a value that was overwritten at most N milliseconds before the
     /// read began (registers only). `exclusive`: no client is elected while another one is still the leader (elections only).
     /// `at-least-once`: a queue loses no acknowledged element (workload `work-queue` only).
-    #[arg(long, value_name = "LEVEL", value_parser = consistency, help_heading = VERDICT)]
+    #[arg(long, value_name = "LEVEL", value_parser = list, help_heading = VERDICT)]
     pub consistency: Option<String>,
     /// Time after the last fault within which every node must serve requests again [default: 20s]
     #[arg(long, value_name = "TIME", help_heading = VERDICT)]
@@ -202,15 +171,11 @@ pub struct RunSpec {
     /// node that could lead.
     #[arg(long, value_name = "TIME", help_heading = VERDICT)]
     pub unavailable_max: Option<Timeout>,
-    /// The TCP parameters.
-    #[command(flatten)]
-    #[serde(flatten)]
-    pub tcp: TcpSpec,
 }
 
 /// Headings of the options in `--help`. Common options have no heading and come first.
 const CLUSTER: &str = "Cluster settings";
-const FAULT: &str = "Fault settings";
+
 const CLIENT: &str = "Client settings";
 const VERDICT: &str = "Limits and promises";
 
@@ -226,8 +191,11 @@ pub fn list(text: &str) -> std::result::Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn consistency(text: &str) -> std::result::Result<String, String> {
-    text.parse::<Consistency>().map(|_| text.to_owned())
+impl RunSpec {
+    /// The program of the other version, if `--other-version` is a path.
+    pub(crate) fn other_binary(&self) -> Option<&String> {
+        self.other_version.as_ref().filter(|text| text.contains('/'))
+    }
 }
 
 /// The default system.
@@ -240,7 +208,7 @@ impl ClusterSpec {
     /// # Errors
     ///
     /// Fails if the system does not exist, or if its description is invalid.
-    pub fn system(&self) -> Result<(&'static dyn System, Option<&str>)> {
+    pub fn system(&self) -> Result<(&'static System, Option<&str>)> {
         Ok(systems::find_version(self.system.as_deref().unwrap_or(SYSTEM))?)
     }
 
@@ -251,8 +219,8 @@ impl ClusterSpec {
 
     /// The settings of the nodes. A setting that this specification does not contain has the default value of the
     /// system.
-    pub fn settings(&self, system: &dyn System) -> Settings {
-        let defaults = system.settings();
+    pub fn settings(&self, system: &System) -> Settings {
+        let defaults = &system.default_settings;
         let is_on = |switch: Option<OnOff>, default| switch.map(|switch| switch == OnOff::On).or(default);
         Settings {
             pre_vote: is_on(self.pre_vote, defaults.pre_vote),
@@ -266,7 +234,7 @@ impl ClusterSpec {
                 .param
                 .clone()
                 .unwrap_or_default()
-                .over(&Assignments::defaults(system.facts().parameters)),
+                .over(&Assignments::defaults(&system.parameters)),
             bug: self.bug.clone(),
         }
     }

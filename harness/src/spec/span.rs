@@ -53,6 +53,38 @@ impl<const NEEDS_UNIT: bool> From<Span<NEEDS_UNIT>> for String {
     }
 }
 
+/// The timeout of the clients in milliseconds, and that of the impatient ones, if there are any: `8s` or `700ms..8s`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ClientTimeouts(pub u64, pub Option<u64>);
+
+impl FromStr for ClientTimeouts {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let ms = |text| Timeout::from_str(text).map(|time| time.0);
+        match text.split_once("..") {
+            Some((short, long)) => Ok(Self(ms(long)?, Some(ms(short)?))),
+            None => Ok(Self(ms(text)?, None)),
+        }
+    }
+}
+
+impl TryFrom<String> for ClientTimeouts {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<ClientTimeouts> for String {
+    fn from(ClientTimeouts(long, short): ClientTimeouts) -> Self {
+        let times: Vec<_> = short.into_iter().chain([long]).map(|ms| Span::<true>(ms).to_string()).collect();
+        times.join("..")
+    }
+}
+
 impl From<Span> for Duration {
     fn from(span: Span) -> Self {
         Self::from_millis(span.0)

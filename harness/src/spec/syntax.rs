@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 use clap::Arg;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use serde_json::{Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
+use systems::parameters::Assignments;
 use systems::{names, shell};
 
 use super::{RunSpec, list};
@@ -34,11 +35,10 @@ impl RunSpec {
     /// Returns a usage error that names the invalid option.
     pub fn from_settings(text: &str) -> Result<Self> {
         let (known, mut settings) = (Self::names(), Vec::<String>::new());
-        for item in text.split(',').filter(|item| !item.is_empty()) {
+        for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let name = item.split(['=', '.']).next().unwrap_or_default().trim_start_matches('-');
-            let is_list = |last: &&mut String| {
-                ["faults=", "tactics=", "require-situation="].iter().any(|start| last.starts_with(start))
-            };
+            let is_list =
+                |last: &&mut String| ["faults=", "scenario="].iter().any(|start| last.starts_with(start));
             match settings.last_mut().filter(is_list) {
                 Some(list) if !known.iter().any(|known| known == name) => *list += &format!(",{item}"),
                 _ => settings.push(item.to_owned()),
@@ -63,25 +63,25 @@ impl RunSpec {
     }
 
     fn from_options(options: Vec<(&str, Option<&str>)>) -> Result<Self> {
-        let mut fields = Map::new();
-        let mut parameters = Vec::new();
+        let mut fields = json!({});
         for (name, value) in options {
             let name = name.trim_start_matches('-');
-            if let Some(parameter) = name.strip_prefix("param.") {
-                parameters.push(format!("{parameter}={}", value.unwrap_or_default()));
-            } else if name == "param" {
-                parameters.push(value.unwrap_or_default().to_owned());
+            let text = value.unwrap_or_default();
+            let (option, assignments) = match name.split_once('.') {
+                Some((option, key)) => (option, format!("{key}={text}")),
+                None => (name, text.to_owned()),
+            };
+            if ["param", "tcp"].contains(&option) {
+                let parsed: Assignments =
+                    assignments.parse().map_err(|reason| Error::usage(format!("--{option}: {reason}")))?;
+                merge(&mut fields[option], json!(parsed));
+            } else if value.is_none() {
+                fields[name] = true.into();
             } else {
-                let typed = |text: &str| text.parse::<u64>().map_or_else(|_| Json::from(text), Json::from);
-                fields.insert(name.to_owned(), value.map_or(Json::Bool(true), typed));
+                fields[name] = text.parse::<u64>().map_or(text.into(), Json::from);
             }
         }
-        let mut spec = Self::from_table(fields)?;
-        if !parameters.is_empty() {
-            let parsed = parameters.join(",").parse();
-            spec.cluster.param = Some(parsed.map_err(|reason| Error::usage(format!("--param: {reason}")))?);
-        }
-        Ok(spec)
+        Self::from_table(Map::deserialize(fields).expect("this is an object"))
     }
 
     /// Parses the fields of a table in a file. The fields have the names of the options of `harness test`.
@@ -100,7 +100,7 @@ impl RunSpec {
             let name = invalid.map(|(name, _)| format!("--{name}: ")).unwrap_or_default();
             Error::usage(format!("{name}{error}"))
         })?;
-        let mut lists = spec.faults.iter().chain(&spec.require_situation);
+        let mut lists = spec.faults.iter().chain(&spec.scenario).filter(|text| !text.is_empty());
         lists.try_for_each(|text| list(text).map(drop)).map_err(Error::usage)?;
         Ok(spec)
     }
@@ -136,16 +136,14 @@ impl RunSpec {
     #[must_use]
     pub fn over(&self, base: &Self) -> Self {
         let mut fields = base.fields();
-        fields.extend(self.fields());
+        // These options exclude each other, so either replaces both.
+        if self.faults.is_some() || self.scenario.is_some() {
+            fields.retain(|name, _| name != "faults" && name != "scenario");
+        }
+        for (name, value) in self.fields() {
+            merge(fields.entry(name).or_insert(Json::Null), value);
+        }
         fields.retain(|_, value| *value != "");
-        if let (Some(own), Some(base)) = (&self.cluster.param, &base.cluster.param) {
-            fields["param"] = serde_json::json!(own.over(base));
-        }
-        // These options exclude each other, so one of them replaces the others in `base`.
-        let kinds = [("faults", &self.faults), ("scenario", &self.scenario), ("tactics", &self.tactics)];
-        if kinds.iter().any(|(_, own)| own.is_some()) {
-            kinds.iter().filter(|(_, own)| own.is_none()).for_each(|(name, _)| drop(fields.remove(*name)));
-        }
         Self::from_fields(fields).expect("all fields come from valid specifications")
     }
 
@@ -156,13 +154,50 @@ impl RunSpec {
 
     /// The specification as options of `harness test`, quoted for a shell.
     pub fn to_options(&self) -> String {
-        let options = self.options().into_iter().map(|(name, value)| match (value, &self.cluster.param) {
-            (Json::Object(_), Some(param)) => format!("--{name} {}", shell::quoted(param.to_string())),
-            (Json::Bool(_), _) => format!("--{name}"),
-            (Json::String(text), _) => format!("--{name} {}", shell::quoted(text)),
-            (number, _) => format!("--{name} {number}"),
-        });
-        options.collect::<Vec<_>>().join(" ")
+        let mut words = Vec::new();
+        for (name, value) in self.options() {
+            words.push(format!("--{name}"));
+            match value {
+                Json::Bool(_) => {}
+                Json::Object(_) => words.push(shell::quoted(settings("", &value).join(","))),
+                _ => words.push(shell::quoted(plain(&value))),
+            }
+        }
+        words.join(" ")
+    }
+
+    /// The specification in the format of [`from_settings`](Self::from_settings), one option per item.
+    pub(crate) fn to_settings(&self) -> Vec<String> {
+        settings("", &self.fields().into())
+    }
+}
+
+fn settings(prefix: &str, table: &Json) -> Vec<String> {
+    let mut all = Vec::new();
+    for (name, value) in table.as_object().into_iter().flatten() {
+        match value {
+            Json::Bool(_) => all.push(name.clone()),
+            Json::Object(_) => all.extend(settings(&format!("{name}."), value)),
+            _ => all.push(format!("{prefix}{name}={}", plain(value))),
+        }
+    }
+    all
+}
+
+/// A value without quotes.
+pub(crate) fn plain(value: &Json) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Replaces a value. Of a table, only the given fields are replaced.
+pub(crate) fn merge(base: &mut Json, value: Json) {
+    match value {
+        Json::Object(fields) if base.is_object() => {
+            for (name, value) in fields {
+                merge(&mut base[name], value);
+            }
+        }
+        value => *base = value,
     }
 }
 
@@ -177,11 +212,11 @@ mod tests {
 
     #[test]
     fn options_can_be_parsed_after_formatting() {
-        let words = "--system etcd@3.4.23 --nodes 3 --pre-vote off --faults kill,pause:leader --swarm";
+        let words = "--system etcd@3.4.23 --nodes 3 --pre-vote off --faults kill,pause:leader --simulated";
         let spec = RunSpec::from_words(words).expect("these are options");
         assert_eq!(spec.to_options(), words);
         assert_eq!(
-            (spec.cluster.nodes, spec.cluster.pre_vote, spec.swarm),
+            (spec.cluster.nodes, spec.cluster.pre_vote, spec.simulated),
             (Some(3), Some(OnOff::Off), true)
         );
         let side = RunSpec::from_settings("--pre-vote=off,nodes=3").expect("these are options");

@@ -179,11 +179,11 @@ pub fn probe(workload: &Workload, key: &str) -> Vec<Op> {
 ///
 /// Fails if the clients do not support an operation of the workload other than compare-and-set. The error lists the
 /// supported workloads.
-pub fn operation_kinds(workload: &Workload, system: &dyn System) -> Result<Vec<OpKind>> {
+pub fn operation_kinds(workload: &Workload, system: &System) -> Result<Vec<OpKind>> {
     let all = workload.operation_kinds.iter().copied();
     let (supported, missing) = all.partition::<Vec<_>, _>(|&kind| system.supports(kind));
     let Some(kind) = missing.into_iter().find(|&kind| kind != OpKind::Cas) else { return Ok(supported) };
-    let (name, system_name) = (workload.name, system.name());
+    let (name, system_name) = (workload.name, &system.name);
     let error =
         Error::usage(format!("--workload {name}: the clients of {system_name} do not support {kind}"));
     let others = known_to(system).map(|other| other.name).collect::<Vec<_>>();
@@ -194,7 +194,7 @@ pub fn operation_kinds(workload: &Workload, system: &dyn System) -> Result<Vec<O
 }
 
 /// The workloads that the clients of a system support.
-pub fn known_to(system: &dyn System) -> impl Iterator<Item = &'static Workload> {
+pub fn known_to(system: &System) -> impl Iterator<Item = &'static Workload> {
     WORKLOADS.iter().copied().filter(|workload| {
         // Exclude workloads with leases or with other guards, because they need additional features of the system.
         let is_plain = workload.lease.is_none() && workload.guard == Guard::Revision;

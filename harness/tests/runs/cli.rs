@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::common::{Scratch, harness, shown};
+use checkers::timeline::COUNTERS;
+use regex::Regex;
 
 fn run(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_harness")).args(args).output().expect("the harness starts")
@@ -49,22 +51,18 @@ fn a_mistyped_workload_is_corrected() {
 }
 
 #[apply(case)]
-fn a_mistyped_situation_is_corrected() {
-    assert_error(
-        &run(&["test", "--require-situation", "pre-vote-refused,two-leader"]),
-        254,
-        &["there is no situation `two-leader`", "did you mean `two-leaders`?"],
-    );
+fn every_counter_is_listed() {
+    let text = shown(&run(&["list", "counters"]));
+    for counter in COUNTERS {
+        assert!(text.contains(counter.name), "{text}");
+    }
 }
 
 #[apply(case)]
-fn every_situation_is_listed_with_its_source() {
-    let output = run(&["list", "situations"]);
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    for situation in checkers::SITUATIONS {
-        let line = text.lines().find(|line| line.trim_start().starts_with(&format!("{} ", situation.name)));
-        assert!(line.is_some_and(|line| line.contains(situation.source)), "{}", shown(&output));
-    }
+fn the_help_of_test_has_at_most_forty_options() {
+    let text = shown(&run(&["test", "--help"]));
+    let options = Regex::new(r"(?m)^  (-\w,|   ) --").expect("a pattern").find_iter(&text).count();
+    assert!((30..=40).contains(&options), "{options} in {text}");
 }
 
 #[apply(case)]
@@ -79,12 +77,6 @@ fn invalid_settings_are_rejected_before_any_process_starts() {
     assert_error(&run(&["test", "--time-limit", "1"]), 254, &["time limit"]);
     assert_error(&run(&["test", "--time-limit", "18446744073709551615"]), 254, &["--time-limit"]);
     assert_error(&run(&["test", "--nodes", "1"]), 254, &["partition", "at least 2 nodes", "--faults"]);
-}
-
-#[apply(case)]
-fn the_error_for_a_missing_tun_device_names_the_option() {
-    let output = run(&["test", "--tun", "/nonexistent/tun"]);
-    assert_error(&output, 255, &["/nonexistent/tun", "--tun"]);
 }
 
 #[apply(case)]

@@ -57,46 +57,34 @@ const ELECTION_MS: u64 = 2000;
 /// The leader is killed three times. The clocks of the followers are first correct, then fifteen times too fast, and
 /// then ten times too slow.
 const SKEWED_CLOCKS_SCENARIO: &str = r#"
+[kill]
 about = "the leader is killed while the followers' clocks are correct, fast and slow"
-must = "A follower campaigns in time, early, and late."
-may = "There is no leader while the clocks are slow."
-must_not = "An acknowledged write is lost."
-nodes = 3
-time_limit_s = 30
-[[steps]]
-at_ms = 1000
-duration_ms = 2000
-fault = "kill"
-target = "leader"
-trigger = { when = "leader-known", within_ms = 9000 }
-until = { when = { leader-elected = { times = 1 } }, within_ms = 20000 }
-[[steps]]
-at_ms = 5000
-duration_ms = 6000
-fault = "clock-rate"
-target = "followers"
-params = { clock = "monotonic", rate_percent = 1500 }
-trigger = { when = "leader-known", within_ms = 9000 }
-[[steps]]
-at_ms = 7000
-duration_ms = 2000
-fault = "kill"
-target = "leader"
-trigger = { when = "leader-known", within_ms = 9000 }
-until = { when = { leader-elected = { times = 1 } }, within_ms = 20000 }
-[[steps]]
-at_ms = 13000
-duration_ms = 16000
-fault = "clock-rate"
-target = "followers"
-params = { clock = "monotonic", rate_percent = 10 }
-trigger = { when = "leader-known", within_ms = 9000 }
-[[steps]]
-at_ms = 15000
-duration_ms = 12000
-fault = "kill"
-target = "leader"
-trigger = { when = "leader-known", within_ms = 9000 }
+nodes = [3]
+steps = """
+wait 1s
+kill leader
+wait 2s
+until leader within 20s
+heal
+wait 2s
+clock-rate:clock=monotonic:rate_percent=1500 followers
+wait 2s
+kill leader
+wait 2s
+until leader within 20s
+heal 3
+wait 2s
+heal
+wait 2s
+clock-rate:clock=monotonic:rate_percent=10 followers
+wait 2s
+kill leader
+wait 12s
+heal 5
+wait 2s
+heal
+wait 1s
+"""
 "#;
 
 /// With a fast clock, a follower campaigns before the minimum election timeout has passed in real time. With a slow

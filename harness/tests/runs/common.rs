@@ -68,3 +68,10 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
         std::thread::sleep(Duration::from_millis(10));
     }
 }
+
+/// Writes the plain history beside the compressed one of a saved failure, so that a test can change it.
+pub(crate) fn decompress_history(run: &Path) {
+    let file = std::fs::File::open(run.join("history.jsonl.gz")).expect("a saved failure");
+    let text = std::io::read_to_string(flate2::read::GzDecoder::new(file)).expect("compressed text");
+    std::fs::write(run.join("history.jsonl"), text).expect("the copy is ours");
+}

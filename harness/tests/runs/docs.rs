@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use checkers::timeline::COUNTERS;
 use checkers::transactions::Level;
-use checkers::{CHECKERS, Exception, SITUATIONS};
-use harness::spec::scenario::{self, SCENARIOS, Scenario};
+use checkers::{CHECKERS, Exception};
+use harness::spec::scenario::SCENARIOS;
 use harness::workload::WORKLOADS;
 use history_import::MODELS;
 use nemesis::faults::FAULTS;
 use raft_kv::bugs::BUGS;
-use systems::Settings;
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -41,18 +41,6 @@ fn codes(words: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
     words.into_iter().map(code).collect::<Vec<_>>().join(", ")
 }
 
-/// The situations and bounds that a run of the scenario must reach with the default settings.
-fn demands(scenario: &Scenario) -> String {
-    let settings = Settings::default();
-    let bounds = scenario.bounds(&settings).into_iter().map(|bound| {
-        let most = bound.at_most.map(|most| format!("`{}` at most {most}", bound.measure));
-        let required = if bound.required { " (required)" } else { "" };
-        let least = bound.at_least.map(|least| format!("`{}` at least {least}{required}", bound.measure));
-        most.into_iter().chain(least).collect::<Vec<_>>().join(", ")
-    });
-    scenario.situations(&settings).into_iter().map(code).chain(bounds).collect::<Vec<_>>().join(", ")
-}
-
 fn reference() -> String {
     let mut text = "# Reference\n\nThis page is generated from the code; `harness list` prints the same for your version.\n".to_owned();
     let faults = FAULTS.iter().map(|fault| {
@@ -71,30 +59,20 @@ fn reference() -> String {
         "Each checker judges every run that has the evidence it needs.",
         head(&["checker", "rule"]).chain(checkers),
     );
-    let situations = SITUATIONS
-        .iter()
-        .map(|known| vec![code(known.name), known.about.to_owned(), known.source.to_owned()]);
+    let counters = COUNTERS.iter().map(|counter| vec![code(counter.name), counter.about.to_owned()]);
     text += &table(
-        "Situations",
-        "States that a run may pass through. `--require-situation NAME` requires one.",
-        head(&["situation", "meaning", "source"]).chain(situations),
+        "Counters",
+        "[Scenarios](scenarios.md) wait for them and expect them, reports show them, and `harness compare` compares them.",
+        head(&["counter", "what it counts"]).chain(counters),
     );
-    let scenarios = SCENARIOS.iter().map(|built_in| {
-        let scenario = scenario::find(built_in.0).expect("the scenario is built in");
-        let fails = scenario.fails.as_ref().expect("every built-in scenario can fail");
-        let fails = format!("{} ({})", code(format!("{} {}", fails.given, fails.with).trim()), fails.checker);
-        vec![
-            code(&scenario.name),
-            scenario.nodes.to_string(),
-            scenario.about.clone(),
-            demands(&scenario),
-            fails,
-        ]
+    let scenarios = SCENARIOS.iter().map(|scenario| {
+        let drawn = if scenario.weight == Some(0.0) { "by name" } else { "in `all`" };
+        vec![code(&scenario.name), scenario.about.clone(), drawn.to_owned()]
     });
     text += &table(
         "Scenarios",
-        "`--scenario NAME` runs one. What a run must reach is given for PreVote and CheckQuorum switched on. The last column has options with which the scenario is invalid, and the checker that reports this.",
-        head(&["scenario", "nodes", "what happens", "a run must reach", "fails with"]).chain(scenarios),
+        "`--scenario NAME` runs one.",
+        head(&["scenario", "what happens", "runs"]).chain(scenarios),
     );
     let workloads = WORKLOADS.iter().map(|workload| {
         let kinds = workload.operation_kinds.iter().map(|kind| kind.name());
@@ -106,11 +84,10 @@ fn reference() -> String {
         head(&["workload", "data", "operations"]).chain(workloads),
     );
     let systems = systems::all().map(|system| {
-        let facts = system.facts();
         vec![
-            code(system.name()),
-            facts.about.to_owned(),
-            codes(facts.packages.iter().map(|package| package.version.as_str())),
+            code(&system.name),
+            system.about.clone(),
+            codes(system.download.iter().map(|package| package.version.as_str())),
         ]
     });
     text += &table(

@@ -37,8 +37,6 @@ fn options_that_etcd_does_not_support_are_rejected_before_any_process_starts() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     assert!(rejection(&["--reads", "lease"]).contains("--reads lease"));
-
-    assert!(rejection(&["--require-situation", "died-at-failpoint"]).contains("does not record"));
 }
 
 #[apply(case)]

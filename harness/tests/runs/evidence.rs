@@ -9,8 +9,9 @@ use std::path::Path;
 use checkers::history::NodeId;
 use checkers::trace::{Role, TraceEvent, TraceLine};
 use checkers::{Budget, CHECKERS, Evidence, History, MajorityService, Trace, Verdict};
-use harness::plan::{Plan, plan};
-use harness::simulation::{SimPlanner, save_in, simulate};
+use harness::plan::consent::Admitted;
+use harness::plan::{Plan, Planner};
+use harness::simulation::{save_in, simulate};
 use harness::spec::RunSpec;
 use serde_json::{Value as Json, json};
 use systems::{NodeSpec, Observe};
@@ -41,10 +42,10 @@ fn kinds(scratch: &Scratch) -> [Kind; 3] {
         std::fs::write(&file, format!("{DESCRIPTION}{patterns}")).expect("our own file");
         let spec =
             RunSpec::from_words(&format!("--system {} --faults none", file.display())).expect("options");
-        let config = harness::plan::consent::Admitted::spec(spec, true)
-            .and_then(|spec| spec.resolve(None))
+        let planner = Admitted::spec(spec, true)
+            .and_then(|spec| Planner::new(&spec, false))
             .expect("a valid description");
-        Kind(name, Some(plan(&config, 1).expect("a plan")))
+        Kind(name, Some(planner.plan(1).expect("a plan")))
     };
     [Kind("trace", None), described("log", PATTERNS), described("clients", "")]
 }
@@ -65,7 +66,8 @@ impl Kind {
 /// Writes the roles of a trace as a log, and reads this log as a run of the plan does.
 fn logged(plan: &Plan, trace: &Trace) -> Trace {
     let node = NodeSpec::new(trace.node(), Vec::new(), "n".as_ref());
-    let mut observe = systems::of(&plan.system, plan.described.as_ref()).expect("a system").observe(&node);
+    let mut observe =
+        systems::of(&plan.system, plan.described.as_ref()).expect("a system").file.observe(&node);
     let mut lines = Vec::new();
     for TraceLine { at_ns, event } in trace.lines() {
         let events = match (event, &mut observe) {
@@ -157,11 +159,12 @@ fn plant(checker: &str, events: &mut Vec<Json>, traces: &mut [Trace]) {
 fn every_promise_that_holds_in_a_run_of_a_described_system_fails_after_a_planted_violation() {
     let scratch = Scratch::new("evidence-run");
     let scenario = scratch.path().join("long.toml");
-    let text = "about = 'the leader is down for longer than the limit'\nmust = '-'\nmay = '-'\nmust_not = '-'\n\
-                nodes = 3\ntime_limit_s = 16\nrate = 20\n\
-                steps = [{ at_ms = 1000, duration_ms = 14000, fault = 'kill', target = 'leader' }]";
+    // The leader is down for longer than the limit.
+    let text = "[long]\nsteps = '''wait 1\nkill leader\nwait 14'''";
     std::fs::write(&scenario, text).expect("our own file");
-    let planner = SimPlanner::from_words(&format!("--scenario {}", scenario.display())).expect("options");
+    let planner =
+        Planner::from_words(&format!("--simulated --nodes 3 --rate 20 --scenario {}", scenario.display()))
+            .expect("options");
     let run = planner.plan(1).expect("a plan");
     let complete = simulate(&run).expect("a simulation").evidence;
     let saved = save_in(scratch.path(), &run).expect("a run directory");

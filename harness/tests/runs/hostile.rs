@@ -14,12 +14,12 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::plan::{RunConfig, plan};
+use crate::common::decompress_history;
+use harness::plan::Planner;
 use harness::report::files::judge_run;
 use harness::results::run_dir::RunDir;
-use harness::simulation::{SimPlanner, simulate_with_files};
+use harness::simulation::simulate_with_files;
 use serde_json::{Value as Json, json};
-use systems::Settings;
 
 const VALID: i32 = 0;
 const INVALID: i32 = 1;
@@ -32,7 +32,6 @@ const ERROR: i32 = 255;
 const CALL_TIMEOUT: Duration = Duration::from_secs(180);
 const PARALLEL_CALLS: usize = 4;
 
-const NO_TUN: &str = "--tun=/nonexistent/tun";
 const MAX: &str = "18446744073709551615";
 
 /// Arguments, the expected exit status, and a text that standard output or standard error must contain. `\u{ff}` stands
@@ -48,7 +47,6 @@ const CALLS: &[Call] = &[
     (&["test", "--faults", "kill,,pause"], USAGE, "an item of the list is empty"),
     (&["test", "--faults", "kill,"], USAGE, "--faults"),
     (&["test", "--faults", " "], USAGE, "--faults"),
-    (&["test", "--require-situation", ""], USAGE, "--require-situation"),
     (&["test", "--bug", ""], USAGE, "--bug"),
     (&["test", "--system", ""], USAGE, "--system"),
     (&["test", "--workload", ""], USAGE, "--workload"),
@@ -72,7 +70,6 @@ const CALLS: &[Call] = &[
     (&["list", ""], USAGE, "KIND"),
     (&["list", "faults", "--system", ""], USAGE, "--system"),
     (&["doctor", "--fetch", ""], USAGE, "NAME"),
-    (&["doctor", "--tun", ""], USAGE, "--tun"),
     // Arguments that are not valid UTF-8.
     (&["\u{ff}"], USAGE, "subcommand"),
     (&["test", "--faults", "\u{ff}"], USAGE, "UTF-8"),
@@ -81,30 +78,28 @@ const CALLS: &[Call] = &[
     (&["test", "--plan", "\u{ff}"], USAGE, "cannot read"),
     (&["test", "--simulated", "--seed", "\u{ff}"], USAGE, "UTF-8"),
     // Numbers at the limits of their types.
-    (&["test", NO_TUN, "--faults", "kill:leader+18446744073709551615"], USAGE, "target"),
-    (&["test", NO_TUN, "--faults", "kill:followers-18446744073709551615"], USAGE, "target"),
-    (&["test", NO_TUN, "--faults", "kill:n65535"], USAGE, "at least 65535 nodes"),
-    (&["test", NO_TUN, "--faults", "kill:n1+n65536"], USAGE, "is not a target"),
-    (&["test", NO_TUN, "--faults", "kill:step-1"], USAGE, "only in plans and scenarios"),
-    (&["test", NO_TUN, "--faults", "delay:delay_ms=9223372036854775807"], USAGE, "delay_ms"),
-    (&["test", NO_TUN, "--time-limit", MAX], USAGE, "--time-limit"),
-    (&["test", NO_TUN, "--time-limit", "86400", "--election-timeout", "30ms", "--heartbeat", "10ms"], USAGE, "results in more than"),
-    (&["test", NO_TUN, "--time-limit", "86400"], ERROR, "/nonexistent/tun"),
-    (&["test", NO_TUN, "--recovery-limit", MAX], USAGE, "--recovery-limit"),
-    (&["test", NO_TUN, "--operation-timeout", MAX], USAGE, "--operation-timeout"),
-    (&["test", NO_TUN, "--unavailable-max", MAX], USAGE, "--unavailable-max"),
-    (&["test", NO_TUN, "--consistency", "stale-ms=18446744073709551615"], USAGE, "stale-ms"),
-    (&["test", NO_TUN, "--snapshot-entries", MAX], USAGE, "--snapshot-entries"),
-    (&["test", NO_TUN, "--heartbeat", MAX], USAGE, "--heartbeat"),
-    (&["test", NO_TUN, "--rate", "4294967295"], USAGE, "--rate"),
-    (&["test", NO_TUN, "--concurrency", "4294967295"], USAGE, "--concurrency"),
-    (&["test", NO_TUN, "--max-concurrent-faults", MAX], USAGE, "--max-concurrent-faults"),
-    (&["test", NO_TUN, "--nodes", "65535"], USAGE, "--nodes"),
-    (&["test", NO_TUN, "--seed", MAX], ERROR, "/nonexistent/tun"),
-    (&["test", NO_TUN, "--seed", "-1"], USAGE, "'-1'"),
-    (&["up", NO_TUN, "--nodes", "65535"], USAGE, "--nodes"),
-    (&["up", NO_TUN, "--listen", "127.0.0.1:65535"], USAGE, "--listen"),
-    (&["up", NO_TUN, "--listen", "[::1]:1"], USAGE, "IPv4"),
+    (&["test", "--faults", "kill:leader+18446744073709551615"], USAGE, "target"),
+    (&["test", "--faults", "kill:followers-18446744073709551615"], USAGE, "target"),
+    (&["test", "--faults", "kill:n65535"], USAGE, "at least 65535 nodes"),
+    (&["test", "--faults", "kill:n1+n65536"], USAGE, "is not a target"),
+    (&["test", "--faults", "kill:@old"], USAGE, "scenario"),
+    (&["test", "--faults", "delay:delay_ms=9223372036854775807"], USAGE, "delay_ms"),
+    (&["test", "--time-limit", MAX], USAGE, "--time-limit"),
+    (&["test", "--time-limit", "86400"], ERROR, "/nonexistent/tun"),
+    (&["test", "--recovery-limit", MAX], USAGE, "--recovery-limit"),
+    (&["test", "--operation-timeout", MAX], USAGE, "--operation-timeout"),
+    (&["test", "--unavailable-max", MAX], USAGE, "--unavailable-max"),
+    (&["test", "--consistency", "stale-ms=18446744073709551615"], USAGE, "stale-ms"),
+    (&["test", "--snapshot-entries", MAX], USAGE, "--snapshot-entries"),
+    (&["test", "--heartbeat", MAX], USAGE, "--heartbeat"),
+    (&["test", "--rate", "4294967295"], USAGE, "--rate"),
+    (&["test", "--concurrency", "4294967295"], USAGE, "--concurrency"),
+    (&["test", "--nodes", "65535"], USAGE, "--nodes"),
+    (&["test", "--seed", MAX], ERROR, "/nonexistent/tun"),
+    (&["test", "--seed", "-1"], USAGE, "'-1'"),
+    (&["up", "--nodes", "65535"], USAGE, "--nodes"),
+    (&["up", "--listen", "127.0.0.1:65535"], USAGE, "--listen"),
+    (&["up", "--listen", "[::1]:1"], USAGE, "IPv4"),
     (&["test", "--simulated", "--seed", "18446744073709551614", "--runs", "1", "--results", "made"], VALID, "1 run"),
     (&["test", "--simulated", "--seed", MAX, "--runs", "1"], USAGE, "--seed"),
     (&["test", "--simulated", "--runs", MAX], USAGE, "--runs"),
@@ -113,10 +108,10 @@ const CALLS: &[Call] = &[
     (&["suite", "bugs", "--runs", "0"], USAGE, "--runs"),
     (&["test", "--simulated", "--runs", "0"], USAGE, "--runs"),
     (&["test", "--simulated", "--nodes", "65535"], USAGE, "--nodes"),
-    (&["compare", NO_TUN, "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
-    (&["compare", NO_TUN, "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
-    (&["compare", NO_TUN, "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
-    (&["suite", "elections", NO_TUN, "--seed", MAX], USAGE, "--seed"),
+    (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--seed", MAX], USAGE, "--seed"),
+    (&["compare", "--a", "nodes=3", "--b", "nodes=5", "--jobs", MAX], USAGE, "--jobs"),
+    (&["compare", "--a", "nodes=3", "--b", "plan=valid/plan.json"], USAGE, "--plan"),
+    (&["suite", "elections", "--seed", MAX], USAGE, "--seed"),
     (&["suite", "--night", "../up"], USAGE, "--night"),
     (&["suite", "--shard", "3/2"], USAGE, "--shard"),
     (&["test", "--election-timeout", "500"], USAGE, "with a unit"),
@@ -129,10 +124,9 @@ const CALLS: &[Call] = &[
     (&["test", "--plan", "/dev/null"], USAGE, "not a plan"),
     (&["test", "--plan", "valid/history.jsonl"], USAGE, "not a plan"),
     (&["test", "--scenario", "directory.toml"], USAGE, "cannot read directory.toml"),
-    (&["test", "--scenario", "endless.toml"], USAGE, "at_ms"),
+    (&["test", "--scenario", "endless.toml"], USAGE, "expected a number"),
     (&["test", "--system", "directory.toml"], USAGE, "cannot read directory.toml"),
     (&["test", "--system", "endless.toml"], USAGE, "endless.toml"),
-    (&["test", "--tun", "/"], ERROR, "TUN"),
     (&["suite", "/dev/zero"], USAGE, "larger than"),
     (&["suite", "binary.toml"], USAGE, "--allow-programs"),
     (&["check", "/"], USAGE, "no history.jsonl"),
@@ -173,7 +167,7 @@ const CALLS: &[Call] = &[
 /// contain.
 #[rustfmt::skip]
 const PLANS: &[(&str, &str, &str)] = &[
-    ("/format", "2", "format"),
+    ("/format", "3", "format"),
     ("/system", r#""../up""#, "no system"),
     ("/system", r#""raft-kv\u001b[2J""#, "\\u001b[2J"),
     ("/workload", r#""../../up""#, "no workload"),
@@ -191,9 +185,11 @@ const PLANS: &[(&str, &str, &str)] = &[
     ("/expectations/recovery_limit_ms", MAX, "--recovery-limit"),
     ("/expectations/nodes", r#"["n1", "n65535"]"#, "n65535"),
     ("/expectations/consistency", r#"{"stale-within-ms": 18446744073709551615}"#, "stale-ms"),
-    ("/schedule/steps", r#"[{"at_ms": 18446744073709551615, "duration_ms": 1, "fault": "kill", "target": "one"}]"#, "at_ms"),
-    ("/schedule/steps", r#"[{"at_ms": 1, "duration_ms": 1, "fault": "kill", "target": "leader+18446744073709551615"}]"#, "leader+"),
-    ("/schedule/steps", r#"[{"at_ms": 1, "duration_ms": 1, "fault": "delay", "target": "one", "params": {"delay_ms": -1}}]"#, "delay_ms"),
+    ("/schedule", r#"[{"name": "a", "steps": ["wait 18446744073709551615ms"]}]"#, "expected a number"),
+    ("/schedule", r#"[{"name": "a", "steps": ["wait 2"]}]"#, "needs its unit"),
+    ("/schedule", r#"[{"name": "a", "steps": ["heal 1"]}]"#, "no fault number 1"),
+    ("/schedule", r#"[{"name": "a", "steps": ["kill leader+18446744073709551615"]}]"#, "leader+"),
+    ("/schedule", r#"[{"name": "a", "steps": ["delay:delay_ms=-1 one"]}]"#, "delay_ms"),
     ("/program", r#"{"version": "1", "path": "/bin/true", "sha256": ""}"#, "built into harness"),
 ];
 
@@ -212,7 +208,7 @@ fn invalid_and_malicious_calls_end_with_the_correct_status() {
         plan.pointer_mut(parent).expect("the plan has this field")[name] = value;
         let file = format!("plan-{number}.json");
         fs::write(scratch.0.join(&file), plan.to_string()).expect("a scratch file");
-        (["test", NO_TUN, "--plan", &file].map(str::to_owned).to_vec(), USAGE, *expected)
+        (["test", "--plan", &file].map(str::to_owned).to_vec(), USAGE, *expected)
     });
     let queue = Mutex::new(calls.chain(plans).collect::<Vec<_>>().into_iter());
     let failures = Mutex::new(Vec::new());
@@ -279,6 +275,8 @@ fn harness(directory: &Path, arguments: &[String]) -> Command {
     let bytes = |argument: &String| argument.chars().map(|c| c as u8).collect::<Vec<_>>();
     command.args(arguments.iter().map(|argument| OsStr::from_bytes(&bytes(argument)).to_owned()));
     command.current_dir(directory).env("HARNESS_CACHE", directory.join("cache")).stdin(Stdio::null());
+    // A call that is accepted fails before it starts a node.
+    command.env("HARNESS_TUN", "/nonexistent/tun");
     command
 }
 
@@ -298,6 +296,7 @@ fn prepare(at: &Path) {
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved/ack-before-commit"),
         &at.join("invalid"),
     );
+    decompress_history(&at.join("invalid"));
     for run in ["damaged", "truncated", "foreign", "piped"] {
         copy(&at.join("valid"), &at.join(run));
     }
@@ -332,26 +331,18 @@ fn prepare(at: &Path) {
     write("victim", "precious");
     symlink("victim", at.join("link.svg")).expect("a link");
     fs::create_dir(at.join("directory.toml")).expect("a scratch directory");
-    write(
-        "endless.toml",
-        r#"about = ""
-must = ""
-may = ""
-must_not = ""
-nodes = 3
-time_limit_s = 10
-steps = [{ at_ms = 9223372036854775807, duration_ms = 9223372036854775807, fault = "kill", target = "one" }]"#,
-    );
+    write("endless.toml", "[a]\nsteps = 'wait 9223372036854775807'");
     write("binary.toml", "entries = [{ name = 'mine', run = { system = 'etcd', binary = './mine' } }]");
 }
 
 /// Creates the directory of a valid run from a simulation.
 fn write_run(at: &Path) {
-    let simulated = SimPlanner::from_words("--nodes 5 --workload register")
+    let simulated = Planner::from_words("--simulated --nodes 5 --workload register")
         .and_then(|planner| planner.plan(1))
         .expect("the options are valid");
-    let config = RunConfig::idle("raft-kv", 5, Settings::default());
-    let mut plan = plan(&config, 1).expect("the config is valid");
+    let mut plan = Planner::from_words("--faults none")
+        .and_then(|planner| planner.plan(1))
+        .expect("the options are valid");
     plan.expectations = simulated.expectations.clone();
     for (name, text) in simulate_with_files(&simulated).expect("the plan is valid").files {
         fs::create_dir_all(at.join(&name).parent().expect("a file has a directory"))
@@ -439,6 +430,7 @@ fn programs_of_foreign_plans_need_consent() {
     let program = scratch.0.join("server");
     fs::write(&program, "#!/bin/sh\necho ran > ran\n").expect("a scratch file");
     plan["system"] = json!("mine");
+    plan["settings"]["parameters"] = json!({});
     plan["program"] = json!({ "version": "1", "path": program, "sha256": "" });
     plan["described"] = json!({ "path": scratch.0.join("mine.toml"), "description": {
         "name": "mine", "about": "", "node": { "command": ["./server", "--steal", "{id}"] }, "client": { "http-kv": { "port": 80 } } } });
@@ -446,7 +438,7 @@ fn programs_of_foreign_plans_need_consent() {
     (plan["settings"]["pre_vote"], plan["settings"]["check_quorum"]) = (json!(null), json!(null));
     fs::write(scratch.0.join("plan.json"), plan.to_string()).expect("a scratch file");
     let arguments = |more: &[&str]| {
-        let all = ["test", NO_TUN, "--plan", "plan.json"].iter().chain(more);
+        let all = ["test", "--plan", "plan.json"].iter().chain(more);
         all.map(|&argument| argument.to_owned()).collect::<Vec<_>>()
     };
     let refused = call(&scratch.0, &arguments(&[]), USAGE, "server --steal");

@@ -8,7 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::common::{Scratch, shown};
+use crate::common::{Scratch, decompress_history, shown};
 
 fn harness(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_harness")).args(args).output().expect("the harness starts")
@@ -23,7 +23,7 @@ fn add_run(results: &Path, saved: &str, date: &str) -> PathBuf {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../results/saved").join(saved);
     let run = results.join("raft-kv-register").join(format!("{date}-1"));
     fs::create_dir_all(run.join("nodes")).expect("a new directory");
-    for file in ["plan.json", "history.jsonl", "findings.json"] {
+    for file in ["plan.json", "history.jsonl.gz", "findings.json"] {
         fs::copy(from.join(file), run.join(file)).expect("a saved failure has these files");
     }
     run
@@ -113,6 +113,7 @@ fn the_server_serves_the_directory_and_nothing_else() {
 fn hostile_text_is_never_markup() {
     let scratch = Scratch::new("markup");
     let run = add_run(scratch.path(), "stale-read-of-a-cut-off-leader", "20261201T080000");
+    decompress_history(&run);
     let key = format!("<script>alert('1')</script>\"&\u{202e}\n\u{1b}[31m{}", "x".repeat(1 << 15));
     let key = serde_json::to_string(&key).expect("a string is JSON");
     let history = fs::read_to_string(run.join("history.jsonl")).expect("it was copied");

@@ -20,8 +20,7 @@ fn run(name: &str, (first, again): (&str, &str), fault: &str, options: &str) -> 
     let scratch = Scratch::new(name);
     let [system, scenario] = ["system.toml", "scenario.toml"].map(|name| scratch.path().join(name));
     let steps = format!(
-        "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 3\ntime_limit_s = 6\nrate = 20\n\
-         steps = [{{ at_ms = 500, duration_ms = 3500, fault = '{fault}', target = 'n1' }}]"
+        "[a]\nnodes = [3]\nprefers = 'rate=20'\nsteps = '''wait 0.5s\n{fault} n1\nwait 3.5s\nheal\nwait 2s'''"
     );
     std::fs::write(&system, DESCRIPTION.replace("FIRST", first).replace("AGAIN", again))
         .expect("our own file");
@@ -56,10 +55,7 @@ fn sync_and_syncfs_reach_the_disk() {
         let again = format!(
             "if [ -e {{files}}/written ]; then cat file; else echo kept > file; {command}; touch {{files}}/written; fi"
         );
-        let steps = "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 1\ntime_limit_s = 10\nrate = 20\nsteps = [\n\
-            { at_ms = 100, duration_ms = 100, fault = 'kill', target = 'n1' },\n\
-            { at_ms = 300, duration_ms = 100, fault = 'power-loss', target = 'n1', \
-              trigger = { when = { all = [{ healed = 1 }, { serves = 'all' }] }, within_ms = 60000 } }]";
+        let steps = "[a]\nnodes = [1]\nprefers = 'rate=20'\nsteps = '''kill n1\nheal\nuntil 20 answers within 60s\npower-loss n1\nuntil injected'''";
         std::fs::write(&system, DESCRIPTION.replace("FIRST", "touch file").replace("AGAIN", &again))
             .expect("our own file");
         std::fs::write(&scenario, steps).expect("our own file");
@@ -82,9 +78,8 @@ fn a_stop_sends_sigterm_to_all_processes() {
 }
 
 #[apply(case)]
-fn a_disk_hangs_until_the_heal_under_large_values_and_idle_clients() {
+fn a_disk_hangs_until_the_heal_under_large_values() {
     require(Needs::Disks);
-    let [_, history, _] =
-        run("machine-hang", ("true", "true"), "disk-hang", "--value-bytes 20000 --idle 200ms");
+    let [_, history, _] = run("machine-hang", ("true", "true"), "disk-hang", "--value-bytes 20000 ");
     assert_eq!(history.matches("has not returned from its fsync").count(), 2, "{history}");
 }

@@ -34,6 +34,7 @@ mod replication;
 mod run;
 mod saved;
 mod scenarios;
+mod search;
 mod series;
 mod shrink;
 mod simulation;
@@ -41,7 +42,6 @@ mod simulation;
 #[path = "../../../checkers/tests/suite/story.rs"]
 mod story;
 mod structure;
-mod tactics;
 mod verdicts;
 mod workloads;
 mod zookeeper;

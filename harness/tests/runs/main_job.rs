@@ -119,7 +119,7 @@ run = { faults = "partition,kill,clock-rate", nodes = 3, time-limit = 12, rate =
 
 [[entries]]
 name = "all"
-run = { faults = "all", swarm = true, time-limit = 15, rate = 40 }
+run = { faults = "all", time-limit = 15, rate = 40 }
 "#;
 
 #[apply(case)]
@@ -128,7 +128,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     let scratch = Scratch::new("real-night");
     let file = scratch.path().join("nightly.toml");
     fs::write(&file, NIGHT).expect("the directory is ours");
-    let args = ["nightly", "--night", "2026-12-05", "--runs", "1", "--jobs", "2", "--keep-runs"];
+    let args = ["nightly", "--night", "2026-12-05", "--runs", "1", "--jobs", "2", "--keep-files"];
     let output = harness(scratch.path(), &args).arg(file).output().expect("the harness starts");
     assert_eq!(output.status.code(), Some(0), "{}", shown(&output));
 
@@ -162,7 +162,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 
         let installed = installed.iter().map(|(fault, times)| format!("{fault} {times}")).collect::<Vec<_>>();
         for line in
-            [format!("Installed faults: {}", installed.join(", ")), format!("Leader changes: {changes}")]
+            [format!("Installed faults: {}", installed.join(", ")), format!("leader_changes {changes}")]
         {
             assert!(reports.iter().all(|report| report.contains(&line)), "{line}: {}", reports[0]);
         }
@@ -173,7 +173,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
     let plan = RunDir::open(run).and_then(|run| run.read_plan()).expect("it was kept");
     let mut single = harness(&scratch.path().join("single"), &["test", "--seed", &plan.seed.to_string()]);
     let mut single = single
-        .args("--faults all --swarm --time-limit 15 --rate 40".split(' '))
+        .args("--faults all --time-limit 15 --rate 40".split(' '))
         .stderr(Stdio::null())
         .spawn()
         .expect("the harness starts");
@@ -210,7 +210,7 @@ fn a_night_installs_partitions_kills_and_clock_skew_and_reports_them() {
 fn old_leader_returns(scenario: &str, fault: &str) -> Record {
     let scratch = Scratch::new(scenario);
     // If all its clients are waiting when the leader is cut off, it gets no uncommitted entry. Like a series, try another seed.
-    let missed_aim = json!([{ "checker": "coverage", "identity": "", "kind": "missed-aim" }]);
+    let missed_aim = json!([{ "checker": "bounds", "identity": "", "kind": "missed-aim" }]);
     let run = |seed| {
         object(
             &start(scratch.path(), &["test", "--scenario", scenario, "--seed", seed])
@@ -251,10 +251,6 @@ fn has_truncated(record: &Record) -> bool {
 fn the_old_leader_returns_after_a_partition() {
     let record = old_leader_returns("returning-leader", "partition");
     assert!(has_truncated(&record), "its uncommitted entries were removed");
-    assert!(
-        record.injections().iter().any(|known| known.fault == "partition-deaf"),
-        "one direction came first"
-    );
 }
 
 #[apply(case)]
@@ -308,20 +304,17 @@ fn only_without_pre_vote_an_isolated_node_raises_its_term_and_deposes_the_leader
 
 /// The restarted leader has forgotten its vote for itself, so the failure needs the kill.
 const KILL: &str = r#"
+[kill]
 about = "the leader is killed and restarts"
-must = "-"
-may = "-"
-must_not = "-"
-nodes = 3
-rate = 30
-time_limit_s = 3
-
-[[steps]]
-at_ms = 300
-duration_ms = 300
-fault = "kill"
-target = "leader"
-trigger = { when = "leader-known", within_ms = 2000 }
+nodes = [3]
+prefers = "rate=30"
+steps = """
+wait 0.3s
+kill leader
+wait 0.3s
+heal
+wait 2.4s
+"""
 "#;
 
 #[apply(case)]

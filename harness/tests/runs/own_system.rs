@@ -294,38 +294,25 @@ fn a_violation_shows_the_response_that_counted_as_a_refusal() {
 
 #[apply(case)]
 fn the_actions_of_a_description_work_under_other_faults() {
-    let actions = include_str!("../../../cluster-under-test/systems/src/adapters/raft_kv.toml");
+    let actions = include_str!("../../../examples/raft-kv/raft-kv.toml");
     let actions = &actions[actions.find("[actions]").expect("it has actions")..];
     let node = NODE.replace(r#""--seed","#, r#""--trace", "{trace}", "--seed","#);
-    let steps = r#"about = ""
-        must = ""
-        may = ""
-        must_not = ""
-        nodes = 5
-        time_limit_s = 14
-        rate = 20
+    let steps = r#"[actions]
+        prefers = "rate=20"
         roles.away = "follower"
-        [[steps]]
-        at_ms = 500
-        duration_ms = 6000
-        fault = "partition"
-        target = "@away"
-        trigger = { when = "leader-known", within_ms = 5000 }
-        until = { when = { all = [{ healed = 2 }, { healed = 3 }] }, within_ms = 7000 }
-        [[steps]]
-        at_ms = 600
-        duration_ms = 3000
-        fault = "remove-member"
-        target = "follower"
-        params.stay = "learner"
-        trigger = { when = { in-force = 1 }, within_ms = 5000 }
-        [[steps]]
-        at_ms = 4000
-        duration_ms = 1000
-        fault = "transfer-leadership"
-        target = "leader->@away"
-        params.expect = "abandoned"
-        trigger = { when = { all = ["leader-known", { healed = 2 }] }, within_ms = 5000 }"#;
+        steps = """
+        partition @away
+        remove-member:stay=learner follower
+        until injected
+        wait 1s
+        heal 2
+        until 4 member_changes within 10s
+        wait 1s
+        transfer-leadership:expect=abandoned leader->@away
+        wait 1s
+        heal 3
+        wait 4s
+        """"#;
     let scratch = Scratch::new("actions");
     let scenario = scratch.path().join("scenario.toml");
     std::fs::write(&scenario, steps).expect("our own file");

@@ -36,13 +36,11 @@ fn run(name: &str, faults: &[&str]) -> Vec<Json> {
     let scratch = Scratch::new(name);
     let (system, scenario) = (scratch.path().join("wrapped.toml"), scratch.path().join("faults.toml"));
     std::fs::write(&system, SYSTEM).expect("a temporary file");
-    let mut text = format!(
-        "about = \"{name}\"\nmust = \"-\"\nmay = \"-\"\nmust_not = \"-\"\nnodes = 3\ntime_limit_s = {}\n",
-        3 * faults.len() + 1
-    );
+    let mut text = String::new();
     for (nth, fault) in faults.iter().enumerate() {
-        let at_ms = 500 + 3000 * nth;
-        text += &format!("[[steps]]\nat_ms = {at_ms}\nduration_ms = 700\ntarget = \"all\"\n{fault}\n");
+        text += &format!(
+            "[fault-{nth}]\nnodes = [3]\nsteps = '''wait 0.5s\n{fault} all\nuntil injected\nwait 0.7s'''\n"
+        );
     }
     std::fs::write(&scenario, text).expect("a temporary file");
     let path = |path: &Path| path.to_str().expect("a plain path").to_owned();
@@ -65,12 +63,7 @@ fn times(history: &[Json], fault: &str) -> Vec<(u64, u64)> {
 #[apply(case)]
 fn all_processes_of_a_node_are_killed_or_paused() {
     require(Needs::Disks);
-    let faults = [
-        "fault = \"pause\"",
-        "fault = \"kill\"",
-        "fault = \"slow\"\nparams = { percent = 25 }",
-        "fault = \"power-loss\"\nparams = { mode = \"ext4\" }",
-    ];
+    let faults = ["pause", "kill", "slow:percent=25", "power-loss:mode=ext4"];
     let history = run("processes", &faults);
     assert_eq!(times(&history, "slow").len(), 2);
     for fault in ["pause", "kill", "power-loss"] {
@@ -92,10 +85,8 @@ fn all_processes_of_a_node_are_killed_or_paused() {
 #[apply(case)]
 fn clock_faults_affect_all_processes_of_a_node() {
     require(Needs::Clocks);
-    let faults = [
-        "fault = \"clock-step\"\nparams = { clock = \"realtime\", offset_ms = 3600000 }",
-        "fault = \"clock-rate\"\nparams = { clock = \"monotonic\", rate_percent = 150 }",
-    ];
+    let faults =
+        ["clock-step:clock=realtime:offset_ms=3600000", "clock-rate:clock=monotonic:rate_percent=150"];
     let history = run("processes-clock", &faults);
     for fault in ["clock-step", "clock-rate"] {
         assert_eq!(times(&history, fault).len(), 2);

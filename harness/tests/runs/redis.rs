@@ -46,10 +46,7 @@ fn redis_loses_acknowledged_writes_of_an_isolated_master() {
         lost["summary"].as_str().is_some_and(|text| text.contains("acknowledged writes were lost")),
         "{object}"
     );
-    let situations = object["situations"].as_array().expect("a list");
-    let is_reached =
-        |name: &str| situations.iter().any(|seen| seen["name"] == name && seen["reached"] == true);
-    assert!(is_reached("two-leaders"), "{object}");
+    assert!(object["counters"]["two_leaders"].as_u64() > Some(0), "{object}");
     // Each epoch has one elected sentinel, so the elections are correct. Redis loses the writes by design.
     assert_eq!(finding(&object, "election-safety")["verdict"], "valid", "{object}");
 }

@@ -20,7 +20,7 @@ fn failure(scratch: &Scratch, system: &str) -> Option<String> {
 fn every_version_and_every_example_is_valid_without_faults() {
     let mut names = Vec::new();
     for system in systems::all() {
-        let (name, packages) = (system.name(), system.facts().packages);
+        let (name, packages) = (&system.name, &system.download);
         names.push(name.to_owned());
         names.extend(packages.iter().skip(1).map(|package| format!("{name}@{}", package.version)));
     }

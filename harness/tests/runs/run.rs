@@ -110,35 +110,6 @@ fn correct_raft_is_valid_under_faults_and_check_finds_the_same_again() {
 }
 
 #[apply(case)]
-fn a_run_without_a_required_situation_is_unknown_and_reports_it() {
-    let scratch = Scratch::new("aim");
-    let args = [
-        "test",
-        "--nodes",
-        "3",
-        "--faults",
-        "none",
-        "--time-limit",
-        "3",
-        "--require-situation",
-        "quorum-lost",
-    ];
-    let output = harness(scratch.path(), &args).arg("--json").output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(2), "{}", shown(&output));
-    let object = object(&output);
-    let coverage = object["findings"].as_array().expect("a list").iter().find(|f| f["checker"] == "coverage");
-    let summary = coverage.expect("the coverage checker always applies")["summary"].as_str().expect("a text");
-    assert!(summary.contains("situation quorum-lost was not reached: never seen: "), "{summary}");
-    let situations = object["situations"].as_array().expect("a list");
-    assert_eq!(situations.len(), checkers::SITUATIONS.len(), "all situations are reported, reached or not");
-    for situation in situations {
-        let reached = situation["reached"].as_bool().expect("a boolean");
-        assert_eq!(reached, situation["times"].as_u64() > Some(0), "{situation}");
-        assert_eq!(reached, situation["missing"].is_null(), "{situation}");
-    }
-}
-
-#[apply(case)]
 fn after_sigkill_no_process_remains_and_the_history_is_readable() {
     let scratch = Scratch::new("sigkill");
     let mut child = start_long_run(scratch.path());
@@ -265,7 +236,7 @@ fn an_unprivileged_user_with_a_tun_device_can_run_a_test() {
     fs::set_permissions(&tun, fs::Permissions::from_mode(0o666)).expect("it is ours");
     let as_nobody = |arguments: &[&str]| {
         let mut command = Command::new(&binary);
-        command.args(arguments).arg("--tun").arg(&tun).current_dir("/").uid(NOBODY).gid(NOBODY);
+        command.args(arguments).env("HARNESS_TUN", &tun).current_dir("/").uid(NOBODY).gid(NOBODY);
         command
     };
     let doctor = as_nobody(&["doctor"]).output().expect("the harness starts");

@@ -5,14 +5,10 @@ use std::path::{Path, PathBuf};
 
 use checkers::explain::explain;
 use harness::report::files::judge_run;
-use harness::reproduce::replay::{anchor, resolve};
 use harness::reproduce::saved;
 use harness::results::evidence::read_evidence;
 use harness::results::findings::{SavedFindings, read_findings};
 use harness::results::run_dir::RunDir;
-use nemesis::schedule::Step;
-use nemesis::schedule::trigger::{Condition, Since, Trigger};
-use nemesis::target::Target;
 
 fn results() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../results")
@@ -77,36 +73,4 @@ fn a_saved_stale_read_is_explained() {
     let lines = text.lines().collect::<Vec<_>>();
     let marked = lines.iter().filter(|line| line.contains("◀")).collect::<Vec<_>>();
     assert!(marked.len() >= 2, "the events that prove the violation are marked:\n{text}");
-}
-
-/// In the saved run, the leader was killed and its successor was isolated. Then a stale read ended the run before the
-/// last two planned faults.
-#[apply(case)]
-fn injected_faults_are_anchored_to_events_and_later_steps_are_kept() {
-    let place = results().join(saved::DIRECTORY).join("stale-read-of-a-cut-off-leader");
-    let run = RunDir::open(&place).expect("it has a history");
-    let plan = run.read_plan().expect("it has a plan");
-    let (evidence, _) = read_evidence(&run).expect("it can be read");
-    let faults = |steps: &[Step]| steps.iter().map(|step| step.fault.clone()).collect::<Vec<_>>();
-
-    let anchored = anchor(&plan, &evidence).schedule.steps;
-    assert_eq!(faults(&anchored), ["kill", "partition", "pause", "kill"]);
-    assert!(anchored.iter().all(|step| step.target == Target::Leader), "{anchored:?}");
-    assert!(anchored.is_sorted_by_key(|step| step.at_ms));
-    let condition = anchored[1].trigger.as_ref().map(|trigger| &trigger.when);
-    let Some(Condition::All(condition)) = condition else {
-        panic!("the step waits for several conditions: {condition:?}")
-    };
-    assert!(condition.contains(&Condition::LeaderElected { times: 1, since: Since::Step }), "{condition:?}");
-    assert!(condition.iter().any(|when| matches!(when, Condition::Acknowledged { operations: 100.., .. })));
-    let planned = &plan.schedule.steps[1];
-    assert!(
-        anchored[1].duration_ms >= planned.duration_ms,
-        "the violation ended the fault early, so the planned duration is kept"
-    );
-
-    let resolved = resolve(&plan, &evidence).schedule.steps;
-    assert_eq!(faults(&resolved), ["kill", "partition"]);
-    assert_eq!(resolved[0].trigger, Some(Trigger::LEADER_KNOWN));
-    assert!(resolved[0].at_ms.abs_diff(plan.schedule.steps[0].at_ms) < 100, "{resolved:?}");
 }

@@ -1,61 +1,65 @@
-//! Tests a scenario that does not reach its required situations, on real processes.
+//! Tests the notation of scenarios, their expectations, and that each built-in one can fail.
 
 use std::fs;
 
 use checkers::Verdict;
-use harness::simulation::{SimPlanner, simulate, sweep};
+use harness::plan::Planner;
+use harness::simulation::{simulate, sweep};
 use harness::spec::RunSpec;
-use harness::spec::scenario::{self, SCENARIOS};
 
 use crate::common::{Scratch, harness, object, shown};
 
-#[apply(case)]
-fn a_scenario_that_misses_its_situations_is_unknown() {
-    let scratch = Scratch::new("nothing");
-    let file = scratch.path().join("calm.toml");
-    let text = r#"
-        about = "a link is slow for a short time, and a node is expected to campaign because of it"
-        must = "A node campaigns."
-        may = ""
-        must_not = ""
-        nodes = 3
-        time_limit_s = 4
-        situations = ["campaign-against-working-leader", { reach = "leader-stepped-down", when = ["no-check-quorum"] }]
-        [[bounds]]
-        measure = "leader_changes"
-        at_least = 1
-        because = "the file says so"
-        [[steps]]
-        at_ms = 500
-        duration_ms = 1000
-        fault = "delay"
-        target = "follower"
-        params = { delay_ms = 10, jitter_ms = 0 }
-        trigger = { when = "leader-known", within_ms = 3000 }
-    "#;
-    fs::write(&file, text).expect("it is ours");
-    let file = file.to_str().expect("a temporary path is text");
-    let args = ["test", "--seed", "3", "--json", "--scenario", file];
-    let output = harness(scratch.path(), &args).output().expect("the harness starts");
-    assert_eq!(output.status.code(), Some(2), "{}", shown(&output));
-    let findings = object(&output)["findings"].to_string();
-    assert!(findings.contains("situation campaign-against-working-leader was not reached"), "{findings}");
-    assert!(
-        !findings.contains("leader-stepped-down"),
-        "this situation is required only for other settings: {findings}"
-    );
-    assert!(
-        findings.contains("leader_changes was 0, but at least 1 was expected: the file says so"),
-        "{findings}"
-    );
-}
+/// For each scenario that runs only by name: the options of a control run, the further options with which it fails, and the
+/// checker that must report this. The kill matrix covers the scenarios of the search.
+#[rustfmt::skip]
+const FAILURES: &[(&str, &str, &str, &str)] = &[
+    ("tour", "", "--bug stale-read", "linearizable"),
+    ("returning-leader", "", "--bug stale-read", "linearizable"),
+    ("paused-leader-returns", "", "--bug stale-read", "linearizable"),
+    ("killed-leader-returns", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("isolated-follower-returns", "", "--bug pre-vote-despite-leader", "bounds"),
+    ("chain-of-three", "", "--bug skip-pre-vote", "bounds"),
+    ("connected-quorum-behind-old-leader", "", "--bug no-check-quorum", "availability"),
+    ("impatient-follower", "", "--bug pre-vote-despite-leader", "bounds"),
+    ("highest-node-flaps", "", "--bug skip-pre-vote", "bounds"),
+    ("half-split", "", "--bug half-quorum", "durable-commit"),
+    ("leader-is-cut-off", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("first-node-killed", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("first-node-cut-off", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("lagging-node-survives", "--workload set", "--bug ack-before-commit", "linearizable"),
+    ("all-lose-power", "--workload set", "--bug no-fsync", "linearizable"),
+    ("rolling-restart", "--rate 2000 --concurrency 60", "--bug stop-means-failure", "linearizable"),
+    ("rolling-upgrade", "--system redis@7.2.8 --other-version 7.2.11 --workload set --rate 60", "--param appendonly=no", "lost-writes"),
+    ("rolling-downgrade", "--system redis@7.2.8 --other-version 7.2.11 --workload set --rate 60", "--param appendonly=no", "lost-writes"),
+    ("upgrade-after-member-change", "--system etcd@3.5.30 --other-version 3.5.0 --rate 60", "--system etcd@3.5.16", "same-configuration"),
+    ("deaf-leader-returns", "--param retry_writes=on --operation-timeout 12s", "--bug retry-without-sessions", "at-most-once"),
+    ("leader-disk-is-full", "", "--system ovsdb@4.0.0", "recovery"),
+    ("old-leader-receives-requests", "--param request_timeout_ms=500", "--bug timeout-means-failure", "linearizable"),
+    ("snapshot-to-old-leader", "", "--bug commit-past-match", "state-machine-safety"),
+    ("leader-cannot-store-term", "", "--system pysyncobj@0.3.17", "election-safety"),
+    ("late-responses-to-old-leader", "--system etcd@3.5.30", "--system etcd@3.5.16", "linearizable"),
+    ("crash-while-catching-up", "", "--bug short-log-vote", "leader-completeness"),
+    ("old-replies-confirm-read", "--system etcd", "--system consul", "linearizable"),
+    ("cut-off-while-connecting", "--system etcd", "--system vault", "availability"),
+    ("slow-rejoin", "--system etcd", "--system mysql", "linearizable"),
+    ("leader-resumes-after-deadline", "--system etcd", "--system kubernetes", "bounds"),
+    ("second-leader-is-cut-off", "--system vault", "--param unseal=repeat", "linearizable"),
+    ("leader-disk-hangs", "", "--system etcd@3.4.23 --workload lease", "leases"),
+    ("restart-after-failed-sync", "", "--system etcd@3.5.30", "same-states"),
+    ("elections-on-slow-links", "", "--bug double-count-votes", "elections"),
+    ("changes-during-election", "", "--bug two-changes-at-once", "membership"),
+    ("leader-leads-again", "", "--bug accept-old-ack", "durable-commit"),
+    ("transfers-on-slow-links", "", "--bug transfer-to-laggard", "elections"),
+    ("damaged-first-segment", "--param segment_bytes=500", "--bug restart-empty", "durable-votes"),
+    ("learner-during-elections", "", "--bug learner-counts", "durable-commit"),
+    ("deposed-leader-restarts", "", "--bug clear-vote-on-step-down", "durable-votes"),
+];
 
-/// The options of the run that must fail, the options of its control run, and the checker that must report the failure.
+/// The options of the run that must fail, those of its control run, and the checker.
 fn failure(name: &str) -> (RunSpec, RunSpec, String) {
-    let fails =
-        scenario::find(name).expect(name).fails.unwrap_or_else(|| panic!("{name} has no field `fails`"));
-    let control = RunSpec::from_words(&format!("--scenario {name} {}", fails.given)).expect(name);
-    (RunSpec::from_words(&fails.with).expect(name).over(&control), control, fails.checker)
+    let (_, given, with, checker) = FAILURES.iter().find(|row| row.0 == name).expect(name);
+    let control = RunSpec::from_words(&format!("--scenario {name} {given}")).expect(name);
+    (RunSpec::from_words(with).expect(name).over(&control), control, (*checker).to_owned())
 }
 
 /// Whether the options select raft-kv, which can be simulated.
@@ -65,14 +69,14 @@ fn is_simulated(spec: &RunSpec) -> bool {
 
 #[apply(case)]
 fn every_scenario_fails_on_its_bug_and_not_without_it() {
-    let problems = sweep(0..SCENARIOS.len() as u64, |number| {
-        let name = SCENARIOS[number as usize].0;
+    let problems = sweep(0..FAILURES.len() as u64, |number| {
+        let name = FAILURES[number as usize].0;
         let (broken, control, checker) = failure(name);
         if !is_simulated(&broken) {
             return None;
         }
         let violated = |run: &RunSpec, seed| {
-            let planner = SimPlanner::new(run);
+            let planner = Planner::from_words(&format!("--simulated {}", run.to_options()));
             let findings = planner.and_then(|planner| simulate(&planner.plan(seed)?)).expect(name).judge();
             let violations = findings.into_iter().filter(|finding| finding.verdict() == Verdict::Invalid);
             violations.map(|finding| finding.checker).collect::<Vec<_>>()
@@ -91,7 +95,7 @@ fn every_scenario_fails_on_its_bug_and_not_without_it() {
 #[ignore = "downloads systems; runs every night"]
 fn every_scenario_for_another_system_fails_on_it() {
     let scratch = Scratch::new("scenarios-fail");
-    for name in SCENARIOS.iter().map(|built_in| built_in.0).filter(|name| !is_simulated(&failure(name).0)) {
+    for name in FAILURES.iter().map(|row| row.0).filter(|name| !is_simulated(&failure(name).0)) {
         let (broken, control, checker) = failure(name);
         let run = |spec: &RunSpec, seed: u64| {
             let options: toml::Table = spec.to_toml().parse().expect("it is TOML");
@@ -117,37 +121,67 @@ fn every_scenario_for_another_system_fails_on_it() {
     }
 }
 
+/// Runs the scenario file with this text, requires the exit status, and returns the output.
+#[track_caller]
+fn run_file(scratch: &Scratch, text: &str, options: &str, status: i32) -> String {
+    fs::write(scratch.path().join("mine.toml"), text).expect("it is ours");
+    let mut command = harness(scratch.path(), &["test", "--seed=1", "--rate=30", "--scenario=mine.toml"]);
+    let output = command
+        .args(options.split_whitespace())
+        .current_dir(scratch.path())
+        .output()
+        .expect("the harness starts");
+    assert_eq!(output.status.code(), Some(status), "{text}\n{}", shown(&output));
+    shown(&output)
+}
+
 #[apply(case)]
-fn a_misspelled_name_in_a_scenario_is_refused() {
-    let scratch = Scratch::new("misspelled");
-    let file = scratch.path().join("misspelled.toml");
-    for (name, right, wrong, message) in [
-        ("snapshot-to-laggard", "event = \"snapshot\"", "event = \"snapshots\"", "the events are boot, term"),
-        ("crash-while-voting", "after-append-sync", "after-sync", "has no failpoint `after-sync`"),
-        ("chain-of-three", "at_most", "at_mots", "at_mots"),
-        ("chain-of-three", "when = [\"no-pre-vote\"]", "if = [\"no-pre-vote\"]", "`if`"),
-        ("half-split", "at_least = 3500", "", "neither at_most nor at_least"),
+fn a_missed_expectation_is_unknown_and_a_broken_assertion_is_invalid() {
+    let scratch = Scratch::new("expectations");
+    for (line, status, message) in [
+        ("expect leader_change", 0, "leader_changes"),
+        ("expect quorum_losses because the file says so", 2, "the file says so"),
+        ("expect quorum_losses if pre-vote=off", 0, ""),
+        ("assert leader_changes <= 0 if pre-vote=on", 1, "leader_changes was 1"),
+        ("assert leader_changes >= 2", 1, "leader_changes was 1"),
     ] {
-        let text = scenario::find(name).expect(name).to_toml();
-        fs::write(&file, text.replace(right, wrong)).expect("it is ours");
-        let output = harness(scratch.path(), &["test"])
-            .arg("--scenario")
-            .arg(&file)
-            .output()
-            .expect("the harness starts");
-        assert!(output.status.code() == Some(254) && shown(&output).contains(message), "{}", shown(&output));
+        let text = format!("[mine]\nsteps = '''kill leader\nuntil successor\nwait 3\n{line}'''");
+        let output = run_file(&scratch, &text, "--simulated --json", status);
+        assert!(output.contains(message), "{output}");
     }
 }
 
 #[apply(case)]
-fn a_scenario_whose_situations_the_system_cannot_show_is_not_valid() {
-    let scratch = Scratch::new("unseen");
-    let file = scratch.path().join("unseen.toml");
-    let text = "about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 3\ntime_limit_s = 1\nrate = 20\n\
-                situations = ['tail-truncated']\nsteps = []";
-    fs::write(&file, text).expect("it is ours");
-    let mut command = harness(scratch.path(), &["test", "--system", "bully", "--seed", "1", "--json"]);
-    let output = command.arg("--scenario").arg(&file).output().expect("the harness starts");
-    let findings = object(&output)["findings"].to_string();
-    assert!(!output.status.success() && findings.contains("tail-truncated cannot be detected"), "{findings}");
+fn a_mistake_is_refused_with_its_file_line_and_column() {
+    let scratch = Scratch::new("mistakes");
+    for (line, message) in [
+        ("kil leader", "1: there is no fault `kil`, did you mean `kill`?"),
+        ("{kill|pauze} leader", "7: there is no fault `pauze`"),
+        ("kill leadr", "6: "),
+        ("kill", "5: expected a target"),
+        ("kill n1->n2", "6: "),
+        ("{kill leader|kill @x}", "1: there is no role `x`"),
+        ("loss:percent=0..500 one", "6: percent"),
+        ("heal 2", "1: no fault number 2"),
+        ("wait 3..1", "6: expected a number"),
+        ("until sucessor", "7: there is no counter `sucessor`, did you mean `successors`?"),
+        ("until outage_ms", "7: expected a counter of events"),
+        ("assert votes < 3", "14: expected `>= N`"),
+        ("wait {1|2", "6: expected choices"),
+    ] {
+        let output = run_file(&scratch, &format!("[mine]\nsteps = '''\npause one\n{line}\n'''"), "", 254);
+        assert!(output.contains(&format!("mine.toml:4:{message}")), "{output}");
+    }
+    let output = run_file(&scratch, "nodes = 3\n[[steps]]\nat_ms = 500", "", 254);
+    assert!(
+        output.contains("mine.toml:2:1: this is the old notation") && output.contains("docs/scenarios.md"),
+        "{output}"
+    );
+}
+
+#[apply(case)]
+fn a_scenario_whose_expectations_the_system_cannot_show_is_not_valid() {
+    let text = "[mine]\nsteps = '''wait 1\nexpect appends'''";
+    let output = run_file(&Scratch::new("unseen"), text, "--system black-box --simulated", 2);
+    assert!(output.contains("appends"), "{output}");
 }

@@ -160,7 +160,7 @@ fn interrupt_resume_shard_and_merge(place: &Place, command: &str, cases: usize) 
         summary["label"].as_str().expect("a name")
     );
     for file in ["index.html", "junit.xml", "summary.md"] {
-        assert!(place.read(&format!("{merged}/{file}")).contains("Leader changes"), "{file}");
+        assert!(place.read(&format!("{merged}/{file}")).contains("leader_changes"), "{file}");
     }
     summary
 }
@@ -194,7 +194,7 @@ fn a_comparison_is_interrupted_resumed_sharded_and_merged_and_its_runs_are_clean
         .as_array()
         .expect("a list")
         .iter()
-        .find(|row| row["measure"] == "term_rise");
+        .find(|row| row["counter"] == "term_rise");
     assert_eq!(rise.map(|row| (&row["pairs"], &row["differs"])), Some((&json!(4), &json!(false))));
     let plan = |side: usize| {
         let run = summary["cases"][side]["samples"]["3"]["run"].as_str().expect("a path");
@@ -230,11 +230,9 @@ fn a_comparison_ends_when_it_has_its_answer() {
 fn each_side_of_a_comparison_runs_its_own_scenario() {
     let place = Place::new("sides");
     for (name, node) in [("a", "n1"), ("b", "n3")] {
-        let steps =
-            format!("steps = [{{ at_ms = 500, duration_ms = 300, fault = 'kill', target = '{node}' }}]");
         place.write(
             &format!("{name}.toml"),
-            &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 3\ntime_limit_s = 2\n{steps}"),
+            &format!("[a]\nnodes = [3]\nsteps = '''partition {node}\nwait 2'''"),
         );
     }
     let compared = place.start("compare --a scenario=./a.toml --b scenario=./b.toml --runs 1 --rate 30");
@@ -242,9 +240,9 @@ fn each_side_of_a_comparison_runs_its_own_scenario() {
     let targets = place
         .plans()
         .into_iter()
-        .map(|plan| format!("{} {}", plan["spec"]["scenario"], plan["schedule"]["steps"][0]["target"]));
+        .map(|plan| format!("{} {}", plan["spec"]["scenario"], plan["schedule"][0]["steps"][0]));
     let targets = targets.collect::<std::collections::BTreeSet<_>>();
-    assert_eq!(Vec::from_iter(targets), [r#""./a.toml" "n1""#, r#""./b.toml" "n3""#]);
+    assert_eq!(Vec::from_iter(targets), [r#""./a.toml" "partition n1""#, r#""./b.toml" "partition n3""#]);
 }
 
 #[apply(case)]
@@ -335,7 +333,8 @@ fn an_entry_without_a_run_is_not_green() {
     let summary = object(&place.ends("nightly --budget 5m --json", 2, ""));
     assert_eq!(column(&summary, "outcome"), json!(["untested", "as-expected"]));
     place.entry("faults = 'kill'");
-    place.ends("nightly --runs 1 --tun /nonexistent/tun", 255, "ended without a verdict");
+    let words = format!("HARNESS_TUN=/nonexistent/tun {} nightly --runs 1", env!("CARGO_BIN_EXE_harness"));
+    ends(place.start_as("env".as_ref(), &words), 255, "ended without a verdict");
 }
 
 #[apply(case)]
@@ -406,7 +405,7 @@ fn a_suite_starts_no_program_without_consent() {
     let etcd = |option| format!("system = 'etcd@3.5.1', faults = 'change-version', {option} = './marker.sh'");
     let runs = [
         etcd("binary"),
-        etcd("other-binary"),
+        etcd("other-version"),
         "system = './foreign.toml', faults = 'none', nodes = 1".to_owned(),
     ];
     for run in runs {
@@ -422,11 +421,7 @@ fn a_suite_starts_no_program_without_consent() {
     place.ends("nightly --night 2026-12-05 --runs 1 --allow-programs", 255, "ended while booting");
     assert!(place.path("ran").exists());
     write_marker(&place, "changed");
-    place.ends(
-        "nightly --night 2026-12-05 --runs 1",
-        255,
-        "a program, description, scenario or tactic changed",
-    );
+    place.ends("nightly --night 2026-12-05 --runs 1", 255, "a program, description or scenario changed");
 }
 
 #[apply(case)]
@@ -474,7 +469,7 @@ fn an_entry_without_faults_gets_the_guided_search_which_finds_a_planted_bug() {
     let summary = object(&place.ends("nightly --budget 3m --json", 0, ""));
     assert!(
         summary["cases"][0]["hits"].as_u64() > Some(0)
-            && summary["cases"][0]["covered"]["tactics"].is_object(),
+            && summary["cases"][0]["covered"]["scenarios"].is_object(),
         "{summary}"
     );
 }

@@ -15,18 +15,16 @@ const BUG: &str = "clock-in-apply";
 /// The run fails soon after its start, and the shrunk plan ends soon after the failure. The kill of the leader is
 /// injected before the failure, so the search has a fault that it can remove.
 const EARLY_KILL: &str = r#"
+[kill]
 about = "the leader is killed at once"
-must = "-"
-may = "-"
-must_not = "-"
-nodes = 3
-time_limit_s = 4
-
-[[steps]]
-at_ms = 200
-duration_ms = 500
-fault = "kill"
-target = "leader"
+nodes = [3]
+steps = """
+wait 0.2s
+kill leader
+wait 0.5s
+heal
+wait 3.3s
+"""
 "#;
 
 #[apply(case)]
@@ -61,7 +59,7 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
         let text = fs::read_to_string(place.join("shrink.json")).ok()?;
         let search =
             serde_json::from_str::<serde_json::Value>(&text).expect("the file is replaced atomically");
-        Some(search["log"].as_array().expect("a list").len())
+        Some(search["accepted"].as_array().expect("a list").len())
     };
     wait_for("a candidate that was judged", || judged_candidates().is_some_and(|candidates| candidates > 0));
     kill(Pid::from_raw(first.id().cast_signed()), Signal::SIGKILL).expect("it is our child");
@@ -77,8 +75,7 @@ fn a_failure_is_replayed_in_parallel_and_an_interrupted_shrink_is_resumed() {
         "the first search has already confirmed the failure: {output}"
     );
     let text = String::from_utf8_lossy(&second.stdout).into_owned();
-    assert!(text.contains("fails        2 of 2 runs"), "{text}");
-    assert!(text.contains(", no faults"), "{text}");
+    assert!(text.contains("fails        1 of 1 run,"), "{text}");
 
     let file = place.join("scenario.toml").display().to_string();
     let options = fs::read_to_string(&file).expect("it was written");

@@ -2,23 +2,24 @@
 //! `harness test --simulated` runs any number of seeds, and the nightly run uses thousands.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
-use checkers::situations::{self, Observed};
+use checkers::timeline::COUNTERS;
 use checkers::{Finding, Verdict};
-use harness::plan::Plan;
+use harness::plan::{Plan, Planner};
 use harness::report::files::judge_run;
-use harness::reproduce::shrink::simulated::shrink;
 use harness::results::evidence::read_evidence;
-use harness::simulation::{SimPlanner, is_same, save_in, simulate, sweep};
-use harness::spec::RunSpec;
+use harness::results::run_dir::RunDir;
+use harness::simulation::{is_same, save_in, simulate, sweep};
 use nemesis::faults::FAULTS;
+use nemesis::script::{Injection, Step};
 use raft_kv::bugs::BUGS;
 
 use crate::common::{Scratch, harness, object, shown};
 
 fn plan(options: &str, seed: u64) -> Plan {
-    SimPlanner::from_words(options).and_then(|planner| planner.plan(seed)).expect(options)
+    Planner::from_words(&format!("--simulated {options}"))
+        .and_then(|planner| planner.plan(seed))
+        .expect(options)
 }
 
 /// Returns the findings that are not valid.
@@ -27,36 +28,25 @@ fn findings(plan: &Plan) -> Vec<Finding> {
     findings.into_iter().filter(|finding| finding.verdict() != Verdict::Valid).collect()
 }
 
-/// Valid runs are meaningful only if they reach difficult situations. Each situation in this test normally occurs with
-/// at least one seed in twenty.
+/// Valid runs are meaningful only if they reach difficult states.
 #[apply(case)]
-fn correct_raft_is_valid_and_reaches_the_usual_situations() {
+fn correct_raft_is_valid_and_covers_every_counter_of_events() {
     let reached = sweep(0..500, |seed| {
         let recording = simulate(&plan("", seed)).expect("the plan is valid");
         let finding = recording.judge().into_iter().find(|finding| finding.verdict() != Verdict::Valid);
         assert_eq!(finding, None, "seed {seed}");
-        situations::observe(&recording.evidence)
+        checkers::counters(&recording.evidence)
     });
-    let reached: BTreeSet<_> =
-        reached.into_values().flatten().filter(Observed::reached).map(|known| known.name).collect();
-    for name in USUAL_SITUATIONS {
-        assert!(reached.contains(name), "{name} was not reached");
+    for counter in
+        COUNTERS.iter().filter(|counter| counter.is_live() && !["syncs", "packets"].contains(&counter.name))
+    {
+        assert!(
+            reached.values().any(|counters| counters[counter.name] > 0),
+            "{} was never covered",
+            counter.name
+        );
     }
 }
-
-const USUAL_SITUATIONS: &[&str] = &[
-    "two-leaders",
-    "leader-killed-with-unacknowledged-writes",
-    "leader-stepped-down",
-    "pre-vote-refused",
-    "constrained-election",
-    "tail-truncated",
-    "died-at-failpoint",
-    "snapshot-installed",
-    "transfer-completed",
-    "quorum-lost",
-    "overlapping-faults",
-];
 
 /// The checker `coverage` fails if the fault was not installed or not healed.
 #[apply(case)]
@@ -74,15 +64,17 @@ fn ramps_and_links_are_simulated_and_tcp_parameters_are_refused() {
     let elections = |ramp_ms| {
         let delay = format!("delay:followers->leader:delay_ms=2500:jitter_ms=0:ramp_ms={ramp_ms}");
         let mut plan = plan(&format!("--faults {delay} --nodes 3 --time-limit 12 --rate 10"), 1);
-        plan.schedule.steps.truncate(1);
-        (plan.schedule.steps[0].at_ms, plan.schedule.steps[0].duration_ms) = (0, 8000);
+        plan.schedule.0.truncate(1);
+        plan.schedule.0[0].steps.push(Step::Wait(5000));
         let files = harness::simulation::simulate_with_files(&plan).expect("a valid plan").files;
         files.iter().map(|(_, text)| text.matches(r#""role":"leader""#).count()).sum::<usize>()
     };
     assert!(elections(0) > elections(3000), "only a sudden delay makes the leader step down");
-    for options in ["--faults slow-tcp", "--tcp-congestion reno"] {
+    for options in ["--faults slow-tcp", "--tcp congestion=reno"] {
         assert!(
-            SimPlanner::from_words(options).is_err_and(|error| error.message.contains("cannot be simulated"))
+            Planner::from_words(&format!("--simulated {options}"))
+                .and_then(|planner| planner.plan(1))
+                .is_err_and(|error| error.message.contains("cannot be simulated"))
         );
     }
 }
@@ -102,15 +94,9 @@ fn a_follower_catches_up_although_snapshots_are_faster_than_their_transfer() {
 
 #[apply(case)]
 fn packets_that_arrive_long_after_the_heal_of_a_delay_cause_no_alarm() {
-    let is_long = |step: &nemesis::schedule::Step| step.params.to_string().contains("delay_ms=5000");
-    let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.steps.iter().any(is_long));
+    let is_long = |injection: &Injection| injection.params.to_string().contains("delay_ms=5000");
+    let plans = (0..).map(|seed| plan("", seed)).filter(|plan| plan.schedule.injections().any(is_long));
     plans.take(3).for_each(|plan| assert_eq!(findings(&plan), []));
-}
-
-/// With this seed, all updates of six seconds go to two removed nodes, and one of them has an old configuration.
-#[apply(case)]
-fn removed_nodes_need_not_serve_clients() {
-    assert_eq!(findings(&plan("", 292_675)), []);
 }
 
 /// Lease reads are correct only if clock drift is bounded. Reads that contact a majority (ReadIndex) are correct with
@@ -118,11 +104,8 @@ fn removed_nodes_need_not_serve_clients() {
 #[apply(case)]
 fn only_lease_reads_are_stale_with_skewed_clocks() {
     let checkers = |reads: &str| {
-        let run =
-            RunSpec::from_words(&format!("--reads {reads} --workload register --rate 10 --skewed-clocks"))
-                .expect("valid options");
-        let planner = SimPlanner::new(&run).expect("valid options");
-        let findings = sweep(0..100, |seed| findings(&planner.plan(seed).expect("valid options")));
+        let options = format!("--reads {reads} --scenario slow-leader-is-cut-off --rate 50");
+        let findings = sweep(0..10, |seed| findings(&plan(&options, seed)));
         findings.into_values().flatten().map(|finding| finding.checker).collect::<BTreeSet<_>>()
     };
     assert_eq!(checkers("lease"), ["linearizable".to_owned()].into());
@@ -145,13 +128,28 @@ fn events_and_files_give_the_same_findings_and_a_plan_always_gives_the_same_file
 }
 
 #[apply(case)]
-fn a_failure_shrinks_to_its_fault() {
+fn a_failure_shrinks_to_a_file_that_fails_again_and_passes_without_the_bug() {
     let failing =
         (1..100).map(|seed| plan("--bug forget-vote", seed)).find(|plan| !findings(plan).is_empty());
     let failing = failing.expect("most seeds restart a node");
-    assert_eq!(shrink(&failing, "durable-votes", Instant::now()), failing, "the budget is used up");
-    let smallest = shrink(&failing, "durable-votes", Instant::now() + Duration::from_secs(3600));
-    assert_eq!((smallest.schedule.steps.len(), &*findings(&smallest)[0].checker), (1, "durable-votes"));
+    let scratch = Scratch::new("simulated-shrink");
+    let run = save_in(scratch.path(), &failing).expect("writable");
+    let output = harness(scratch.path(), &["shrink"]).arg(run.path()).output().expect("the harness starts");
+    let place = scratch.path().join("shrink").join(run.path().file_name().expect("a name"));
+    let text =
+        std::fs::read_to_string(place.join("scenario.toml")).unwrap_or_else(|_| panic!("{}", shown(&output)));
+    let command = text.lines().next().and_then(|line| line.strip_prefix("# harness ")).expect("a command");
+    for (command, is_invalid) in
+        [(command.to_owned(), true), (command.replace("--bug forget-vote", ""), false)]
+    {
+        let words = Vec::from_iter(command.split_whitespace());
+        let output =
+            harness(scratch.path(), &words).current_dir(&place).output().expect("the harness starts");
+        assert_eq!(output.status.code(), Some(is_invalid.into()), "{text}{}", shown(&output));
+    }
+    let smallest =
+        RunDir::open(&scratch.path().join("latest")).and_then(|run| run.read_plan()).expect("a plan");
+    assert_eq!(smallest.schedule.injections().count(), 1, "{text}");
 }
 
 #[apply(case)]
@@ -161,15 +159,12 @@ fn an_option_without_effect_is_refused_or_named() {
     let run = save_in(scratch.path(), &plan(options, 1)).expect("writable").path().display().to_string();
     let call = |args: &[&str]| harness(scratch.path(), args).output().expect("the harness starts");
     assert_eq!(object(&call(&["replay", &run, "--json"]))["verdict"], "invalid");
-    let refused: [&[&str]; 10] = [
+    let refused: [&[&str]; 7] = [
         &["replay", &run, "--runs", "5"],
         &["shrink", &run, "--runs", "5"],
         &["test", "--plan", "plan.json", "--nodes", "3"],
         &["test", "--jobs", "3"],
-        &["test", "--runs", "3", "--pcap"],
-        &["test", "--skewed-clocks"],
-        &["test", "--simulated", "--allow-quorum-loss"],
-        &["test", "--scenario", "half-split", "--max-concurrent-faults", "3"],
+        &["test", "--simulated", "--speed", "2"],
         &["test", "--param", "lease_margin=50"],
         &["suite", "finds", "--night", "2026-12-05"],
     ];

@@ -42,31 +42,38 @@ fn code(path: &Path) -> Vec<(PathBuf, String)> {
 
 #[apply(case)]
 fn each_crate_has_at_most_twelve_modules_and_no_import_cycle() {
-    let import = Regex::new(r"\bcrate::(\w+|\{[^;]*)").expect("a pattern");
     for member in CRATES {
-        let root = source(member);
-        let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
-        for (path, text) in code(&root) {
-            let top = path.strip_prefix(&root).expect("a file of the crate").iter().next().expect("a name");
-            let top = top.to_string_lossy().trim_end_matches(".rs").to_owned();
-            let paths =
-                import.captures_iter(&text).map(|found| found[1].to_owned()).collect::<Vec<_>>().join(",");
-            let firsts = paths.split([',', '{', '}']).filter_map(|path| path.trim().split("::").next());
-            imports
-                .entry(top.clone())
-                .or_default()
-                .extend(firsts.filter(|name| *name != top).map(str::to_owned));
-        }
-        imports.retain(|name, _| !["lib", "main", "bin"].contains(&name.as_str()));
+        let imports = imports(&source(member), "crate");
         assert!(imports.len() <= 12, "{member} has the modules {:?}", imports.keys());
-        // A module that imports none of the remaining ones is in no cycle.
-        while let Some((free, _)) =
-            imports.iter().find(|(_, used)| used.iter().all(|name| !imports.contains_key(name)))
-        {
-            imports.remove(&free.clone());
-        }
-        assert!(imports.is_empty(), "{member} has an import cycle among {:?}", imports.keys());
+        refuse_cycles(member, imports);
     }
+    refuse_cycles("series", imports(&source("harness").join("series"), "(?:super|crate::series)"));
+}
+
+/// Returns the modules in a folder, each with the names that it imports through this prefix.
+fn imports(root: &Path, prefix: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let import = Regex::new(&format!(r"\b{prefix}::(\w+|\{{[^;]*)")).expect("a pattern");
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for (path, text) in code(root) {
+        let top = path.strip_prefix(root).expect("a file of the crate").iter().next().expect("a name");
+        let top = top.to_string_lossy().trim_end_matches(".rs").to_owned();
+        let paths =
+            import.captures_iter(&text).map(|found| found[1].to_owned()).collect::<Vec<_>>().join(",");
+        let firsts = paths.split([',', '{', '}']).filter_map(|path| path.trim().split("::").next());
+        imports.entry(top.clone()).or_default().extend(firsts.filter(|name| *name != top).map(str::to_owned));
+    }
+    imports.retain(|name, _| !["lib", "main", "bin"].contains(&name.as_str()));
+    imports
+}
+
+fn refuse_cycles(member: &str, mut imports: BTreeMap<String, BTreeSet<String>>) {
+    // A module that imports none of the remaining ones is in no cycle.
+    while let Some((free, _)) =
+        imports.iter().find(|(_, used)| used.iter().all(|name| !imports.contains_key(name)))
+    {
+        imports.remove(&free.clone());
+    }
+    assert!(imports.is_empty(), "{member} has an import cycle among {:?}", imports.keys());
 }
 
 /// These fields contain sentences. Code may show them, but must not search or compare them.
@@ -87,8 +94,8 @@ fn no_code_reads_a_message() {
         assert!(reads.is_match(mistake), "{mistake}");
     }
     let files = CRATES.into_iter().flat_map(|member| code(&source(member)));
-    // Adapters and clients read the messages of other programs.
-    let is_foreign = |path: &Path| path.iter().any(|part| part == "adapters" || part == "protocol");
+    // Clients read the messages of other programs.
+    let is_foreign = |path: &Path| path.iter().any(|part| part == "protocol");
     let files = files.filter(|(path, _)| !is_foreign(path));
     let in_file = |(path, code): (PathBuf, String)| {
         reads

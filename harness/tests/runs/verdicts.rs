@@ -34,20 +34,18 @@ const DESCRIPTION: &str = r#"
 
 /// n1 restarts after it has acknowledged writes.
 const SCENARIO: &str = r#"
-    about = "n1 restarts"
-    must = "-"
-    may = "-"
-    must_not = "-"
-    nodes = 2
-    time_limit_s = 4
-    rate = 20
-    concurrency = 2
-    [[steps]]
-    at_ms = 1500
-    duration_ms = 100
-    fault = "kill"
-    target = "n1"
-    trigger = { when = { acknowledged = { operations = 20, since = "start" } }, within_ms = 2000, otherwise = "go-on" }
+[kill]
+about = "n1 restarts"
+nodes = [2]
+prefers = "rate=20,concurrency=2"
+steps = """
+wait 1.5s
+until 20 answers
+kill n1
+wait 0.1s
+heal
+wait 2.4s
+"""
 "#;
 
 /// Returns the JSON report and the text of `harness check` for a run in which n1 leads term 4 and restarts.

@@ -96,6 +96,5 @@ fn options_that_zookeeper_does_not_support_are_rejected_before_any_process_start
     assert!(rejection(&["--workload", "guarded-txn"]).contains("compare ranges"));
     assert!(rejection(&["--workload", "unguarded-append"]).contains("guards every update"));
     // The logs of ZooKeeper do not mention candidates, so refused PreVotes cannot be detected.
-    assert!(rejection(&["--require-situation", "pre-vote-refused"]).contains("does not record"));
     assert!(rejection(&["--binary", "Cargo.toml"]).contains("is not zookeeper"));
 }

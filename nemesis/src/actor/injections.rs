@@ -1,174 +1,408 @@
-//! Injects the fault of a step: resolves its targets, retries it while it has no effect, and records the result.
+//! The faults between their step and the end of their heal.
+//!
+//! ```text
+//! Injecting ─▶ InForce ─▶ Healing
+//!    ▲  ▼
+//!   Refused
+//! ```
+//!
+//! Overlapping faults may conflict: an earlier one may have killed the target of a later one. So an injection without effect
+//! is attempted again until its heal, and only then recorded as skipped. A heal aborts an injection that is still in progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use evidence::history::{FaultPhase, NodeId, Outcome, Source};
+use evidence::history::{FaultEffect, FaultPhase, NodeId, Outcome, Receipt, Source};
 
-use super::injector::{Changes, Ended, Injector, TaskState};
-use super::record::{FaultRecord, delayed_by, skipped};
-use super::{Attempt, Injection, Nemesis, NemesisError, Pulse, RunningTask};
+use super::NemesisError;
+use super::injector::{Changes, Ended, Injector, Task, TaskState};
+use super::pace::TimeSource;
+use super::record::{FaultRecord, Records, delayed_by, skipped};
 use crate::Rng;
-use crate::faults::{Fault, FaultError, InjectionParams, Needs};
-use crate::target::StepProgress;
-use crate::target::roles::Resolver;
+use crate::faults::{Fault, FaultError, InjectionParams, Needs, Params, heal};
+use crate::script::{Injection, Script};
+use crate::target::roles::{Assigned, Resolver};
+use crate::target::{Roles, Target, TargetError};
 
-impl<'e, I: Injector> Nemesis<'_, 'e, I> {
-    /// Retries each skipped injection whose next attempt is due.
-    pub(super) fn retry(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
-        while let Some(at) = self.attempts.iter().position(|attempt| attempt.wakes_at() <= now) {
-            let attempt = self.attempts.remove(at);
-            self.inject(attempt)?;
+/// The real time between two attempts of an injection.
+const RETRY_PERIOD: Duration = Duration::from_millis(20);
+
+pub(super) struct Injections<'a, I: Injector> {
+    pub injector: I,
+    pub records: Records<'a>,
+    /// The number of injections so far, and that number at the start of the current script.
+    pub begun: usize,
+    first: usize,
+    /// The effects of the injections that have just ended, each with the leader at its start.
+    pub recent: Vec<(FaultEffect, Option<NodeId>)>,
+    pace: &'a dyn TimeSource,
+    seed: u64,
+    roles: Roles,
+    assigned: Assigned,
+    /// The faults by their number in the schedule. A fault is taken out while its code runs.
+    open: BTreeMap<usize, (OpenFault<'a, I>, Stage<I>)>,
+    /// The nodes that any fault has removed from the cluster.
+    removed: BTreeSet<NodeId>,
+}
+
+struct OpenFault<'a, I: Injector> {
+    number: usize,
+    injection: &'a Injection,
+    /// The settings in real time.
+    params: Params,
+    nodes: Vec<NodeId>,
+    leader: Option<NodeId>,
+    changes: I::Changes,
+    /// The start of the first attempt, and that of the current attempt or of the heal.
+    since: Duration,
+    began: Duration,
+    /// The receipt of the last attempt without effect.
+    refusal: Option<Receipt>,
+}
+
+enum Stage<I: Injector> {
+    Injecting(Task<I>),
+    /// The next attempt is due at this time.
+    Refused(Duration),
+    /// A periodic fault acts again at this time; any other never does.
+    InForce(Duration),
+    Healing(Task<I>),
+}
+
+impl<I: Injector> Stage<I> {
+    fn due(&self) -> Duration {
+        match self {
+            Self::Injecting(task) | Self::Healing(task) => task.wakes_at,
+            Self::Refused(due) | Self::InForce(due) => *due,
         }
-        Ok(())
+    }
+}
+
+impl<I: Injector> OpenFault<'_, I> {
+    fn record(&self, phase: FaultPhase) -> FaultRecord {
+        FaultRecord::new(phase, Some(self.number), self.injection.fault.name, &self.nodes)
     }
 
-    pub(super) fn inject(&mut self, mut attempt: Attempt) -> Result<(), NemesisError> {
-        let (step, fault) = self.steps[attempt.index];
-        attempt.began = self.pace.now();
-        // Each step has its own random stream. So if a step is removed from a plan, the targets of the other steps stay
-        // the same.
-        let mut rng = Rng::new(self.targets_seed, step.at_ms);
-        let affected = self.affected_nodes();
-        let (all, leader) = (self.injector.nodes(), self.injector.leader());
-        let resolved = Resolver {
-            all,
-            leader,
-            steps: &self.progress,
+    fn span(&self) -> tracing::span::EnteredSpan {
+        tracing::info_span!("fault", name = self.injection.fault.name, injection = self.number).entered()
+    }
+}
+
+impl<'a, I: Injector> Injections<'a, I> {
+    pub(super) fn new(
+        injector: I,
+        pace: &'a dyn TimeSource,
+        seed: u64,
+        write: &'a mut dyn FnMut(FaultRecord),
+    ) -> Self {
+        Self {
+            injector,
+            records: Records { pace, write, waits: Vec::new(), changed_at: pace.now() },
+            begun: 0,
+            first: 0,
+            recent: Vec::new(),
+            pace,
+            seed,
+            roles: Roles::new(),
+            assigned: Assigned::new(),
+            open: BTreeMap::new(),
+            removed: BTreeSet::new(),
+        }
+    }
+
+    /// Each script has its own roles, and numbers its faults from 1.
+    pub(super) fn begin_script(&mut self, script: &Script) {
+        self.roles.clone_from(&script.roles);
+        self.assigned.clear();
+        self.first = self.begun;
+        self.records.waits.push(Source::Trigger.saw(format!("scenario {}", script.name)));
+    }
+
+    pub(super) fn is_injecting(&self) -> bool {
+        self.open.values().any(|(_, stage)| matches!(stage, Stage::Injecting(_) | Stage::Refused(_)))
+    }
+
+    pub(super) fn is_healing(&self) -> bool {
+        self.open.values().any(|(_, stage)| matches!(stage, Stage::Healing(_)))
+    }
+
+    pub(super) fn effects(&self) -> impl Iterator<Item = FaultEffect> {
+        self.open.values().map(|(open, _)| open.changes.effect())
+    }
+
+    pub(super) fn down(&mut self) -> BTreeSet<NodeId> {
+        self.injector.nodes().into_iter().filter(|&node| self.injector.is_down(node)).collect()
+    }
+
+    /// Returns the nodes that a target has at this moment. A role keeps them.
+    pub(super) fn nodes_of(&mut self, target: &Target) -> Result<Vec<NodeId>, TargetError> {
+        let rng = &mut Rng::new(self.seed, self.begun as u64);
+        Ok(self.resolver().resolve(target, rng)?.0)
+    }
+
+    fn resolver(&mut self) -> Resolver<'_> {
+        let mut affected = self.down();
+        affected.extend(self.open.values().flat_map(|(open, _)| &open.nodes));
+        Resolver {
+            all: self.injector.nodes(),
+            leader: self.injector.leader(),
             affected,
-            roles: self.roles,
+            roles: &self.roles,
             assigned: &mut self.assigned,
         }
-        .resolve(&step.target, &mut rng);
-        let resolved = resolved.and_then(|(nodes, links)| Ok((self.may_change(fault, nodes)?, links)));
-        attempt.params = step.params.complete(fault.params, &mut rng).at_speed(self.pace.speed());
-        let nodes = resolved.clone().unwrap_or_default().0;
-        let state = match resolved {
-            Ok((targets, links)) => self.injector.inject(
-                fault,
-                InjectionParams { targets: &targets, links: links.as_ref(), params: &attempt.params },
-                rng,
-            ),
-            Err(reason) => TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default()))),
-        };
-        // The duration of a step is counted from the current attempt if later steps wait for this injection. If later
-        // steps do not wait for this injection, the duration is counted from the first attempt to inject the fault.
-        let from = if attempt.blocks_later_steps { attempt.began } else { attempt.since };
-        let due = (from + self.span(step.duration_ms)).min(self.ends_by(step));
-        let began = attempt.signals.clone();
-        let (index, active, recheck_at, pulse) = (attempt.index, I::Changes::default(), None, None);
-        let injection =
-            Injection { index, step, fault, nodes, active, due, recheck_at, pulse, began, in_progress: None };
-        self.continue_injection(injection, attempt, state)
     }
 
-    /// Handles an injection whose task has begun to wait or has ended.
-    pub(super) fn continue_injection(
+    /// Begins the next injection of the schedule.
+    pub(super) fn inject(&mut self, injection: &'a Injection) -> Result<(), NemesisError> {
+        let open = self.next(injection);
+        self.attempt(open)
+    }
+
+    /// Records the next injection of the schedule as skipped.
+    pub(super) fn skip(&mut self, injection: &'a Injection, reason: String) {
+        let open = self.next(injection);
+        self.record_skipped(OpenFault { refusal: Some(skipped(reason)), ..open });
+    }
+
+    fn next(&mut self, injection: &'a Injection) -> OpenFault<'a, I> {
+        self.begun += 1;
+        OpenFault {
+            number: self.begun - 1,
+            injection,
+            params: Params::default(),
+            nodes: Vec::new(),
+            leader: None,
+            changes: I::Changes::default(),
+            since: self.pace.now(),
+            began: self.pace.now(),
+            refusal: None,
+        }
+    }
+
+    fn attempt(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
+        let _span = open.span();
+        let Injection { fault, params, target } = open.injection;
+        let mut rng = Rng::new(self.seed, open.number as u64);
+        let resolved = self.resolver().resolve(target, &mut rng);
+        open.params = params.complete(fault.params, &mut rng).at_speed(self.pace.speed());
+        open.leader = self.injector.leader();
+        open.began = self.pace.now();
+        let refused = |reason| TaskState::Ended(Box::new((Ok(skipped(reason)), I::Changes::default())));
+        let state = match resolved {
+            Err(error) => refused(error.to_string()),
+            Ok((nodes, links)) => {
+                open.nodes = nodes;
+                let injection =
+                    InjectionParams { targets: &open.nodes, links: links.as_ref(), params: &open.params };
+                match self.conflict(fault, &open.nodes) {
+                    Some(reason) => refused(reason),
+                    None => self.injector.inject(fault, injection, rng),
+                }
+            }
+        };
+        self.continue_injection(open, state)
+    }
+
+    /// Returns why a change of the members must wait for other such faults.
+    fn conflict(&mut self, fault: &Fault, nodes: &[NodeId]) -> Option<String> {
+        if fault.needs != Needs::Membership {
+            return None;
+        }
+        let mut left = self.injector.nodes();
+        for (other, stage) in self.open.values().filter(|(other, _)| other.injection.fault.removes_members())
+        {
+            let overlaps = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));
+            match stage {
+                Stage::Healing(_) if overlaps => {
+                    return Some(format!("{} is still being healed", other.injection.fault.name));
+                }
+                Stage::Refused(_) => {}
+                _ => left.retain(|node| !other.nodes.contains(node)),
+            }
+        }
+        let leaves_none = fault.removes_members() && left.iter().all(|node| nodes.contains(node));
+        leaves_none.then(|| "no member would be left".to_owned())
+    }
+
+    fn continue_injection(
         &mut self,
-        mut injection: Injection<'e, I>,
-        mut attempt: Attempt,
+        mut open: OpenFault<'a, I>,
         state: TaskState<I>,
     ) -> Result<(), NemesisError> {
-        let (task, active) = match state {
-            TaskState::Ended(ended) => return self.finish_injection(injection, attempt, *ended),
-            TaskState::Waiting(task, active) => (task, active),
+        let (mut result, changes) = match state {
+            TaskState::Ended(ended) => *ended,
+            TaskState::Waiting(task, changes) => {
+                self.keep(OpenFault { changes: *changes, ..open }, Stage::Injecting(task));
+                return Ok(());
+            }
         };
-        // A rule for links acts at once. Its injection waits only for its ramp and for its probes.
-        if injection.fault.takes_links {
-            self.progress[injection.index] = StepProgress::InForce(injection.nodes.clone());
+        open.changes = changes;
+        if let Ok(receipt) = &mut result {
+            if let Some(refusal) = &open.refusal {
+                receipt.evidence.push(delayed_by(refusal, open.began - open.since));
+            }
+            if !open.params.is_empty() {
+                receipt.evidence.insert(0, Source::Params.saw(open.params.to_string()));
+            }
+            if receipt.outcome == Outcome::Skipped && open.changes.is_empty() {
+                open.refusal = result.ok();
+                self.keep(open, Stage::Refused(self.pace.now() + RETRY_PERIOD));
+                return Ok(());
+            }
         }
-        if std::mem::take(&mut attempt.blocks_later_steps) {
-            self.begun(injection.step, attempt.signals.clone());
+        let Injection { fault, target, .. } = open.injection;
+        let effect = open.changes.effect();
+        self.removed.extend(&effect.removed);
+        self.recent.push((effect.clone(), open.leader));
+        let record = FaultRecord { effect, ..open.record(FaultPhase::Inject) };
+        let error =
+            self.records.add(record, open.changes.began().unwrap_or(open.began), result, Some(target));
+        if error.is_some() {
+            // An injection that has failed halfway is healed at once.
+            self.begin_heal(open)?;
+        } else {
+            self.keep_in_force(open);
         }
-        injection.active = *active;
-        injection.in_progress = Some((RunningTask::Injection(Box::new(attempt)), task));
-        self.injections.push(injection);
+        fatal("inject", fault, error)
+    }
+
+    fn keep(&mut self, open: OpenFault<'a, I>, stage: Stage<I>) {
+        self.open.insert(open.number, (open, stage));
+    }
+
+    /// A period counts from the end of the last action, so that there is a pause even on a slow machine.
+    fn keep_in_force(&mut self, open: OpenFault<'a, I>) {
+        let period = open.injection.fault.period(&open.params);
+        self.keep(open, Stage::InForce(period.map_or(Duration::MAX, |period| self.pace.now() + period)));
+    }
+
+    fn record_skipped(&mut self, open: OpenFault<'a, I>) {
+        let record = open.record(FaultPhase::Inject);
+        let refusal = open.refusal.expect("a skipped injection has a reason");
+        self.records.add(record, self.pace.now(), Ok(refusal), Some(&open.injection.target));
+    }
+
+    /// The time at which [`continue_due`](Self::continue_due) has work.
+    pub(super) fn next_due(&self) -> Duration {
+        self.open.values().map(|(_, stage)| stage.due()).min().unwrap_or(Duration::MAX)
+    }
+
+    /// Continues each task, attempt and periodic action that is due.
+    pub(super) fn continue_due(&mut self) -> Result<(), NemesisError> {
+        let now = self.pace.now();
+        let due: Vec<_> = self
+            .open
+            .iter()
+            .filter(|(_, (_, stage))| stage.due() <= now)
+            .map(|(number, _)| *number)
+            .collect();
+        for number in due {
+            let Some((mut open, stage)) = self.open.remove(&number) else { continue };
+            match stage {
+                Stage::Refused(_) => self.attempt(open)?,
+                Stage::Injecting(task) => {
+                    let state = self.injector.resume(task.suspended, true);
+                    self.continue_injection(open, state)?;
+                }
+                Stage::Healing(task) => {
+                    let state = self.injector.resume(task.suspended, true);
+                    self.continue_heal(open, state)?;
+                }
+                Stage::InForce(_) => {
+                    let fault = open.injection.fault;
+                    let acted = self.injector.pulse(fault, &mut open.changes);
+                    self.keep_in_force(open);
+                    fatal("inject", fault, acted.err())?;
+                }
+            }
+        }
         Ok(())
     }
 
-    /// Records an injection that has ended. If the injection was skipped and the duration of its step is not over,
-    /// schedules another attempt and records nothing.
-    pub(super) fn finish_injection(
-        &mut self,
-        mut injection: Injection<'e, I>,
-        mut attempt: Attempt,
-        (mut result, active): Ended<I::Changes>,
-    ) -> Result<(), NemesisError> {
-        let Injection { index, step, fault, .. } = injection;
-        if let Ok(receipt) = &mut result {
-            if let Some((_, refused)) = &attempt.refused {
-                receipt.evidence.push(delayed_by(refused, attempt.began.saturating_sub(attempt.since)));
+    /// Begins to heal the faults with these numbers in the current script; without numbers, all.
+    pub(super) fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), NemesisError> {
+        for number in self.first..self.begun {
+            if numbers.is_empty() || numbers.contains(&(number - self.first + 1)) {
+                self.heal_one(number)?;
             }
-            let params = (!attempt.params.is_empty()).then(|| Source::Params.saw(attempt.params.to_string()));
-            let waited = attempt.waited.clone().map(|waited| Source::Trigger.saw(waited));
-            receipt.evidence.splice(0..0, waited.into_iter().chain(params));
         }
-        let now = self.pace.now();
-        let retry_until = (attempt.since + self.span(step.duration_ms)).min(self.ends_by(step));
-        let is_skipped = result.as_ref().is_ok_and(|receipt| receipt.outcome == Outcome::Skipped);
-        if let Ok(receipt) = &result
-            && is_skipped
-            && active.is_empty()
-            && !self.is_over
-            && now < retry_until
-        {
-            self.progress[index] = StepProgress::Pending;
-            attempt.refused = Some((injection.nodes, receipt.clone()));
-            self.attempts.push(attempt);
-            return Ok(());
-        }
-        let began = active.began().unwrap_or(attempt.began);
-        let effect = active.effect();
-        self.removed.extend(&effect.removed);
-        let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, &injection.nodes);
-        let error =
-            self.records.add(FaultRecord { effect: effect.clone(), ..record }, began, result, Some(step));
-        self.progress[index] = StepProgress::Skipped;
-        if !is_skipped || !active.is_empty() {
-            self.progress[index] = StepProgress::InForce(injection.nodes.clone());
-            if error.is_some() {
-                // An injection that failed halfway is healed immediately.
-                injection.due = now;
+        Ok(())
+    }
+
+    fn heal_one(&mut self, number: usize) -> Result<(), NemesisError> {
+        let Some((open, stage)) = self.open.remove(&number) else { return Ok(()) };
+        match stage {
+            Stage::Injecting(task) => {
+                let aborted = self.injector.resume(task.suspended, false);
+                self.continue_injection(open, aborted)?;
+                self.heal_one(number)?;
             }
-            injection.pulse =
-                fault.period(&attempt.params).map(|period| Pulse { period, next: now + period });
-            injection.active = active;
-            self.injections.push(injection);
-            self.note_leader_loss(&effect, attempt.signals.leader);
+            Stage::Refused(_) => self.record_skipped(open),
+            Stage::InForce(_) => self.begin_heal(open)?,
+            Stage::Healing(_) => self.keep(open, stage),
         }
-        if attempt.blocks_later_steps {
-            self.begun(step, attempt.signals);
-        }
-        match error.filter(FaultError::is_fatal) {
-            Some(source) => Err(NemesisError::Fault("inject", fault.name, source)),
-            None => Ok(()),
+        Ok(())
+    }
+
+    /// A change is not undone if another fault has made it too.
+    fn begin_heal(&mut self, mut open: OpenFault<'a, I>) -> Result<(), NemesisError> {
+        let _span = open.span();
+        open.began = self.pace.now();
+        let others: Vec<_> = self.open.values().map(|(other, _)| &other.changes).collect();
+        let state = self.injector.heal(std::mem::take(&mut open.changes), &others);
+        self.continue_heal(open, state)
+    }
+
+    fn continue_heal(&mut self, open: OpenFault<'a, I>, state: TaskState<I>) -> Result<(), NemesisError> {
+        match state {
+            TaskState::Waiting(task, changes) => {
+                self.keep(OpenFault { changes: *changes, ..open }, Stage::Healing(task));
+                Ok(())
+            }
+            TaskState::Ended(ended) => {
+                let error = self.records.add(open.record(FaultPhase::Heal), open.began, ended.0, None);
+                fatal("heal", open.injection.fault, error)
+            }
         }
     }
 
-    /// The targets of all current faults, and the nodes that are down.
-    fn affected_nodes(&mut self) -> BTreeSet<NodeId> {
-        let mut affected =
-            self.injections.iter().flat_map(|injection| injection.nodes.clone()).collect::<BTreeSet<_>>();
-        let nodes = self.injector.nodes();
-        affected.extend(nodes.into_iter().filter(|&node| self.injector.is_down(node)));
-        affected
+    /// Completes the heals of all faults, and then repairs whatever is left. Returns the first error, but continues after it.
+    pub(super) fn heal_everything(mut self) -> Result<(), NemesisError> {
+        let mut result = Ok(());
+        for number in (self.first..self.begun).rev() {
+            result = result.and(self.heal_one(number));
+        }
+        while !self.open.is_empty() {
+            self.pace.sleep_until(self.next_due());
+            result = result.and(self.continue_due());
+        }
+        let began = self.pace.now();
+        let state = self.injector.heal_everything(std::mem::take(&mut self.removed));
+        let (healed, _) = self.finish(state);
+        let record = FaultRecord::new(FaultPhase::Heal, None, heal::FINAL_HEAL, &self.injector.nodes());
+        match self.records.add(record, began, healed, None) {
+            Some(source) => result.and(Err(NemesisError { action: "heal", fault: heal::FINAL_HEAL, source })),
+            None => result,
+        }
     }
 
-    /// Returns `nodes`, unless the fault changes the membership and must wait for other such faults: one is still being
-    /// healed, or no member would be left.
-    fn may_change(&mut self, fault: &Fault, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, String> {
-        if fault.needs != Needs::Membership {
-            return Ok(nodes);
-        }
-        let mut left = self.injector.nodes();
-        for other in self.injections.iter().filter(|other| other.fault.removes_members()) {
-            let conflicts = fault.removes_members() || other.nodes.iter().any(|node| nodes.contains(node));
-            if other.is_healing() && conflicts {
-                return Err(format!("{} is still being healed", other.fault.name));
+    fn finish(&mut self, mut state: TaskState<I>) -> Ended<I::Changes> {
+        loop {
+            match state {
+                TaskState::Ended(ended) => return *ended,
+                TaskState::Waiting(task, _) => {
+                    self.pace.sleep_until(task.wakes_at);
+                    state = self.injector.resume(task.suspended, true);
+                }
             }
-            left.retain(|node| !other.nodes.contains(node));
         }
-        let leaves_one = !fault.removes_members() || left.iter().any(|node| !nodes.contains(node));
-        if leaves_one { Ok(nodes) } else { Err("no member would be left".to_owned()) }
+    }
+}
+
+/// Fails if the error ends the schedule. Any other is only part of a receipt.
+fn fatal(action: &'static str, fault: &Fault, error: Option<FaultError>) -> Result<(), NemesisError> {
+    match error {
+        Some(source) if source.is_fatal() => Err(NemesisError { action, fault: fault.name, source }),
+        _ => Ok(()),
     }
 }

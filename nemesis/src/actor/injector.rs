@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId, Receipt};
+use evidence::timeline::CounterValues;
 
 use crate::Rng;
-use crate::cluster::Signals;
 use crate::faults::{Fault, FaultError, InjectionParams};
 
 /// Injects and heals faults. A method that starts or resumes a task returns as soon as the task waits or has ended.
@@ -25,8 +25,8 @@ pub trait Injector: Sized {
     fn leader(&mut self) -> Option<NodeId>;
     /// Whether the node has no running process.
     fn is_down(&mut self, node: NodeId) -> bool;
-    /// The observed state of the cluster, for triggers.
-    fn signals(&mut self) -> Signals;
+    /// The counters of the run so far.
+    fn counts(&mut self) -> CounterValues;
     /// Starts an injection.
     fn inject(&mut self, fault: &'static Fault, injection: InjectionParams<'_>, rng: Rng) -> TaskState<Self>;
     /// Repeats the action of a periodic fault.

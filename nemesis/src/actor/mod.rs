@@ -1,98 +1,105 @@
-//! The nemesis executes a schedule of faults on a cluster, and records every injection and every heal.
+//! The nemesis executes the scripts of a schedule on a cluster, and records every injection and every heal.
 //!
-//! The function [`run`] returns when the schedule is complete, the time limit is reached or the run is stopped. Before
-//! [`run`] returns, it heals every fault in force. The function [`crate::faults::heal::everything`] then
-//! repairs all remaining effects of faults.
+//! It takes one step after the other. An injection or a heal that has to wait, for a commit or for its proof, becomes a
+//! [`Task`], and continues whenever the script waits:
 //!
-//! Each injection and each heal is a [`Task`]. If a task has to wait, the nemesis continues with other steps
-//! and resumes the task later. If an injection still waits when the duration of its step is over, the nemesis aborts
-//! the injection and heals its changes.
+//! ```text
+//! script   remove-member │ wait 2        │ kill │ until injected  │ heal
+//! tasks    request ┄┄┄┄┄┄┄┄ poll ┄┄ poll ┄┄┄┄┄┄┄┄┄┄ poll ┄ receipt
+//! ```
 //!
-//! A schedule guarantees how long each fault and each fault-free interval lasts, but not when they begin. If a step
-//! begins or ends late, all later steps are delayed by the same time. The total delay never exceeds the slack, which is
-//! the time between the planned end of the schedule and the time limit. If a fault would be delayed by more than the
-//! slack, the nemesis shortens or skips the fault. Only the wait for a [`Failover`] moves the time limit itself.
-//!
-//! Overlapping faults may conflict. For instance, an earlier fault may have killed the target of a later fault. If an
-//! injection has no effect, the nemesis retries the injection until the duration of the step is over. If no attempt has
-//! an effect, the nemesis skips the step and records why the last attempt failed.
+//! No step has a planned time, so a slow system makes a run longer, and never changes the order of its steps. Every wait has
+//! a limit. However the schedule ends, [`run`] heals all faults before it returns.
+
+mod failover;
+mod injections;
+mod injector;
+mod pace;
+mod record;
+mod task;
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use evidence::history::{FaultPhase, NodeId, Receipt};
-
-use crate::cluster::{Cluster, Signals};
-use crate::faults::{Fault, FaultError, Params};
-use crate::schedule::trigger::{Condition, ConditionInput, Otherwise};
-use crate::schedule::{Schedule, ScheduleError, Step, Wait};
-use crate::target::roles::Assigned;
-use crate::target::{Roles, StepProgress};
-
-use failover::LeaderLoss;
-use record::{Records, skipped, waited_for};
-use task::TaskRunner;
+use evidence::history::{NodeId, Source};
+use evidence::timeline::CounterValues;
 
 pub use failover::Failover;
 pub use injector::{Changes, Ended, Injector, Task, TaskState};
 pub use pace::{NemesisStop, RealTime, TimeSource, WaitEnd};
 pub use record::FaultRecord;
 
-mod failover;
-mod heals;
-mod injections;
-mod injector;
-mod pace;
-mod record;
-mod task;
-mod waits;
+use crate::cluster::Cluster;
+use crate::faults::FaultError;
+use crate::script::{Condition, Schedule, Script, Step};
+use crate::target::TargetError;
+use failover::FailoverWatch;
+use injections::Injections;
+use task::TaskRunner;
 
-/// The interval at which the nemesis evaluates the conditions of steps and retries injections.
-const TRIGGER_POLL: Duration = Duration::from_millis(20);
+/// The interval at which conditions are evaluated, on the clocks of the nodes.
+const POLL_MS: u64 = 20;
 
-/// An error of the nemesis itself, not a finding about the cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum NemesisError {
-    /// The schedule is invalid.
-    #[error(transparent)]
-    Schedule(#[from] ScheduleError),
-    /// A fault could not be injected, repeated or healed. The fields are the action and the name of the fault.
-    #[error("failed to {0} {1}: {2}")]
-    Fault(&'static str, &'static str, #[source] FaultError),
+/// A target waits for a leader for this number of election timeouts: two elections with the longest timeout.
+const LEADER_TIMEOUTS: u64 = 4;
+
+/// A schedule, and what the nemesis must know about its run. Times in milliseconds are those of the nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct Execution<'a> {
+    /// The scripts, each of whose steps has passed [`Script::check`].
+    pub schedule: &'a Schedule,
+    /// The seed for the choice of nodes.
+    pub seed: u64,
+    /// The minimum election timeout.
+    pub election_ms: u64,
+    /// The time within which the cluster must serve again between two scripts.
+    pub recovery_ms: u64,
+    /// The time after which no further script begins.
+    pub deadline_ms: Option<u64>,
+    /// The number of clients, which belong to the nodes in turn.
+    pub clients: usize,
+    /// Whether the harness can observe the leader.
+    pub shows_leader: bool,
+    /// How long faults that take the leader away wait for a write; `None` if they do not.
+    pub failover: Option<Failover>,
 }
 
-/// Executes the schedule, and then heals all faults. At `time_limit`, the schedule ends early. `targets_seed` is the
-/// seed for the choice of random targets. Returns one line of text for each step that the time limit shortened or
-/// prevented. With `failover`, faults that take the leader away wait for a write.
-///
-/// If a fault cannot affect its targets, the nemesis records the fault as skipped or indeterminate, and continues the
-/// schedule.
+/// The operating system refused to inject or heal a fault. This is no finding about the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to {action} {fault}: {source}")]
+pub struct NemesisError {
+    action: &'static str,
+    fault: &'static str,
+    source: FaultError,
+}
+
+/// Why a schedule ends early. The message goes into the receipts of the remaining injections.
+#[derive(Debug, thiserror::Error)]
+enum Halt {
+    #[error("the run ended before this step was due")]
+    Stopped,
+    #[error("the cluster did not get ready for the next step")]
+    NotReady,
+    #[error("the run had already taken twice its time limit")]
+    Late,
+    #[error(transparent)]
+    Failed(#[from] NemesisError),
+}
+
+/// Executes a schedule on real processes, and then heals all faults. A fault that cannot affect its targets is recorded as
+/// skipped or indeterminate, and the schedule continues.
 ///
 /// # Errors
 ///
-/// The schedule is invalid, or the operating system refused an operation. If the operating system refuses an operation,
-/// the nemesis aborts the schedule and heals all faults.
+/// The operating system refused an operation.
 pub fn run(
-    pace: &(dyn TimeSource + Sync),
-    schedule: &Schedule,
-    time_limit: Duration,
-    failover: Option<Failover>,
     cluster: &mut (dyn Cluster + Send),
-    targets_seed: u64,
+    pace: &(dyn TimeSource + Sync),
+    execution: Execution<'_>,
     record: &mut dyn FnMut(FaultRecord),
-) -> Result<Vec<String>, NemesisError> {
-    thread::scope(|scope| {
-        run_with(
-            TaskRunner::new(scope, pace, cluster),
-            pace,
-            schedule,
-            time_limit,
-            failover,
-            targets_seed,
-            record,
-        )
-    })
+) -> Result<(), NemesisError> {
+    thread::scope(|scope| run_with(TaskRunner::new(scope, pace, cluster), pace, execution, record))
 }
 
 /// Like [`run`], for any environment.
@@ -101,430 +108,167 @@ pub fn run(
 ///
 /// As for [`run`].
 pub fn run_with(
-    mut injector: impl Injector,
+    injector: impl Injector,
     pace: &dyn TimeSource,
-    schedule: &Schedule,
-    time_limit: Duration,
-    failover: Option<Failover>,
-    targets_seed: u64,
+    execution: Execution<'_>,
     record: &mut dyn FnMut(FaultRecord),
-) -> Result<Vec<String>, NemesisError> {
-    // The whole schedule is validated before any fault is injected, because the plan may have been edited by hand.
-    let steps = schedule.checked(injector.nodes().len())?;
-    let start = injector.signals();
-    let origin = pace.now();
-    // The times of a schedule with waits give only the order of its events.
-    let slack = if schedule.waits.is_empty() {
-        time_limit.saturating_sub(schedule.ends_at() / pace.speed())
-    } else {
-        time_limit
-    };
-    let mut nemesis = Nemesis {
-        injector,
-        pace,
-        records: Records { pace, write: record, waits: Vec::new(), changed_at: origin },
-        targets_seed,
-        origin,
-        limit: origin.saturating_add(time_limit),
-        slack,
-        waits: &schedule.waits,
-        is_ordered: !schedule.waits.is_empty(),
-        waiting: None,
-        waited: Vec::new(),
-        failover,
-        leader_loss: None,
-        expired_failovers: 0,
-        progress: vec![StepProgress::Pending; steps.len()],
-        steps,
-        roles: &schedule.roles,
-        assigned: Assigned::new(),
-        next: 0,
-        recheck_at: None,
-        attempts: Vec::new(),
-        injections: Vec::new(),
-        removed: BTreeSet::new(),
-        delay: Duration::ZERO,
-        before: start.clone(),
-        start,
-        cut_short: Vec::new(),
-        is_over: false,
-    };
-    let done = nemesis.run_steps();
-    nemesis.skip_remaining();
-    let healed = nemesis.heal_all();
-    done.and(healed).map(|()| nemesis.cut_short)
-}
-
-struct Nemesis<'a, 'e, I: Injector> {
-    injector: I,
-    pace: &'e dyn TimeSource,
-    records: Records<'a>,
-    targets_seed: u64,
-    steps: Vec<(&'e Step, &'static Fault)>,
-    roles: &'e Roles,
-    assigned: Assigned,
-    /// The state of each step.
-    progress: Vec<StepProgress>,
-    /// The index of the first step that is not due yet or still waits for its trigger.
-    next: usize,
-    /// When to evaluate the trigger of the next step again; `None` if that step does not wait for its trigger.
-    recheck_at: Option<Duration>,
-    /// Steps whose injection had no effect so far and will be retried.
-    attempts: Vec<Attempt>,
-    /// Faults that are in force, or whose injection or heal is in progress.
-    injections: Vec<Injection<'e, I>>,
-    /// Nodes that any fault has removed from the cluster.
-    removed: BTreeSet<NodeId>,
-    /// The waits that are not over.
-    waits: &'e [Wait],
-    /// Whether the schedule has waits.
-    is_ordered: bool,
-    /// When the first of `waits` was reached, and when to evaluate its condition again.
-    waiting: Option<(Duration, Duration)>,
-    /// How the waits since the last step have ended.
-    waited: Vec<String>,
-    failover: Option<Failover>,
-    /// The last loss of a leader, until the nemesis has waited for its failover.
-    leader_loss: Option<LeaderLoss>,
-    /// The number of failovers for which the nemesis has waited in vain.
-    expired_failovers: u32,
-    /// The time at which the schedule began.
-    origin: Duration,
-    /// The time at which the time limit is reached.
-    limit: Duration,
-    /// The maximum delay at which all steps still end before the time limit.
-    slack: Duration,
-    /// The time by which all later steps are currently delayed.
-    delay: Duration,
-    /// The state of the cluster when the schedule began.
-    start: Signals,
-    /// The state of the cluster when the previous step began.
-    before: Signals,
-    /// One line of text for each step that the time limit shortened or prevented.
-    cut_short: Vec<String>,
-    /// Whether the schedule has ended.
-    is_over: bool,
-}
-
-/// A step that is due and whose fault the nemesis is trying to inject.
-struct Attempt {
-    /// The index of the step in the schedule.
-    index: usize,
-    /// When the first attempt began.
-    since: Duration,
-    /// When the current attempt began.
-    began: Duration,
-    /// How the wait for the trigger ended; `None` if the step has no trigger.
-    waited: Option<String>,
-    /// The state of the cluster when the wait for the trigger ended.
-    signals: Signals,
-    /// Whether later steps must wait until this injection has ended. The nemesis sets this field to false as soon as
-    /// the injection itself has to wait for something.
-    blocks_later_steps: bool,
-    /// The targets and the receipt of the previous attempt to inject the fault; `None` during the first attempt.
-    refused: Option<(Vec<NodeId>, Receipt)>,
-    params: Params,
-}
-
-impl Attempt {
-    fn wakes_at(&self) -> Duration {
-        self.began + TRIGGER_POLL
-    }
-}
-
-/// A fault that is in force, or whose injection or heal is in progress.
-struct Injection<'e, I: Injector> {
-    /// The index of the step in the schedule.
-    index: usize,
-    step: &'e Step,
-    fault: &'static Fault,
-    nodes: Vec<NodeId>,
-    active: I::Changes,
-    /// The time at which the duration of the step is over.
-    due: Duration,
-    /// When to evaluate the `until` condition again; `None` if the duration of the step is not over yet.
-    recheck_at: Option<Duration>,
-    /// When the fault repeats its action; `None` if the fault acts only once.
-    pulse: Option<Pulse>,
-    /// The state of the cluster when the injection began.
-    began: Signals,
-    /// The task that injects or heals this fault, if the task is waiting.
-    in_progress: Option<(RunningTask, Task<I>)>,
-}
-
-/// An injection or a heal that is in progress.
-enum RunningTask {
-    Injection(Box<Attempt>),
-    Heal(Heal),
-}
-
-/// The part of a heal's record that is known when the heal begins.
-#[derive(Default)]
-struct Heal {
-    began: Duration,
-    /// Why the fault was not healed at its planned time.
-    reason: Option<String>,
-}
-
-#[derive(Clone, Copy)]
-struct Pulse {
-    period: Duration,
-    next: Duration,
-}
-
-impl<I: Injector> Injection<'_, I> {
-    fn wakes_at(&self) -> Duration {
-        match &self.in_progress {
-            Some((RunningTask::Injection(_), task)) => task.wakes_at.min(self.due),
-            Some((RunningTask::Heal(_), task)) => task.wakes_at,
-            None => {
-                let heals = self.recheck_at.unwrap_or(self.due);
-                self.pulse.map_or(heals, |pulse| pulse.next.min(heals))
-            }
+) -> Result<(), NemesisError> {
+    let faults = Injections::new(injector, pace, execution.seed, record);
+    let mut nemesis = Nemesis { execution, pace, faults, watch: FailoverWatch::default() };
+    let ended = nemesis.run_scripts();
+    let mut faults = nemesis.faults;
+    if let Err(halt) = &ended {
+        for injection in execution.schedule.injections().skip(faults.begun) {
+            faults.skip(injection, halt.to_string());
         }
     }
-
-    fn is_healing(&self) -> bool {
-        matches!(self.in_progress, Some((RunningTask::Heal(_), _)))
+    let healed = faults.heal_everything();
+    match ended {
+        Err(Halt::Failed(error)) => Err(error),
+        _ => healed,
     }
 }
 
-impl<'e, I: Injector> Nemesis<'_, 'e, I> {
-    /// Injects and heals faults until the schedule is complete, the time limit is reached, or the run is stopped.
-    fn run_steps(&mut self) -> Result<(), NemesisError> {
-        loop {
-            self.order_heals();
-            let injections = self.injections.iter().map(Injection::wakes_at).chain(self.wait_wakes_at());
-            let wakes =
-                injections.chain(self.attempts.iter().map(Attempt::wakes_at)).chain(self.begins_at()).min();
-            let Some(wakes) = wakes else { return Ok(()) };
-            if self.pace.wait_until(wakes.min(self.limit)) == WaitEnd::Stopped {
-                return Ok(());
+struct Nemesis<'a, I: Injector> {
+    execution: Execution<'a>,
+    pace: &'a dyn TimeSource,
+    faults: Injections<'a, I>,
+    watch: FailoverWatch,
+}
+
+impl<'a, I: Injector> Nemesis<'a, I> {
+    fn run_scripts(&mut self) -> Result<(), Halt> {
+        let began = self.pace.now();
+        for (position, script) in self.execution.schedule.0.iter().enumerate() {
+            if position == 0 {
+                // The boot has shown that the cluster serves, so this wait only lets the clients begin.
+                self.await_service(self.execution.election_ms)?;
+            } else if !self.await_service(self.execution.recovery_ms)? {
+                // A further fault could repair the node that does not serve.
+                return Err(Halt::NotReady);
             }
-            self.resume_tasks()?;
-            self.heal_due()?;
-            if self.pace.now() >= self.limit {
-                self.await_failover(false)?;
-                return Ok(());
+            let elapsed = self.pace.now() - began - self.watch.waited;
+            if self.execution.deadline_ms.is_some_and(|deadline_ms| elapsed > self.real(deadline_ms)) {
+                return Err(Halt::Late);
             }
-            self.pulse_due()?;
-            self.retry()?;
-            if !self.continue_wait()? {
-                return Ok(());
-            }
-            // The heals above may have delayed the next step, so its start time is computed again.
-            if self.begins_at().is_some_and(|begins| begins <= self.pace.now()) {
-                self.begin()?;
-            }
+            self.run_script(script)?;
         }
+        Ok(())
     }
 
-    /// Returns when to begin the next step or to evaluate its trigger. Returns `None` if no step is left, or if the
-    /// next step waits for an earlier step.
-    fn begins_at(&self) -> Option<Duration> {
-        let (step, fault) = self.steps.get(self.next)?;
-        let outlasts = |injection: &Injection<'_, I>| {
-            (self.is_ordered || injection.step.until.is_some())
-                && step.at_ms >= injection.step.end_ms()
-                && !injection.is_healing()
-        };
-        if self.injections.iter().any(outlasts)
-            || (fault.removes_members() && self.is_adding_member())
-            || self.waits.first().is_some_and(|wait| wait.at_ms <= step.at_ms)
-            || self.attempts.iter().any(|attempt| attempt.blocks_later_steps)
-        {
-            return None;
+    /// Waits until all heals are complete, and each node that has a client has answered since then.
+    fn await_service(&mut self, limit_ms: u64) -> Result<bool, Halt> {
+        // A heal may take long, for example if it adds a member. It has its own limit.
+        while self.faults.is_healing() {
+            self.sleep(POLL_MS)?;
         }
-        Some(self.recheck_at.unwrap_or(self.planned(step.at_ms)))
-    }
-
-    /// Whether the heal of a removal is in progress. It can last much longer than the plan expects.
-    fn is_adding_member(&self) -> bool {
-        self.injections.iter().any(|injection| injection.fault.removes_members() && injection.is_healing())
-    }
-
-    /// Whether a condition holds `now`, for a step that began with the signals `step`.
-    fn holds(&self, condition: &Condition, now: &Signals, step: &Signals) -> bool {
-        let (start, steps, roles) = (&self.start, &self.progress, &self.assigned);
-        condition.holds(&ConditionInput { now, start, step, steps, roles })
-    }
-
-    /// The real length of a time in the schedule.
-    fn span(&self, time_ms: u64) -> Duration {
-        Duration::from_millis(time_ms) / self.pace.speed()
-    }
-
-    /// When to evaluate a condition again.
-    fn poll_at(&self, now: Duration) -> Duration {
-        now + TRIGGER_POLL / self.pace.speed()
-    }
-
-    fn planned(&self, at_ms: u64) -> Duration {
-        self.origin + self.span(at_ms) + self.delay
-    }
-
-    /// The latest time at which this step may end without shortening the later steps.
-    fn ends_by(&self, step: &Step) -> Duration {
-        (self.origin + self.span(step.end_ms())).saturating_add(self.slack)
-    }
-
-    /// Delays all later steps, because an event that was planned for `at_ms` happens only now. The total delay never
-    /// exceeds `slack`, so that all steps still end before the time limit.
-    fn shift_later_steps(&mut self, at_ms: u64) {
-        let delay = self.pace.now().saturating_sub(self.origin + self.span(at_ms));
-        self.delay = self.delay.max(delay).min(self.slack);
-    }
-
-    /// Begins the next step, skips it, or waits for its trigger.
-    fn begin(&mut self) -> Result<(), NemesisError> {
-        let index = self.next;
-        let (step, _) = self.steps[index];
-        let (now, planned) = (self.pace.now(), self.planned(step.at_ms));
-        let signals = self.injector.signals();
-        let mut waited = self.take_waited();
-        let mut skips =
-            (now > self.ends_by(step)).then(|| "too little time was left before the time limit".to_owned());
-        if let Some(trigger) = step.trigger.as_ref().filter(|_| skips.is_none()) {
-            let holds = self.holds(&trigger.when, &signals, &self.before);
-            if !holds && now < planned + self.span(trigger.within_ms) {
-                self.recheck_at = Some(self.poll_at(now));
-                return Ok(());
-            }
-            waited = Some(waited_for(&trigger.when, holds, now.saturating_sub(planned), trigger.within_ms));
-            if !holds && trigger.otherwise == Otherwise::Skip {
-                skips = waited.take();
-            }
-        }
-        (self.next, self.recheck_at) = (index + 1, None);
-        if let Some(reason) = skips {
-            self.progress[index] = StepProgress::Skipped;
-            self.skip(index, &[], skipped(reason));
-            self.begun(step, signals);
-            return Ok(());
-        }
-        let (refused, params) = (None, Params::default());
-        self.inject(Attempt {
-            index,
-            since: now,
-            began: now,
-            waited,
-            signals,
-            blocks_later_steps: true,
-            refused,
-            params,
+        let Execution { clients, shows_leader, .. } = self.execution;
+        let mut nodes = self.faults.injector.nodes();
+        nodes.truncate(clients);
+        let before = self.faults.injector.counts();
+        self.wait_for(limit_ms, &|faults| {
+            let now = faults.injector.counts();
+            let has_answered =
+                |&node: &NodeId| now.get("answers", Some(node)) > before.get("answers", Some(node));
+            nodes.iter().all(has_answered) && (!shows_leader || faults.injector.leader().is_some())
         })
     }
 
-    /// Stores the state of the cluster for the trigger of the next step, and delays all later steps if this step began
-    /// late.
-    fn begun(&mut self, step: &Step, signals: Signals) {
-        self.before = signals;
-        self.shift_later_steps(step.at_ms);
-    }
-
-    /// Resumes each injection and each heal whose wait is over, and aborts each injection whose duration is over.
-    fn resume_tasks(&mut self) -> Result<(), NemesisError> {
-        let now = self.pace.now();
-        let is_due =
-            |injection: &Injection<'_, I>| injection.in_progress.is_some() && injection.wakes_at() <= now;
-        let due =
-            self.injections.iter().filter(|injection| is_due(injection)).map(|injection| injection.index);
-        for index in due.collect::<Vec<_>>() {
-            let at = self
-                .injections
-                .iter()
-                .position(|injection| injection.index == index)
-                .expect("its index was just read from this list");
-            let mut injection = self.injections.remove(at);
-            match injection.in_progress.take().expect("only injections in progress are selected") {
-                (RunningTask::Injection(attempt), task) => {
-                    let state = self.injector.resume(task.suspended, now < injection.due);
-                    self.continue_injection(injection, *attempt, state)?;
+    fn run_script(&mut self, script: &'a Script) -> Result<(), Halt> {
+        self.faults.begin_script(script);
+        // The counters at the last step other than `wait`.
+        let mut before = self.faults.injector.counts();
+        for step in &script.steps {
+            match step {
+                Step::Inject(injection) => {
+                    let limit_ms = LEADER_TIMEOUTS * self.execution.election_ms;
+                    self.wait_for(limit_ms, &|faults| {
+                        faults.nodes_of(&injection.target) != Err(TargetError::NoLeader)
+                    })?;
+                    before = self.faults.injector.counts();
+                    self.faults.inject(injection)?;
+                    self.note_leader_loss();
                 }
-                (RunningTask::Heal(heal), task) => {
-                    let state = self.injector.resume(task.suspended, true);
-                    self.continue_heal(injection, heal, state)?;
+                Step::Heal(numbers) => {
+                    self.heal(numbers)?;
+                    before = self.faults.injector.counts();
+                }
+                Step::Wait(time_ms) => self.sleep(*time_ms)?,
+                Step::Until(condition, limit_ms) => {
+                    self.until(condition, *limit_ms, &before)?;
+                    before = self.faults.injector.counts();
                 }
             }
         }
+        self.heal(&BTreeSet::new())
+    }
+
+    fn heal(&mut self, numbers: &BTreeSet<usize>) -> Result<(), Halt> {
+        self.await_failover(false)?;
+        self.faults.heal(numbers)?;
+        self.note_leader_loss();
         Ok(())
     }
 
-    /// Repeats the action of each periodic fault whose next action is due.
-    fn pulse_due(&mut self) -> Result<(), NemesisError> {
-        for injection in self.injections.iter_mut().filter(|injection| injection.in_progress.is_none()) {
-            let Some(pulse) = injection.pulse.as_mut().filter(|pulse| pulse.next <= self.pace.now()) else {
-                continue;
-            };
-            let acted = self.injector.pulse(injection.fault, &mut injection.active);
-            // The period is counted from the end of the previous action. So even on a slow machine, there is a pause
-            // between two actions.
-            pulse.next = self.pace.now() + pulse.period;
-            if let Some(source) = acted.err().filter(FaultError::is_fatal) {
-                return Err(NemesisError::Fault("inject", injection.fault.name, source));
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs a task until it ends. No other step of the schedule runs in the meantime.
-    fn finish(&mut self, mut state: TaskState<I>, may_continue: bool) -> Ended<I::Changes> {
-        loop {
-            match state {
-                TaskState::Ended(ended) => return *ended,
-                TaskState::Waiting(task, _) => {
-                    if may_continue {
-                        self.pace.sleep_until(task.wakes_at);
-                    }
-                    state = self.injector.resume(task.suspended, may_continue);
+    /// Waits for a condition. The next receipt says how the wait has ended.
+    fn until(&mut self, condition: &Condition, limit_ms: u64, before: &CounterValues) -> Result<(), Halt> {
+        let began = self.pace.now();
+        let holds = self.wait_for(limit_ms, &|faults| {
+            let Condition::Counted { counter, times, by } = condition else { return !faults.is_injecting() };
+            let now = faults.injector.counts();
+            let has_risen = |node| now.get(counter, node) >= before.get(counter, node) + times;
+            match by {
+                Some(target) => {
+                    faults.nodes_of(target).is_ok_and(|nodes| nodes.into_iter().map(Some).all(has_risen))
                 }
+                None => has_risen(None),
             }
-        }
-    }
-
-    /// Aborts the injections that are in progress, and skips all steps that have not begun.
-    fn skip_remaining(&mut self) {
-        // `is_over` prevents `finish_injection` from scheduling another attempt.
-        self.is_over = true;
-        for mut injection in std::mem::take(&mut self.injections) {
-            match injection.in_progress.take() {
-                Some((RunningTask::Injection(attempt), task)) => {
-                    let ended = self.finish(TaskState::Waiting(task, Box::default()), false);
-                    // The error is ignored here, because `finish_injection` has already recorded it. `heal_all` undoes
-                    // the changes of the aborted injection.
-                    let _recorded = self.finish_injection(injection, *attempt, ended);
-                }
-                in_progress => {
-                    injection.in_progress = in_progress;
-                    self.injections.push(injection);
-                }
-            }
-        }
-        for attempt in std::mem::take(&mut self.attempts) {
-            let (nodes, receipt) = attempt.refused.expect("a retried step has been skipped before");
-            self.skip(attempt.index, &nodes, receipt);
-        }
-        let is_limit = self.pace.now() >= self.limit;
-        let reason = if is_limit {
-            "the time limit was reached first"
-        } else if self.waiting.is_some() {
-            "the cluster did not get ready for the next step, or the run ended before it"
+        })?;
+        let waited_ms = (self.pace.now() - began).as_millis();
+        self.faults.records.waits.push(if holds {
+            Source::Until.saw(format!("{condition}, after {waited_ms} ms"))
         } else {
-            "the run ended before this step was due"
-        };
-        for index in self.next..self.steps.len() {
-            self.skip(index, &[], skipped(reason.to_owned()));
-            if is_limit {
-                let fault = self.steps[index].1.name;
-                self.cut_short.push(format!("step {} ({fault}) did not begin", index + 1));
+            Source::Expired.saw(condition.to_string())
+        });
+        if let Condition::Counted { counter: "successors" | "successor_writes", .. } = condition {
+            self.await_failover(true)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the condition has held within the limit.
+    fn wait_for(
+        &mut self,
+        limit_ms: u64,
+        holds: &dyn Fn(&mut Injections<'a, I>) -> bool,
+    ) -> Result<bool, Halt> {
+        let end = self.pace.now() + self.real(limit_ms);
+        while !holds(&mut self.faults) {
+            if self.pace.now() >= end {
+                return Ok(false);
+            }
+            self.sleep(POLL_MS)?;
+        }
+        Ok(true)
+    }
+
+    /// Lets time pass, and continues the tasks that become due.
+    fn sleep(&mut self, time_ms: u64) -> Result<(), Halt> {
+        let end = self.pace.now() + self.real(time_ms);
+        loop {
+            if self.pace.wait_until(self.faults.next_due().min(end)) == WaitEnd::Stopped {
+                return Err(Halt::Stopped);
+            }
+            self.faults.continue_due()?;
+            self.note_leader_loss();
+            if self.pace.now() >= end {
+                return Ok(());
             }
         }
     }
 
-    fn skip(&mut self, index: usize, nodes: &[NodeId], receipt: Receipt) {
-        let (step, fault) = self.steps[index];
-        let record = FaultRecord::new(FaultPhase::Inject, Some(index), fault.name, nodes);
-        // `add` returns an error only if the given result is an error.
-        let _none = self.records.add(record, self.pace.now(), Ok(receipt), Some(step));
+    /// The real length of a time of the nodes.
+    fn real(&self, time_ms: u64) -> Duration {
+        Duration::from_millis(time_ms) / self.pace.speed()
     }
 }

@@ -69,7 +69,8 @@ impl TimeSource for RealTime<'_> {
     }
 
     fn wait_until(&self, due: Duration) -> WaitEnd {
-        let (mut requested, left) = (self.stop.requested.lock(), due.saturating_sub(self.now()));
+        let mut requested = self.stop.requested.lock();
+        let left = due.saturating_sub(self.now());
         self.stop.changed.wait_while_for(&mut requested, |requested| !*requested, left);
         if *requested { WaitEnd::Stopped } else { WaitEnd::Due }
     }

@@ -5,17 +5,17 @@ use std::time::Duration;
 use evidence::history::{
     Event, FaultEffect, FaultPhase, NodeId, Observation, Outcome, Receipt, Source, Time,
 };
+use evidence::text::joined;
 
 use super::pace::TimeSource;
 use crate::faults::FaultError;
-use crate::schedule::Step;
-use crate::schedule::trigger::Condition;
+use crate::target::Target;
 
 /// The record of an injection or a heal. The nemesis passes each record to the recorder as soon as the evidence is
 /// complete, and the recorder adds the timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultRecord {
-    /// The index of the step in the schedule. The injection and the heal of a step have the same index. `None` for the
+    /// The position of the injection in the schedule, which its heal has too. `None` for the
     /// final heal.
     pub injection: Option<usize>,
     /// The fault's name, or [`FINAL_HEAL`](crate::faults::heal::FINAL_HEAL).
@@ -36,7 +36,9 @@ impl FaultRecord {
     /// Returns the record of an injection or a heal that has no result yet.
     pub(crate) fn new(phase: FaultPhase, injection: Option<usize>, fault: &str, nodes: &[NodeId]) -> Self {
         let receipt = Receipt { outcome: Outcome::Indeterminate, evidence: Vec::new() };
-        let (fault, nodes, effect) = (fault.to_owned(), nodes.to_vec(), FaultEffect::default());
+        let fault = fault.to_owned();
+        let nodes = nodes.to_vec();
+        let effect = FaultEffect::default();
         Self { injection, fault, phase, nodes, receipt, took: Duration::ZERO, effect }
     }
 
@@ -66,22 +68,22 @@ impl Records<'_> {
         mut record: FaultRecord,
         began: Duration,
         result: Result<Receipt, FaultError>,
-        step: Option<&Step>,
+        target: Option<&Target>,
     ) -> Option<FaultError> {
-        let (receipt, nodes) = (&mut record.receipt, &record.nodes);
+        let receipt = &mut record.receipt;
+        let nodes = &record.nodes;
         let error = result.map(|result| *receipt = result).err();
         receipt.evidence.extend(error.as_ref().map(|error| Source::Error.saw(error.to_string())));
-        let is_observed =
-            receipt.evidence.iter().any(|seen| !matches!(seen.source, Source::Params | Source::Trigger));
+        let is_observed = receipt.evidence.iter().any(|seen| seen.source != Source::Params);
         if record.phase == FaultPhase::Inject && receipt.outcome == Outcome::Installed && !is_observed {
             receipt.outcome = Outcome::Indeterminate;
             receipt.evidence.push(Source::Error.saw("success was reported without evidence"));
         }
         receipt.evidence.splice(..0, self.waits.drain(..));
         self.changed_at = self.pace.now();
-        if let Some(step) = step {
-            let seen = if nodes.is_empty() { "no node".to_owned() } else { join(nodes) };
-            receipt.evidence.insert(0, Source::Target.saw(seen).of(&step.target));
+        if let Some(target) = target {
+            let seen = if nodes.is_empty() { "no node".to_owned() } else { joined(nodes, "+") };
+            receipt.evidence.insert(0, Source::Target.saw(seen).of(target));
         }
         (self.write)(FaultRecord { took: self.pace.now().saturating_sub(began), ..record });
         error
@@ -91,10 +93,6 @@ impl Records<'_> {
 /// The receipt of an injection that was skipped.
 pub(crate) fn skipped(reason: String) -> Receipt {
     Receipt { outcome: Outcome::Skipped, evidence: vec![Source::Nemesis.saw(reason)] }
-}
-
-fn join(nodes: &[NodeId]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("+")
 }
 
 /// Returns evidence that an injection was delayed by `delay`, with the reason. `receipt` is the receipt of the previous
@@ -108,12 +106,4 @@ pub(crate) fn delayed_by(receipt: &Receipt, delay: Duration) -> Observation {
         None => own.seen.clone(),
     });
     Source::Retry.saw(format!("retried for {delay_ms} ms: {reason}"))
-}
-
-/// Describes how a wait for a condition ended.
-pub(crate) fn waited_for(condition: &Condition, holds: bool, waited: Duration, within_ms: u64) -> String {
-    if holds {
-        return format!("{condition}, after {} ms", waited.as_millis());
-    }
-    format!("did not hold within {within_ms} ms: {condition}")
 }

@@ -19,13 +19,13 @@ use std::thread::Scope;
 use std::time::Duration;
 
 use evidence::history::{FaultEffect, NodeId};
+use evidence::timeline::CounterValues;
 
 use super::injector::{self, Changes, Injector, Task, TaskState};
 use super::pace::TimeSource;
 use crate::Rng;
 use crate::cluster::{
     ActiveFault, Clients, Clocks, Cluster, Disks, Failpoints, Links, Maintenance, Membership, Processes,
-    Signals,
 };
 use crate::faults::{Fault, FaultError, InjectionParams, heal};
 
@@ -79,7 +79,9 @@ impl<'s, 'e> TaskRunner<'s, 'e> {
         let (resume, resumed) = channel();
         let (return_to, returned) = channel();
         let pace = self.pace;
+        let span = tracing::Span::current();
         self.scope.spawn(move || {
+            let _entered = span.enter();
             let (cluster, may_continue) = resumed.recv().expect("`start` resumes the new task at once");
             let mut borrowed = Borrowed { cluster: Some(cluster), pace, may_continue, resumed, return_to };
             let ended = Box::new(work(&mut borrowed));
@@ -105,8 +107,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         self.cluster().processes().pid(node).is_none()
     }
 
-    fn signals(&mut self) -> Signals {
-        self.cluster().signals()
+    fn counts(&mut self) -> CounterValues {
+        self.cluster().counts()
     }
 
     fn inject(
@@ -115,7 +117,8 @@ impl<'e> Injector for TaskRunner<'_, 'e> {
         injection: InjectionParams<'_>,
         mut rng: Rng,
     ) -> TaskState<Self> {
-        let (targets, params) = (injection.targets.to_vec(), injection.params.clone());
+        let targets = injection.targets.to_vec();
+        let params = injection.params.clone();
         let links = injection.links.cloned();
         self.start(move |cluster| {
             let injection = InjectionParams { targets: &targets, links: links.as_ref(), params: &params };
@@ -234,8 +237,8 @@ impl Cluster for Borrowed<'_> {
         self.get_mut().clients()
     }
 
-    fn signals(&self) -> Signals {
-        self.get().signals()
+    fn counts(&self) -> CounterValues {
+        self.get().counts()
     }
 
     fn now(&self) -> Duration {
@@ -247,7 +250,8 @@ impl Cluster for Borrowed<'_> {
             let until = self.pace.now() + time;
             self.return_cluster(Suspension::Waiting { until, active: Box::new(active.clone()) });
             let (cluster, may_continue) = self.resumed.recv().expect("the schedule ends after its last task");
-            (self.cluster, self.may_continue) = (Some(cluster), may_continue);
+            self.cluster = Some(cluster);
+            self.may_continue = may_continue;
         }
         self.may_continue
     }

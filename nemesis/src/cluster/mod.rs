@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use evidence::history::NodeId;
+use evidence::timeline::CounterValues;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
@@ -20,12 +21,10 @@ use crate::os::ListPids;
 mod active;
 pub mod machine;
 mod maintenance;
-mod signals;
 
 pub use active::{ActiveFault, Flip, Paused, Slowed};
 pub(crate) use active::{SkewedClock, Storm};
 pub use maintenance::{Compacted, Maintenance, VersionChange};
-pub use signals::{NodeSignals, Signals, Succession};
 
 /// Starts, stops and lists the OS processes of the nodes.
 pub trait Processes {
@@ -89,7 +88,7 @@ pub trait Processes {
 /// failpoints.
 pub trait Failpoints {
     /// The names of the failpoints that a working node reaches repeatedly.
-    fn points(&self) -> &'static [&'static str];
+    fn points(&self) -> Vec<&'static str>;
     /// Makes the node crash when it reaches one of these failpoints for the `nth` time, counted from now. Each
     /// failpoint is counted separately.
     fn arm(&mut self, node: NodeId, points: &[&str], nth: u64) -> Result<(), ClusterError>;
@@ -265,10 +264,10 @@ pub trait Cluster {
     fn clients(&mut self) -> Option<&mut dyn Clients> {
         None
     }
-    /// The observed state of the cluster, for triggers. This method must be fast, because the nemesis calls it every
+    /// The counters of the run so far. This method must be fast, because the nemesis calls it every
     /// few milliseconds while a step waits for a condition.
-    fn signals(&self) -> Signals {
-        Signals { leader: self.leader(), ..Signals::default() }
+    fn counts(&self) -> CounterValues {
+        CounterValues::default()
     }
     /// The current time, for the measurement of time limits. In tests, this time advances only in [`Cluster::wait`].
     fn now(&self) -> Duration {

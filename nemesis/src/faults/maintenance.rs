@@ -41,7 +41,7 @@ pub(super) const COMPACT: Fault = Fault {
 /// node keeps running. The evidence is that `/proc` shows the new program in a process of the node.
 pub(super) const CHANGE_VERSION: Fault = Fault {
     name: "change-version",
-    about: "kill the target nodes, then restart them as the other version (`--other-version`, `--other-binary`)",
+    about: "kill the target nodes, then restart them as the other version (`--other-version`)",
     targets: &[Target::One, Target::Leader, Target::Minority],
     takes_down: true,
     mechanism: Mechanism::Custom(replace, None),

@@ -33,13 +33,14 @@ use crate::Rng;
 use crate::clock::{Clock, ClockChange};
 use crate::cluster::{ActiveFault, Cluster};
 use crate::net::{self, Link};
-use crate::target::Target;
+use crate::target::{Target, TargetError};
 use context::FaultContext;
 use disk::power::PowerCut;
 pub use error::FaultError;
 use error::FaultResult;
 pub use model::FaultModel;
-pub use params::{Param, Params, Range};
+pub(crate) use params::check_range;
+pub use params::{Param, ParamError, Params, Range};
 use partitions::{Cuts, ExpectedService, nodes_outside_core};
 pub use process::crash_at::failpoint;
 pub use process::named::NAMED_PROCESS;
@@ -98,6 +99,9 @@ pub const FAULTS: &[&Fault] = &[
     &maintenance::LOSE_MAJORITY,
 ];
 
+/// The faults that expose most bugs.
+pub const BASIC_FAULTS: [&str; 3] = ["kill", "pause", "partition"];
+
 /// A fault that can be injected into a cluster. [`heal::changes`] heals any fault.
 #[derive(Clone, Copy)]
 pub struct Fault {
@@ -135,6 +139,18 @@ pub struct Fault {
     mechanism: Mechanism,
     /// An action that is repeated every `period_ms`. Its evidence is reported in the receipt of the heal.
     repeat: Option<fn(&mut FaultContext<'_>) -> FaultResult>,
+}
+
+impl PartialEq for Fault {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl std::fmt::Debug for Fault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name)
+    }
 }
 
 /// How a fault acts, on real processes and in the simulation.
@@ -192,26 +208,30 @@ impl Fault {
     }
 
     /// Whether the fault removes its targets from the members.
-    pub(crate) fn removes_members(&self) -> bool {
+    pub fn removes_members(&self) -> bool {
         [members::REMOVE_MEMBER.name, members::WIPE.name].contains(&self.name)
     }
 
-    /// Returns the value of a parameter that is closest to `wanted`.
-    pub fn nearest_value(&self, name: &str, wanted: u64) -> u64 {
-        match self.params.iter().find(|param| param.name == name).map(|param| param.range) {
-            Some(Range::Number { min, max, .. }) => wanted.clamp(min.max(0) as u64, max as u64),
-            _ => wanted,
+    /// Parses a target.
+    ///
+    /// # Errors
+    ///
+    /// The text is no target, or this fault does not accept it.
+    pub fn parse_target(&self, text: &str) -> Result<Target, TargetError> {
+        let target = text.parse()?;
+        match target {
+            Target::Links(_) if !self.takes_links => Err(TargetError::Links(target)),
+            // The clients can lose any nodes, and the targets of a hub are its centre.
+            _ if matches!(self.name, "partition-clients" | "partition-hub") => Ok(target),
+            // Other partitions cut the links between the targets and the other nodes.
+            Target::All if self.group == "partitions" && !self.targets.contains(&target) => {
+                Err(TargetError::NoOtherNode)
+            }
+            _ if self.targets == [Target::All] && !matches!(target, Target::All | Target::Role(_)) => {
+                Err(TargetError::OnlyAll)
+            }
+            _ => Ok(target),
         }
-    }
-
-    /// Checks that the target names links only if the fault accepts links.
-    pub(crate) fn check_target(&self, target: &Target) -> Result<(), String> {
-        if matches!(target, Target::Links(_)) && !self.takes_links {
-            return Err(format!(
-                "target `{target}` names links; name nodes, or use a fault such as partition, delay or loss"
-            ));
-        }
-        Ok(())
     }
 
     /// Whether the simulation can inject this fault, which requires a [`model`](Self::model).
@@ -361,26 +381,24 @@ impl std::fmt::Display for Needs {
 ///
 /// There is no fault with this name. The error contains the most similar name.
 pub fn find(name: &str) -> Result<&'static Fault, Unknown> {
-    FAULTS.iter().copied().find(|fault| fault.name == name).ok_or_else(|| Unknown {
-        name: name.to_owned(),
-        nearest: nearest(
-            name,
-            &mut FAULTS
-                .iter()
-                .map(|fault| fault.name)
-                .chain(selection::GROUPS.iter().map(|(group, _)| *group)),
-        ),
+    FAULTS.iter().copied().find(|fault| fault.name == name).ok_or_else(|| {
+        let names =
+            FAULTS.iter().map(|fault| fault.name).chain(selection::GROUPS.iter().map(|(group, _)| *group));
+        Unknown { name: name.to_owned(), suggestion: suggestion(name, names) }
     })
 }
 
 /// There is no fault with this name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("there is no fault `{name}`{} (`harness list faults` shows all)", .nearest.map(|near| format!(", did you mean `{near}`?")).unwrap_or_default())]
+#[error("there is no fault `{name}`{suggestion} (`harness list faults` shows all)")]
 pub struct Unknown {
-    /// The unknown name.
-    pub name: String,
-    /// The most similar name of a fault or group, if one is similar enough.
-    pub nearest: Option<&'static str>,
+    name: String,
+    suggestion: String,
+}
+
+/// Returns the end of a message about a mistyped name; empty if no name is similar.
+pub(crate) fn suggestion<'a>(wanted: &str, mut names: impl Iterator<Item = &'a str>) -> String {
+    nearest(wanted, &mut names).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
 }
 
 /// Returns the name that is most similar to a mistyped name, if one is similar enough.
@@ -413,11 +431,11 @@ mod tests {
 
     #[test]
     fn the_most_similar_name_is_suggested() {
-        let unknown = find("partiton").err().expect("mistyped");
+        let unknown = find("partiton").expect_err("mistyped");
         assert_eq!(
             unknown.to_string(),
             "there is no fault `partiton`, did you mean `partition`? (`harness list faults` shows all)"
         );
-        assert_eq!(find("xyzzy").err().expect("noise").nearest, None);
+        assert!(!find("xyzzy").expect_err("noise").to_string().contains("did you mean"));
     }
 }

@@ -9,7 +9,6 @@ use std::fmt;
 use std::time::Duration;
 
 use rand::RngExt;
-use serde::{Deserialize, Serialize};
 
 use crate::Rng;
 
@@ -82,8 +81,7 @@ fn default_value<T: ToString>(usual: &[T]) -> String {
 }
 
 /// The value of a parameter.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(untagged)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ParamValue {
     Number(i64),
     Word(String),
@@ -98,10 +96,8 @@ impl fmt::Display for ParamValue {
     }
 }
 
-/// The settings of one injection: a value for each parameter name. A plan contains the settings as a JSON object:
-/// `{"percent": 20}`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
+/// The settings of one injection: a value for each parameter name. As text: `delay_ms=20:order=fifo`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Params(BTreeMap<String, ParamValue>);
 
 impl Params {
@@ -165,29 +161,17 @@ impl Params {
     /// # Errors
     ///
     /// The name or the value is invalid. The error message contains the valid names or values.
-    pub fn set(&mut self, declared: &[Param], name: &str, text: &str) -> Result<(), String> {
-        let parameter = find(declared, name)?;
-        let value = match parameter.range {
-            Range::Number { .. } | Range::Optional(_) => {
-                ParamValue::Number(text.parse().map_err(|_| format!("{name}: `{text}` is not an integer"))?)
-            }
-            Range::Word(_) | Range::Choice { .. } | Range::Text(_) | Range::OptionalWord(_) => {
-                ParamValue::Word(text.to_owned())
-            }
-        };
-        parameter.check(&value)?;
+    pub fn set(&mut self, declared: &[Param], name: &str, text: &str) -> Result<(), ParamError> {
+        let value = find(declared, name)?.parse(text)?;
         self.0.insert(name.to_owned(), value);
         Ok(())
     }
 
-    /// Checks these settings for a fault with the `declared` parameters. Settings must be checked because a plan may
-    /// have been edited by hand.
-    ///
-    /// # Errors
-    ///
-    /// A setting is invalid. The error describes the first invalid setting.
-    pub(crate) fn check(&self, declared: &[Param]) -> Result<(), String> {
-        self.0.iter().try_for_each(|(name, value)| find(declared, name)?.check(value))
+    /// Sets a numeric parameter to the value in its range that is closest to `wanted`.
+    pub(crate) fn set_nearest(&mut self, declared: &[Param], name: &str, wanted: u64) {
+        if let Ok(Some([min, max])) = find(declared, name).map(Param::limits) {
+            self.0.insert(name.to_owned(), ParamValue::Number(wanted.cast_signed().clamp(min, max)));
+        }
     }
 
     /// Returns these settings, with a random value for each `declared` parameter that is not set.
@@ -213,19 +197,6 @@ impl Params {
             }
         }
         self
-    }
-
-    /// Returns these settings, with a random value for about half of the `declared` parameters that are not set.
-    #[must_use]
-    pub(crate) fn half(&self, declared: &[Param], rng: &mut Rng) -> Self {
-        let Self(mut all) = self.complete(declared, rng);
-        all.retain(|name, _| {
-            // `stays` is drawn even if the parameter is already set. So setting one parameter does not change which
-            // other parameters get a value.
-            let stays = rng.random_bool(0.5);
-            stays || self.0.contains_key(name)
-        });
-        Self(all)
     }
 }
 
@@ -257,32 +228,32 @@ impl Param {
         Self { about, ..self }
     }
 
-    fn check(&self, value: &ParamValue) -> Result<(), String> {
-        let name = self.name;
-        match (self.range, value) {
-            (Range::Optional(max), _) => {
-                Self { range: Range::Number { min: 0, max, usual: &[] }, ..*self }.check(value)
-            }
-            (Range::OptionalWord([]), _) => Self { range: Range::Text(&[]), ..*self }.check(value),
-            (Range::OptionalWord(words), _) => Self { range: Range::Word(words), ..*self }.check(value),
-            (Range::Number { min, max, .. }, ParamValue::Number(number)) if (min..=max).contains(number) => {
-                Ok(())
-            }
-            (Range::Number { min, max, .. }, value) => {
-                Err(format!("{name}: `{value}` is not in the range {min} to {max}"))
-            }
-            (Range::Word(words) | Range::Choice { words, .. }, ParamValue::Word(word))
-                if words.contains(&word.as_str()) =>
+    /// The least and the greatest value, if the parameter is a number.
+    fn limits(&self) -> Option<[i64; 2]> {
+        match self.range {
+            Range::Number { min, max, .. } => Some([min, max]),
+            Range::Optional(max) => Some([0, max]),
+            _ => None,
+        }
+    }
+
+    fn parse(&self, text: &str) -> Result<ParamValue, ParamError> {
+        let refuse = |accepted| Err(ParamError::Value { name: self.name, value: text.to_owned(), accepted });
+        if let Some([min, max]) = self.limits() {
+            return match text.parse() {
+                Ok(number) if (min..=max).contains(&number) => Ok(ParamValue::Number(number)),
+                Ok(_) => refuse(format!("in the range {min} to {max}")),
+                Err(_) => refuse("an integer".to_owned()),
+            };
+        }
+        match self.range {
+            Range::Word(words) | Range::Choice { words, .. } | Range::OptionalWord(words @ [_, ..])
+                if !words.contains(&text) =>
             {
-                Ok(())
+                refuse(format!("one of {}", words.join(", ")))
             }
-            (Range::Word(words) | Range::Choice { words, .. }, value) => {
-                Err(format!("{name}: `{value}` is not one of {}", words.join(", ")))
-            }
-            (Range::Text(_), ParamValue::Word(_)) => Ok(()),
-            (Range::Text(_), ParamValue::Number(_)) => {
-                Err(format!("{name}: the value must be text, in quotes"))
-            }
+            _ if text.is_empty() || text.contains(char::is_whitespace) => refuse("one word".to_owned()),
+            _ => Ok(ParamValue::Word(text.to_owned())),
         }
     }
 
@@ -297,13 +268,36 @@ impl Param {
     }
 }
 
-fn find<'a>(declared: &'a [Param], name: &str) -> Result<&'a Param, String> {
-    declared.iter().find(|parameter| parameter.name == name).ok_or_else(|| {
-        if declared.is_empty() {
-            return format!("it has no parameters, so `{name}` cannot be set");
-        }
-        let names = declared.iter().map(|parameter| parameter.name).collect::<Vec<_>>().join(", ");
-        format!("it has no parameter `{name}`; its parameters are {names}")
+/// Why a setting of a fault is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ParamError {
+    #[error("it has no parameters, so `{0}` cannot be set")]
+    None(String),
+    #[error("it has no parameter `{0}`; its parameters are {known}", known = .1.join(", "))]
+    Unknown(String, Vec<&'static str>),
+    #[error("{name}: `{value}` is not {accepted}")]
+    Value { name: &'static str, value: String, accepted: String },
+    #[error("{0} cannot be such a range or time")]
+    Kind(&'static str),
+}
+
+/// Checks that a parameter can be any number between two `ends`, or without them, a time.
+pub(crate) fn check_range(declared: &[Param], name: &str, ends: Option<[i64; 2]>) -> Result<(), ParamError> {
+    let parameter = find(declared, name)?;
+    if parameter.limits().is_none() || (ends.is_none() && !name.ends_with("_ms")) {
+        return Err(ParamError::Kind(parameter.name));
+    }
+    for end in ends.into_iter().flatten() {
+        parameter.parse(&end.to_string())?;
+    }
+    Ok(())
+}
+
+fn find<'a>(declared: &'a [Param], name: &str) -> Result<&'a Param, ParamError> {
+    declared.iter().find(|parameter| parameter.name == name).ok_or_else(|| match declared {
+        [] => ParamError::None(name.to_owned()),
+        _ => ParamError::Unknown(name.to_owned(), declared.iter().map(|parameter| parameter.name).collect()),
     })
 }
 
@@ -319,7 +313,9 @@ mod tests {
 
     fn set(text: &[(&str, &str)]) -> Result<Params, String> {
         let mut params = Params::default();
-        text.iter().try_for_each(|(name, value)| params.set(PARAMS, name, value))?;
+        text.iter()
+            .try_for_each(|(name, value)| params.set(PARAMS, name, value))
+            .map_err(|error| error.to_string())?;
         Ok(params)
     }
 
@@ -329,7 +325,7 @@ mod tests {
         let all = given.complete(PARAMS, &mut Rng::new(1, 1));
         assert_eq!(all.number("percent"), 42);
         assert!(["realtime", "monotonic"].contains(&all.word("clock")));
-        assert!(all.check(PARAMS).is_ok());
+
         let others = Params::default().complete(PARAMS, &mut Rng::new(1, 1));
         assert_eq!(others.word("clock"), all.word("clock"), "setting one parameter does not change another");
     }
@@ -350,11 +346,9 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_json_numbers_and_strings_in_a_plan() {
+    fn settings_are_written_as_on_the_command_line() {
         let params = set(&[("percent", "20"), ("path", "*.wal")]).expect("in range");
-        let json = serde_json::to_string(&params).expect("plain data");
-        assert_eq!(json, r#"{"path":"*.wal","percent":20}"#);
-        assert_eq!(serde_json::from_str::<Params>(&json).expect("as written"), params);
+
         assert_eq!(params.to_string(), "path=*.wal:percent=20");
     }
 }

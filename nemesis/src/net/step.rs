@@ -94,10 +94,10 @@ impl StepError {
                  `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0`"
             }
             SetupStep::OpenTun if PERMISSIONS.contains(&errno) => {
-                "run `sudo chmod 666 /dev/net/tun`, name another device with --tun PATH, or run as root"
+                "run `sudo chmod 666 /dev/net/tun`, name another device with HARNESS_TUN=PATH, or run as root"
             }
             SetupStep::OpenTun if [Errno::ENOENT, Errno::ENODEV, Errno::ENXIO].contains(&errno) => {
-                "start a container with --privileged; elsewhere run `sudo modprobe tun`, or name a device with --tun"
+                "start a container with --privileged; elsewhere run `sudo modprobe tun`, or name a device with HARNESS_TUN"
             }
             SetupStep::AttachTun if errno == Errno::EBUSY => {
                 "another network of this process still uses tun0: drop it before creating the next one"
@@ -106,11 +106,11 @@ impl StepError {
                 "this user namespace lacks CAP_NET_ADMIN: check the rules of AppArmor and of the container, or run as root"
             }
             SetupStep::Tcp if errno == Errno::EINVAL => {
-                "this kernel lacks the congestion control algorithm: set --tcp-congestion to one of those in \
+                "this kernel lacks the congestion control algorithm: set --tcp congestion to one of those in \
                  /proc/sys/net/ipv4/tcp_available_congestion_control; every kernel has reno"
             }
             SetupStep::Tcp if errno == Errno::EROFS => {
-                "--tcp-slow-start-after-idle off needs a writable /proc/sys"
+                "--tcp slow_start_after_idle=false needs a writable /proc/sys"
             }
             SetupStep::Mark => "remove this hard limit (`ulimit -Hx`); Linux does not enforce it",
             SetupStep::Intercept => {
@@ -141,7 +141,7 @@ mod tests {
     fn an_error_contains_the_step_the_errno_and_a_solution() {
         let error = Err::<(), _>(Errno::EACCES).step(SetupStep::OpenTun).expect_err("it failed");
         assert_eq!(error.to_string(), "failed to open the TUN device: Permission denied (os error 13)");
-        assert!(error.help().contains("--tun PATH"));
+        assert!(error.help().contains("HARNESS_TUN=PATH"));
         let error = Err::<(), _>(Errno::ENOSPC).step(SetupStep::UserNamespaces).expect_err("it failed");
         assert!(error.help().contains("user.max_user_namespaces"));
         let error = Err::<(), _>(Errno::EPERM).step(SetupStep::MapIds).expect_err("it failed");

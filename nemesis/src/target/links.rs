@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::Target;
+use super::{Target, TargetError};
 
 /// The links from each node of one target to each node of another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -21,12 +21,12 @@ impl fmt::Display for LinkTarget {
 }
 
 impl FromStr for LinkTarget {
-    type Err = String;
+    type Err = TargetError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, TargetError> {
         let text = text.trim();
         let Some((from, to)) = text.split_once("->").filter(|(_, to)| !to.contains("->")) else {
-            return Err(format!("`{text}` is not a link; write links as `n1->n2, leader<->n3`"));
+            return Err(TargetError::NoLink(text.to_owned()));
         };
         let (from, both_ways) = from.strip_suffix('<').map_or((from, false), |from| (from, true));
         Ok(Self { from: from.trim().parse()?, to: to.trim().parse()?, both_ways })

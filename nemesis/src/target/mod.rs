@@ -13,7 +13,6 @@ use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 
 use crate::Rng;
-use crate::cluster::Signals;
 
 mod links;
 pub(crate) mod roles;
@@ -22,7 +21,7 @@ pub use links::LinkTarget;
 pub use roles::Roles;
 
 /// A choice of nodes, written as `one`, `leader`, `followers`, `minority`, `majority`, `all`, `leader+1`,
-/// `followers-2`, `n3`, `n1+n2`, `step-1`, `beside-step-1` or `@role`; or a choice of links, such as `leader->n2`.
+/// `followers-2`, `n3`, `n1+n2` or `@role`; or a choice of links, such as `leader->n2`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     /// A random node.
@@ -47,19 +46,39 @@ pub enum Target {
     SomeFollowers(usize),
     /// These nodes.
     Nodes(BTreeSet<NodeId>),
-    /// The nodes that an earlier step of the schedule affected. Steps are numbered from 1.
-    Step(usize),
-    /// A random node except the leader and the nodes that an earlier step affected.
-    Beside(usize),
-    /// The nodes of a role that the schedule defines.
+
+    /// The nodes of a role that the script defines.
     Role(String),
     /// These links.
     Links(Vec<LinkTarget>),
 }
 
-/// The prefixes of the targets that refer to a step.
-const STEP: &str = "step-";
-const BESIDE: &str = "beside-step-";
+/// Why a target is invalid, or has no nodes at the moment.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum TargetError {
+    #[error("`{0}` is not a target; use {names}, a role such as @old, or nodes such as n3 or n1+n2", names = NAMES.each_ref().map(|(name, _)| *name).join(", "))]
+    Unknown(String),
+    #[error("`{0}` is not a link; write links as `n1->n2, leader<->n3`")]
+    NoLink(String),
+    #[error("target `{0}` names links; name nodes, or use a fault such as partition, delay or loss")]
+    Links(Target),
+    #[error("it always affects the whole cluster, so its only target is `all`")]
+    OnlyAll,
+    #[error("`all` leaves no other node; use leader, one or minority")]
+    NoOtherNode,
+    #[error("target `{target}` needs a cluster of at least {size_min} nodes; this one has {size}")]
+    TooFewNodes { target: Target, size_min: usize, size: usize },
+    #[error("there is no role `{0}`; a scenario defines it as in roles = {{ {0} = \"leader\" }}")]
+    NoRole(String),
+    #[error("`{0}` cannot define a role; use a target such as leader, follower or n1")]
+    Definition(Target),
+    #[error("no leader is known")]
+    NoLeader,
+    #[error("no node is left for `rest`")]
+    NoRest,
+}
+
 /// The prefixes of the targets that contain a number of nodes.
 const LEADER_AND: &str = "leader+";
 const SOME_FOLLOWERS: &str = "followers-";
@@ -89,9 +108,7 @@ pub const ABOUT: &[(&str, &str)] = &[
     ("leader+1", "the leader and this number of other nodes, preferably nodes without another fault"),
     ("followers-2", "this number of nodes except the leader, preferably nodes without another fault"),
     ("n1+n2", "these nodes"),
-    ("step-1", "the nodes that this earlier step of the schedule affected; only in plans"),
-    ("beside-step-1", "any one node except the leader and the nodes that this step affected; only in plans"),
-    ("@old", "the nodes of this role, which a scenario defines under [roles]"),
+    ("@old", "the nodes of this role, which a scenario defines in `roles`"),
     (
         "leader->n2",
         "the links from one target to another, or in both directions with `<->`; for partition and packet faults",
@@ -115,29 +132,24 @@ impl Target {
         }
     }
 
-    /// Resolves the target to a sorted list of nodes. `steps` contains the state of each step of the schedule. Random
+    /// Resolves the target to a sorted list of nodes.  Random
     /// choices prefer nodes that are not in `affected`.
     ///
     /// # Errors
     ///
-    /// The reason why the target cannot be resolved, as text that can follow "skipped: ".
+    /// The reason why the target cannot be resolved.
     pub(crate) fn resolve(
         &self,
         all: &[NodeId],
         leader: Option<NodeId>,
-        steps: &[StepProgress],
+
         affected: &BTreeSet<NodeId>,
         rng: &mut Rng,
-    ) -> Result<Vec<NodeId>, String> {
-        let leader = || leader.ok_or_else(|| "no leader is known".to_owned());
+    ) -> Result<Vec<NodeId>, TargetError> {
+        let leader = || leader.ok_or(TargetError::NoLeader);
         let followers =
             || leader().map(|leader| all.iter().copied().filter(|&node| node != leader).collect::<Vec<_>>());
-        let hit = |number: usize| {
-            steps
-                .get(number - 1)
-                .and_then(StepProgress::hit)
-                .ok_or_else(|| format!("step {number} affected no node"))
-        };
+
         self.check(all.len())?;
         match self {
             Self::One | Self::Minority | Self::Majority => {
@@ -157,21 +169,9 @@ impl Target {
             Self::All => Ok(all.to_vec()),
             Self::Rest => Some(Vec::from_iter(all.iter().copied().filter(|node| !affected.contains(node))))
                 .filter(|rest| !rest.is_empty())
-                .ok_or_else(|| "no node is left for `rest`".to_owned()),
+                .ok_or(TargetError::NoRest),
             Self::Role(_) | Self::Links(_) => unreachable!("`Resolver` resolves roles and links"),
-            Self::Nodes(nodes) => match nodes.iter().find(|node| !all.contains(node)) {
-                Some(unknown) => Err(format!("there is no node {unknown} in this cluster")),
-                None => Ok(nodes.iter().copied().collect()),
-            },
-            Self::Step(number) => hit(*number).map(<[_]>::to_vec),
-            Self::Beside(number) => {
-                let (hit, mut others) = (hit(*number)?, followers()?);
-                others.retain(|node| !hit.contains(node));
-                if others.is_empty() {
-                    return Err(format!("there is no node except the leader and the nodes of step {number}"));
-                }
-                Ok(sample(&others, 1, affected, rng))
-            }
+            Self::Nodes(nodes) => Ok(nodes.iter().copied().collect()),
         }
     }
 
@@ -180,29 +180,28 @@ impl Target {
     /// # Errors
     ///
     /// The reason why the target is not possible.
-    pub fn check(&self, size: usize) -> Result<(), String> {
+    pub fn check(&self, size: usize) -> Result<(), TargetError> {
         let size_min = match self {
-            Self::One | Self::Leader | Self::Majority | Self::All | Self::Step(_) | Self::Role(_) => 1,
+            Self::One | Self::Leader | Self::Majority | Self::All | Self::Role(_) => 1,
             Self::Links(_) => {
                 self.ends().iter().try_for_each(|end| end.check(size))?;
                 2
             }
             Self::Follower | Self::Followers | Self::Rest => 2,
             Self::LeaderAnd(others) | Self::SomeFollowers(others) => others.saturating_add(1),
-            Self::Minority | Self::Beside(_) => 3,
+            Self::Minority => 3,
             Self::Nodes(nodes) => nodes.last().map_or(0, |node| usize::from(node.0)),
         };
         if size >= size_min {
             return Ok(());
         }
-        Err(format!("target `{self}` needs a cluster of at least {size_min} nodes; this one has {size}"))
+        Err(TargetError::TooFewNodes { target: self.clone(), size_min, size })
     }
 
-    /// The number of nodes to which the target resolves in a cluster of `size` nodes. The number is 0 for the target
-    /// `step-N`, because the nodes are already counted for step N. It is also 0 for a role.
+    /// The number of nodes to which the target resolves in a cluster of `size` nodes. It is 0 for a role.
     pub fn count(&self, size: usize) -> usize {
         match self {
-            Self::One | Self::Leader | Self::Follower | Self::Beside(_) => 1,
+            Self::One | Self::Leader | Self::Follower => 1,
             Self::Followers | Self::Rest => size.saturating_sub(1),
             Self::Minority => size.saturating_sub(1) / 2,
             Self::Majority => size / 2 + 1,
@@ -210,18 +209,8 @@ impl Target {
             Self::LeaderAnd(more) => more.saturating_add(1),
             Self::SomeFollowers(many) => *many,
             Self::Nodes(nodes) => nodes.len(),
-            Self::Step(_) | Self::Role(_) => 0,
+            Self::Role(_) => 0,
             Self::Links(_) => self.ends().iter().map(|end| end.count(size)).sum::<usize>().min(size),
-        }
-    }
-
-    /// Adapts the target to a plan from which steps were removed. `number` returns the new number of a step. Returns
-    /// `None` if the target refers to a removed step.
-    pub(crate) fn renumbered(&self, number: &dyn Fn(usize) -> Option<usize>) -> Option<Self> {
-        match self {
-            Self::Step(step) => number(*step).map(Self::Step),
-            Self::Beside(step) => number(*step).map(Self::Beside),
-            other => Some(other.clone()),
         }
     }
 
@@ -229,7 +218,7 @@ impl Target {
     pub fn needs_leader(&self) -> bool {
         match self {
             Self::Leader | Self::Follower | Self::Followers => true,
-            Self::LeaderAnd(_) | Self::SomeFollowers(_) | Self::Beside(_) => true,
+            Self::LeaderAnd(_) | Self::SomeFollowers(_) => true,
             Self::Links(_) => self.ends().into_iter().any(Self::needs_leader),
             _ => false,
         }
@@ -255,8 +244,7 @@ impl fmt::Display for Target {
             Self::Links(links) => {
                 f.pad(&links.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
             }
-            Self::Step(number) => f.pad(&format!("{STEP}{number}")),
-            Self::Beside(number) => f.pad(&format!("{BESIDE}{number}")),
+
             Self::LeaderAnd(more) => f.pad(&format!("{LEADER_AND}{more}")),
             Self::SomeFollowers(many) => f.pad(&format!("{SOME_FOLLOWERS}{many}")),
             _ => {
@@ -268,9 +256,9 @@ impl fmt::Display for Target {
 }
 
 impl FromStr for Target {
-    type Err = String;
+    type Err = TargetError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, TargetError> {
         if let Some((_, target)) = NAMES.iter().find(|(name, _)| *name == text) {
             return Ok(target.clone());
         }
@@ -280,24 +268,11 @@ impl FromStr for Target {
         if let Some(name) = text.strip_prefix('@') {
             return Ok(Self::Role(name.to_owned()));
         }
-        type Numbered = (&'static str, fn(usize) -> Target);
-        const NUMBERED: [Numbered; 4] = [
-            (STEP, Target::Step),
-            (BESIDE, Target::Beside),
-            (LEADER_AND, Target::LeaderAnd),
-            (SOME_FOLLOWERS, Target::SomeFollowers),
-        ];
-        for (begin, target) in NUMBERED {
-            if let Some(number) = text.strip_prefix(begin).and_then(|number| number.parse().ok())
-                && number > 0
-            {
-                return Ok(target(number));
-            }
-        }
-        text.split('+').map(str::parse).collect::<Result<_, String>>().map(Self::Nodes).map_err(|_| {
-            let names = NAMES.each_ref().map(|(name, _)| *name).join(", ");
-            format!("`{text}` is not a target; use {names}, or nodes such as n3 or n1+n2")
-        })
+        let number = |prefix| text.strip_prefix(prefix)?.parse().ok().filter(|number| *number > 0);
+        let nodes = text.split('+').map(|node| node.parse().ok()).collect::<Option<_>>();
+        let target =
+            number(LEADER_AND).map(Self::LeaderAnd).or(number(SOME_FOLLOWERS).map(Self::SomeFollowers));
+        target.or(nodes.map(Self::Nodes)).ok_or_else(|| TargetError::Unknown(text.to_owned()))
     }
 }
 
@@ -313,40 +288,17 @@ impl<'de> Deserialize<'de> for Target {
     }
 }
 
-/// The state of a step.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum StepProgress {
-    /// The step has not begun, or its fault has not affected any node yet.
-    #[default]
-    Pending,
-    /// The step was skipped.
-    Skipped,
-    /// The fault of the step is in force on these nodes.
-    InForce(Vec<NodeId>),
-    /// The fault of the step was in force on these nodes and has been healed. The signals are the state of the cluster
-    /// after the heal.
-    Healed(Vec<NodeId>, Box<Signals>),
-}
-
-impl StepProgress {
-    /// The nodes that the fault of the step affected.
-    pub(crate) fn hit(&self) -> Option<&[NodeId]> {
-        match self {
-            Self::Pending | Self::Skipped => None,
-            Self::InForce(nodes) | Self::Healed(nodes, _) => Some(nodes),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::target::roles::Assigned;
+    use crate::target::roles::Resolver;
 
     fn five() -> Vec<NodeId> {
         (1..=5).map(NodeId).collect()
     }
 
-    fn resolve(text: &str, leader: Option<u16>, seed: u64) -> Result<Vec<u16>, String> {
+    fn resolve(text: &str, leader: Option<u16>, seed: u64) -> Result<Vec<u16>, TargetError> {
         resolve_with_affected(text, leader, &[], seed)
     }
 
@@ -355,10 +307,17 @@ mod tests {
         leader: Option<u16>,
         affected: &[u16],
         seed: u64,
-    ) -> Result<Vec<u16>, String> {
+    ) -> Result<Vec<u16>, TargetError> {
         let target = text.parse::<Target>()?;
         let affected = affected.iter().copied().map(NodeId).collect();
-        let nodes = target.resolve(&five(), leader.map(NodeId), &[], &affected, &mut Rng::new(seed, 0))?;
+        let resolver = Resolver {
+            all: five(),
+            leader: leader.map(NodeId),
+            affected,
+            roles: &Roles::new(),
+            assigned: &mut Assigned::new(),
+        };
+        let (nodes, _) = resolver.resolve(&target, &mut Rng::new(seed, 0))?;
         Ok(nodes.into_iter().map(|node| node.0).collect())
     }
 
@@ -366,14 +325,7 @@ mod tests {
     fn targets_are_printed_in_the_notation_that_is_parsed() {
         let symbols =
             ["one", "leader", "followers", "minority", "majority", "all", "leader+1", "followers-2"];
-        for text in symbols.into_iter().chain([
-            "n3",
-            "n1+n2",
-            "step-2",
-            "beside-step-2",
-            "@old",
-            "n1->@old, leader<->step-1",
-        ]) {
+        for text in symbols.into_iter().chain(["n3", "n1+n2", "@old", "n1->@old, leader<->rest"]) {
             let target = text.parse::<Target>().expect(text);
             assert_eq!(target.to_string(), text);
         }
@@ -381,7 +333,7 @@ mod tests {
 
     #[test]
     fn the_error_for_an_unknown_target_lists_the_valid_ones() {
-        let reason = "leadr".parse::<Target>().expect_err("no such target");
+        let reason = "leadr".parse::<Target>().expect_err("no such target").to_string();
         assert!(reason.contains("`leadr` is not a target; use one, leader, follower, followers"), "{reason}");
     }
 
@@ -393,7 +345,7 @@ mod tests {
             let both = resolve("leader+1", Some(4), seed).expect("five nodes");
             assert!(both.len() == 2 && both.contains(&4) && both.is_sorted(), "{both:?}");
         }
-        assert_eq!(resolve("leader", None, 0), Err("no leader is known".to_owned()));
+        assert_eq!(resolve("leader", None, 0), Err(TargetError::NoLeader));
     }
 
     #[test]
@@ -439,23 +391,8 @@ mod tests {
     }
 
     #[test]
-    fn a_step_target_resolves_to_the_nodes_that_the_step_affected() {
-        let resolve = |text: &str, leader: Option<u16>, seed: u64| {
-            let steps = [StepProgress::Skipped, StepProgress::InForce(vec![NodeId(2), NodeId(4)])];
-            let target = text.parse::<Target>().expect("a target");
-            target.resolve(&five(), leader.map(NodeId), &steps, &BTreeSet::new(), &mut Rng::new(seed, 1))
-        };
-        assert_eq!(resolve("step-2", None, 1), Ok(vec![NodeId(2), NodeId(4)]));
-        assert_eq!(resolve("step-1", None, 1), Err("step 1 affected no node".to_owned()));
-        assert!("step-0".parse::<Target>().is_err());
-        let beside = (0..40).map(|seed| resolve("beside-step-2", Some(1), seed).expect("n3 and n5 are left"));
-        assert_eq!(beside.collect::<BTreeSet<_>>(), [vec![NodeId(3)], vec![NodeId(5)]].into());
-        assert_eq!(resolve("beside-step-1", Some(1), 1), Err("step 1 affected no node".to_owned()));
-    }
-
-    #[test]
     fn a_node_that_does_not_exist_is_an_error() {
-        let reason = resolve("n2+n9", None, 0).expect_err("five nodes");
+        let reason = resolve("n2+n9", None, 0).expect_err("five nodes").to_string();
         assert_eq!(reason, "target `n2+n9` needs a cluster of at least 9 nodes; this one has 5");
     }
 }

@@ -1,18 +1,18 @@
 //! Resolves targets that contain roles and links.
 //!
 //! A role is a name for nodes, such as `old = "leader"`. It is assigned when the first step that targets it begins, and
-//! keeps its nodes for the rest of the run. A random choice prefers nodes without a role, so that two roles that are both
+//! keeps its nodes for the rest of the script. A random choice prefers nodes without a role, so that two roles that are both
 //! defined as `follower` get different nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use evidence::history::NodeId;
 
-use super::{StepProgress, Target};
+use super::{Target, TargetError};
 use crate::Rng;
 use crate::net::Link;
 
-/// The definitions of the roles of a schedule, by name.
+/// The definitions of the roles of a script, by name.
 pub type Roles = BTreeMap<String, Target>;
 /// The nodes of the roles that are assigned.
 pub(crate) type Assigned = BTreeMap<String, Vec<NodeId>>;
@@ -21,7 +21,7 @@ pub(crate) type Assigned = BTreeMap<String, Vec<NodeId>>;
 pub(crate) struct Resolver<'a> {
     pub(crate) all: Vec<NodeId>,
     pub(crate) leader: Option<NodeId>,
-    pub(crate) steps: &'a [StepProgress],
+
     /// The nodes that random choices avoid.
     pub(crate) affected: BTreeSet<NodeId>,
     pub(crate) roles: &'a Roles,
@@ -38,7 +38,7 @@ impl Resolver<'_> {
         mut self,
         target: &Target,
         rng: &mut Rng,
-    ) -> Result<(Vec<NodeId>, Option<BTreeSet<Link>>), String> {
+    ) -> Result<(Vec<NodeId>, Option<BTreeSet<Link>>), TargetError> {
         let Target::Links(named) = target else { return Ok((self.nodes(target, rng)?, None)) };
         let (mut ends, mut links) = (BTreeSet::new(), BTreeSet::new());
         for link in named {
@@ -54,17 +54,14 @@ impl Resolver<'_> {
         Ok((ends.into_iter().collect(), Some(links)))
     }
 
-    fn nodes(&mut self, target: &Target, rng: &mut Rng) -> Result<Vec<NodeId>, String> {
+    fn nodes(&mut self, target: &Target, rng: &mut Rng) -> Result<Vec<NodeId>, TargetError> {
         let mut resolve = |target: &Target, avoided: &BTreeSet<NodeId>| {
-            target.resolve(&self.all, self.leader, self.steps, avoided, rng)
+            target.resolve(&self.all, self.leader, avoided, rng)
         };
         let nodes = match target {
             Target::Role(name) => {
                 if !self.assigned.contains_key(name) {
-                    // Each tactic has its own roles.
-                    let tactic = |name: &str| name.split_once('.').map(|(_, number)| number.to_owned());
-                    let others = self.assigned.iter().filter(|(other, _)| tactic(other) == tactic(name));
-                    let taken = others.flat_map(|(_, nodes)| nodes).copied().collect();
+                    let taken = self.assigned.values().flatten().copied().collect();
                     self.assigned.insert(name.clone(), resolve(&self.roles[name], &taken)?);
                 }
                 self.assigned[name].clone()
@@ -77,20 +74,19 @@ impl Resolver<'_> {
     }
 }
 
-/// Checks the definition of a role for a cluster of `size` nodes.
-pub(crate) fn check_definition(target: &Target, size: usize) -> Result<(), String> {
-    if matches!(target, Target::Step(_) | Target::Beside(_) | Target::Role(_) | Target::Links(_)) {
-        return Err(format!("`{target}` cannot define a role; use a target such as leader, follower or n1"));
-    }
-    target.check(size)
-}
-
-/// Checks that the target is not an undefined role.
-pub(crate) fn check_defined(target: &Target, roles: &Roles) -> Result<(), String> {
-    match target {
-        Target::Role(name) if !roles.contains_key(name) => {
-            Err(format!("there is no role `{name}`; define it under [roles], as in `{name} = \"leader\"`"))
+impl Target {
+    /// Like [`check`](Self::check), and also checks the definitions of the roles that the target names.
+    pub(crate) fn check_with(&self, roles: &Roles, size: usize) -> Result<(), TargetError> {
+        for end in self.ends() {
+            let Self::Role(name) = end else { continue };
+            match roles.get(name) {
+                None => return Err(TargetError::NoRole(name.clone())),
+                Some(wrong @ (Self::Role(_) | Self::Links(_))) => {
+                    return Err(TargetError::Definition(wrong.clone()));
+                }
+                Some(definition) => definition.check(size)?,
+            }
         }
-        _ => Ok(()),
+        self.check(size)
     }
 }

@@ -8,7 +8,7 @@ use evidence::history::{NodeId, Observation, Outcome, Receipt};
 use nemesis::Rng;
 use nemesis::cluster::{ActiveFault, Cluster};
 use nemesis::faults::selection::parse;
-use nemesis::faults::{FaultError, InjectionParams, find, heal};
+use nemesis::faults::{FaultError, InjectionParams, heal};
 
 /// The time limit for a condition. 30 s are long enough even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ pub(crate) fn inject(
     targets: &[u16],
 ) -> (Result<Receipt, FaultError>, ActiveFault) {
     let choice = parse(text).expect("tests name faults that exist").remove(0);
-    let fault = find(&choice.fault).expect("it was just found");
+    let fault = choice.fault;
     let targets = targets.iter().copied().map(NodeId).collect::<Vec<_>>();
     let (mut active, mut rng) = (ActiveFault::default(), Rng::new(1, 1));
     let params = choice.params.complete(fault.params, &mut rng);

@@ -12,9 +12,10 @@ use std::thread;
 use std::time::Duration;
 
 use evidence::history::NodeId;
+use evidence::timeline::CounterValues;
 use nemesis::cluster::{
     ActiveFault, Answer, Clients, Cluster, ClusterError, Disks, Failpoints, Links, Maintenance, Membership,
-    NodeSignals, Processes, Signals, Suffrage,
+    Processes, Suffrage,
 };
 use nemesis::disk::FaultyDisk;
 use nemesis::net::{Arrival, Burst, BurstResult, Endpoint, Link, LinkCounters, Rule};
@@ -118,7 +119,7 @@ pub(crate) struct TestCluster {
     /// The number of calls of `leader` that return no leader, and the node that becomes leader after these calls.
     pub(crate) leader_after_polls: Cell<Option<(u32, NodeId)>>,
     /// The number of calls of `signals` so far. Each node acknowledges one operation per call.
-    pub(crate) signal_polls: Cell<u64>,
+    pub(crate) answers: Cell<u64>,
     pub(crate) flaw: Flaw,
     /// The total time for which faults would have waited for probes that did not arrive. The tests do not really wait.
     pub(crate) waited: Cell<Duration>,
@@ -163,7 +164,7 @@ impl TestCluster {
         let mut cluster = Self {
             leader: Cell::new(Some(NodeId(1))),
             leader_after_polls: Cell::new(None),
-            signal_polls: Cell::new(0),
+            answers: Cell::new(0),
             flaw: Flaw::None,
             waited: Cell::default(),
             now: Duration::ZERO,
@@ -305,11 +306,14 @@ impl Cluster for TestCluster {
         if self.disks.is_empty() { None } else { Some(self) }
     }
 
-    fn signals(&self) -> Signals {
-        self.signal_polls.set(self.signal_polls.get() + 1);
-        let node = NodeSignals { acknowledged: self.signal_polls.get(), ..NodeSignals::default() };
-        let nodes = self.nodes().into_iter().map(|number| (number, node.clone())).collect();
-        Signals { leader: self.leader(), nodes, ..Signals::default() }
+    /// Each node answers one operation per call.
+    fn counts(&self) -> CounterValues {
+        self.answers.set(self.answers.get() + 1);
+        let mut counts = CounterValues::default();
+        for node in self.nodes() {
+            counts.add("answers", node, self.answers.get());
+        }
+        counts
     }
 
     fn now(&self) -> Duration {
@@ -396,8 +400,8 @@ impl Processes for TestCluster {
 }
 
 impl Failpoints for TestCluster {
-    fn points(&self) -> &'static [&'static str] {
-        &["before-sync", "after-sync", "before-reply"]
+    fn points(&self) -> Vec<&'static str> {
+        vec!["before-sync", "after-sync", "before-reply"]
     }
 
     /// Without a flaw, the node reaches the failpoint at once and exits.

@@ -11,4 +11,3 @@ mod links;
 mod maintenance;
 mod members;
 mod processes;
-mod schedule;

@@ -50,11 +50,11 @@ pub enum Source {
     Target,
     /// The settings of the fault.
     Params,
-    /// The condition for the start of the step.
+    /// The scenario that began before this injection.
     Trigger,
-    /// The condition for the end of the step.
+    /// A condition for which a scenario has waited.
     Until,
-    /// A condition for which a tactic has waited in vain.
+    /// A condition for which a scenario has waited in vain.
     Expired,
     /// A write after the loss of the leader, without which the faults would have outlasted the limit of `availability`.
     Failover,

@@ -44,6 +44,7 @@ pub enum Exception {
     UnsteadyLeader,
     LateStepDown,
     VoteBeforeExit,
+    RestoredVote,
     ResumedLeader,
     TermAfterReset,
     MessagesUnderFault,
@@ -71,12 +72,12 @@ impl Exception {
             }
 
             Self::SkippedStep => {
-                "an injection was skipped or has no proof; except in the dense schedules of the simulation, at least half of all injections must be installed, and in a scenario every unconditional kill, pause and partition"
+                "an injection was skipped or has no proof; except in the dense schedules of the simulation, at least half of all injections must be installed, and in a named scenario every kill, pause and partition"
             }
-            Self::ExpiredWait => "a tactic continued although the event for which it waited did not occur",
+            Self::ExpiredWait => "a script continued although the event for which it waited did not occur",
 
             Self::PartialPartition => {
-                "an outage while two nodes are cut off from each other, and a third is connected with both; outside of scenarios, turning PreVote or CheckQuorum off declares it"
+                "an outage while two nodes are cut off from each other, and a third is connected with both; outside of named scenarios, turning PreVote or CheckQuorum off declares it"
             }
             Self::FaultyDisk => "an outage while the disk of a running node hangs or fails",
             Self::FaultyLeader => {
@@ -118,6 +119,9 @@ impl Exception {
             }
             Self::VoteBeforeExit => {
                 "the log of a node lacks a vote that arrived within 1 s of the end of this node"
+            }
+            Self::RestoredVote => {
+                "a node shows a vote without a campaign, before the first election of a cluster that was restored from a backup"
             }
             Self::ResumedLeader => "a restarted leader leads its own term again without a campaign",
             Self::TermAfterReset => {

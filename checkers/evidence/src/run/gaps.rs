@@ -6,12 +6,12 @@
 
 use super::connectivity::{StablePeriod, stable_periods};
 use super::disturbance::disturbances;
-use super::leadership::{LeadershipInterval, leadership_intervals};
 use super::overload::counted_between;
 use super::{Evidence, MajorityService, Observable, TraceCoverage};
 use crate::history::trace::TraceEvent;
 use crate::history::{NodeId, Operation, Time, is_write};
 use crate::text::seconds;
+use crate::timeline::{LeadershipInterval, leadership_intervals};
 
 const MILLISECOND: Time = 1_000_000;
 /// The time within which a logger without a buffer passes on a line.

@@ -5,8 +5,8 @@ pub mod connectivity;
 pub mod disturbance;
 mod exception;
 pub mod gaps;
-pub mod leadership;
 pub mod level;
+mod limit;
 mod observable;
 pub mod overload;
 pub mod receipts;
@@ -23,6 +23,7 @@ use crate::history::trace::{Place, Trace, TraceEvent};
 use crate::history::{History, NodeId, OpKind, Time};
 pub use exception::Exception;
 use level::Level;
+pub use limit::TimeLimit;
 pub use observable::Observable;
 
 /// Everything that a checker may read about a run.
@@ -72,6 +73,19 @@ impl Evidence {
         self.of_node(node).filter(|(_, event)| is_own(event)).map(|(at, _)| at).collect()
     }
 
+    /// Returns whether the nodes write traces with all events, and not only logs.
+    pub fn is_traced(&self) -> bool {
+        self.expectations.trace_coverage.is_everything()
+    }
+
+    /// Returns the responses of the nodes to status requests.
+    pub fn progress(&self) -> impl Iterator<Item = (Place<'_>, crate::trace::Progress)> {
+        self.events().filter_map(|(place, event)| match *event {
+            TraceEvent::Progress(progress) => Some((place, progress)),
+            _ => None,
+        })
+    }
+
     /// Returns whether there are traces that show which nodes led.
     pub fn shows_leaders(&self) -> bool {
         self.expectations.trace_coverage != TraceCoverage::Nothing && !self.traces.is_empty()
@@ -102,12 +116,10 @@ pub struct Expectations {
     pub ok_operations_min: u64,
     /// The faults that must have been installed.
     pub faults: Vec<ExpectedFault>,
-    /// The index of the first step of the last tactic. The run must get that far.
+    /// The number of the first injection of the last scenario. The run must get that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_tactic: Option<usize>,
-    /// The situations that the run is meant to reach. If the run misses a situation, the verdict of the run is unknown.
-    #[serde(default)]
-    pub situations: Vec<String>,
+    pub last_scenario: Option<usize>,
+
     /// Whether faults that take the leader away must lead to a successor that acknowledges a write, at least once.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub successor: bool,
@@ -134,7 +146,7 @@ pub struct Expectations {
     /// What the logs and the responses of a system without a trace can show, in addition to its leaders.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub observables: BTreeSet<Observable>,
-    /// The limits that the scenario sets on the measures of the run.
+    /// The limits that the scenario sets on the counters of the run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bounds: Vec<Bound>,
     /// The Raft settings of the nodes; `None` if they are unknown.
@@ -162,15 +174,15 @@ impl Expectations {
         scale(&mut self.ok_operations_min, 1);
         self.unavailable_max_ms.iter_mut().for_each(|limit_ms| scale(limit_ms, FAILOVER_MIN_MS));
         if let MajorityService::Required(times) = &mut self.majority_service {
-            scale(&mut times.limit_ms, FAILOVER_MIN_MS);
+            times.limit.speed_up(speed, FAILOVER_MIN_MS);
             scale(&mut times.answer_ms, 1);
             scale(&mut times.operation_timeout_ms, 1000);
         }
         if let Some(raft) = &mut self.raft {
             [&mut raft.heartbeat_ms, &mut raft.election_ms].into_iter().for_each(|time_ms| scale(time_ms, 1));
         }
-        for bound in self.bounds.iter_mut().filter(|bound| bound.measure.ends_with("_ms")) {
-            bound.at_least.iter_mut().chain(&mut bound.at_most).for_each(|time_ms| *time_ms /= speed);
+        for bound in self.bounds.iter_mut().filter(|bound| bound.counter.ends_with("_ms")) {
+            bound.value /= u64::from(speed);
         }
         self
     }
@@ -207,12 +219,11 @@ pub enum MajorityService {
 }
 
 /// The time limits for the service to clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceTimes {
-    /// The maximum time for a connected majority to serve clients after each change of nodes, links or members, in
-    /// milliseconds.
-    pub limit_ms: u64,
+    /// The maximum time for a connected majority to serve clients after each change of nodes, links or members.
+    pub limit: TimeLimit,
     /// The time within which a request must be answered to count as served promptly, in milliseconds.
     pub answer_ms: u64,
     /// The time after which clients stop waiting for a reply, in milliseconds.
@@ -344,23 +355,18 @@ pub struct ExpectedFault {
     pub times: u64,
 }
 
-/// A bound on one measure.
+/// A bound on one counter: a line `expect` or `assert` of a scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bound {
-    /// The name of the measure, as in `MEASURES`.
-    pub measure: String,
-    /// The maximum value of the measure. If the measure is higher, the run is invalid.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub at_most: Option<u32>,
-    /// The minimum value of the measure. If the measure is lower, the run did not exercise what the scenario intended,
-    /// and the verdict is unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub at_least: Option<u32>,
-    /// Whether a value below `at_least` makes the run invalid instead of unknown. The run becomes invalid only if all
-    /// faults were installed and the run lasted until all faults were healed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub required: bool,
-    /// The reason for this bound.
+    /// The name of the counter.
+    pub counter: String,
+    /// The highest value if `is_upper`, and otherwise the lowest one.
+    pub value: u64,
+    /// Whether the counter must stay at or below the value.
+    pub is_upper: bool,
+    /// Whether a run outside of the bound is invalid. Otherwise it has missed its aim, and is unknown.
+    pub is_asserted: bool,
+    /// The reason for this bound; may be empty.
     pub because: String,
 }

@@ -72,16 +72,21 @@ impl Assessment {
     }
 }
 
+/// A part of a question does not fit the model. The message names the option.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct UnfitQuestion(String);
+
 /// Judges a recording. The verdict is unknown if the model cannot interpret all operations, or if the recording is valid only
 /// with another initial value.
 ///
 /// # Errors
 ///
 /// Fails if a part of the question would have no effect on the model.
-pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment, String> {
+pub fn judge(mut recording: Recording, question: &Question) -> Result<Assessment, UnfitQuestion> {
     let survey = Survey::of(&recording);
     let model = question.model.unwrap_or_else(|| suggested(&recording, &survey, question));
-    check_question(model, question)?;
+    check_question(model, question).map_err(UnfitQuestion)?;
     let is_strict = question.level() == Level::STRICT_SERIALIZABLE;
     let as_transactions = model == ModelName::Registers
         || model == ModelName::ListAppend && (!is_strict || survey.has(&["txn"]) || !survey.steps.is_empty());

@@ -1,6 +1,6 @@
 //! Compares the time and memory of our linearizability checker with those of other checkers, on the same histories and
 //! with one thread each. Run `cargo bench` in `checkers/peers`. The command `cargo bench -- --write` also updates the
-//! table in `results/README.md`.
+//! table in `docs/measurements.md`.
 //!
 //! Each measurement runs in its own process. The process generates the history from a seed, judges it repeatedly for a
 //! limited time, and reports the median of the processor time. It also reports the peak of the heap memory that judging

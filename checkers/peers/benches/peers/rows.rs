@@ -335,12 +335,12 @@ pub(crate) fn significant(number: f64) -> String {
 const BEGIN: &str = "<!-- begin: cd checkers/peers && cargo bench -- --write -->\n";
 const END: &str = "<!-- end -->";
 
-/// Writes the table into the README, between its markers.
+/// Writes the table into the page of measurements, between its markers.
 pub(crate) fn write_readme(table: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../results/README.md");
-    let text = fs::read_to_string(&path).expect("results/README.md can be read");
-    let (before, rest) = text.split_once(BEGIN).expect("results/README.md marks where the table begins");
-    let (_, after) = rest.split_once(END).expect("results/README.md marks where the table ends");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/measurements.md");
+    let text = fs::read_to_string(&path).expect("docs/measurements.md can be read");
+    let (before, rest) = text.split_once(BEGIN).expect("docs/measurements.md marks where the table begins");
+    let (_, after) = rest.split_once(END).expect("docs/measurements.md marks where the table ends");
     fs::write(&path, format!("{before}{BEGIN}\n{table}\n{END}{after}"))
-        .expect("results/README.md can be written");
+        .expect("docs/measurements.md can be written");
 }

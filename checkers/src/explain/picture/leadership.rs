@@ -10,8 +10,8 @@ use evidence::Evidence;
 use evidence::disturbance::{Disturbance, disturbances};
 use evidence::history::trace::{Role, Trace, TraceEvent};
 use evidence::history::{NodeId, OpKind, Operation, Phase, Time};
-use evidence::leadership::leadership_intervals;
 use evidence::text::joined;
+use evidence::timeline::leadership_intervals;
 
 use super::svg::{Svg, width_of};
 use super::time_axis::{AxisSpan, TimeAxis};

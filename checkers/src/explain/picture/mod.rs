@@ -23,8 +23,8 @@ pub use self::leadership::{Panel, leadership};
 use evidence::Evidence;
 use evidence::disturbance::disturbances;
 use evidence::history::{Completion, NodeId, Operation, ProcessId, Time};
-use evidence::leadership::leadership_intervals;
 use evidence::text::{joined, seconds};
+use evidence::timeline::leadership_intervals;
 
 use self::scale::Scale;
 use self::scene::{arrows, concurrent};

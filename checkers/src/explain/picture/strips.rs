@@ -5,7 +5,7 @@
 use evidence::Evidence;
 use evidence::disturbance::disturbances;
 use evidence::history::{NodeId, Phase, Time};
-use evidence::leadership::{LeadershipInterval, leadership_intervals};
+use evidence::timeline::{LeadershipInterval, leadership_intervals};
 
 use super::svg::{Svg, width_of};
 use super::time_axis::{AxisSpan, SECOND_NS, TimeAxis};

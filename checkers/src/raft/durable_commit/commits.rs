@@ -38,7 +38,8 @@ impl<'a> Commits<'a> {
         let mut of_leaders: BTreeMap<Term, Vec<Commit<'a>>> = BTreeMap::new();
         let mut of_followers = Vec::new();
         for trace in &evidence.traces {
-            let (mut voters, mut as_leader) = (None, None);
+            let mut voters = None;
+            let mut as_leader = None;
             for (place, event) in trace.events() {
                 match *event {
                     TraceEvent::Members { voters: ref latest, .. } => voters = Some(latest.as_slice()),

@@ -65,7 +65,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     for &&Commit { entry: (index, term), place, voters, .. } in &commits {
         // Only copies on the voters of the latest configuration count (Raft thesis, §4.1).
         let voters = voters.unwrap_or(&all_nodes);
-        let (nodes, quorum) = (voters.len(), voters.len() / 2 + 1);
+        let nodes = voters.len();
+        let quorum = voters.len() / 2 + 1;
         let silent = voters.iter().filter(|voter| all_silent.contains(voter)).count();
         let disks = disks.iter().filter(|disk| voters.contains(&disk.node));
         let stored = disks.clone().filter_map(|disk| disk.stored(index, term));
@@ -77,7 +78,8 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let mut text =
             vec![format!("{} committed entry {index} of term {term} with {copies}", when(evidence, place))];
         text.extend(disks.map(|disk| disk.describe(evidence, index, term)));
-        let (at, places) = (evidence.time(place), Vec::from_iter([place].into_iter().chain(stored)));
+        let at = evidence.time(place);
+        let places = Vec::from_iter([place].into_iter().chain(stored));
         anomalies.add_text(AnomalyKind::CommittedBeforeAMajorityHadItOnDisk, Some(at), &places, text);
     }
     let valid =

@@ -16,9 +16,10 @@ use self::removals::Removals;
 use super::log_view::{Attachment, LogView};
 use super::{Anomalies, entry_map};
 use crate::finding::{AnomalyKind, Budget, Checker, Finding, Opportunities, UnknownReason};
+use crate::raft::{NO_ENTRIES, NO_TRUNCATION};
 use evidence::history::trace::{Digest, LogIndex, Place, Term, Trace, TraceEvent};
 use evidence::text::count;
-use evidence::{Evidence, TraceCoverage};
+use evidence::{Evidence, Observable, TraceCoverage};
 use rustc_hash::FxHashMap;
 
 /// What the traces show about the entry with a given index and term.
@@ -35,13 +36,23 @@ pub const CHECKER: Checker = Checker {
     name: "log-matching",
     about: "logs that agree on an entry's index and term agree on all entries up to it, and only conflicting entries are removed (Raft, Figure 3)",
     promise: Some("logs match"),
-    needs: TraceCoverage::Everything,
-    logged: Some(super::logged::entries::COMMITS_STAY),
+    needs: TraceCoverage::Leaders,
+    observables: &[Observable::Truncation, Observable::Status],
+    needs_times: true,
     ..Checker::new(check)
 };
 
 fn check(evidence: &Evidence, _budget: Budget) -> Finding {
     let mut check = KnownEntries { entries: entry_map(), anomalies: Anomalies::new(evidence) };
+    let truncations = commits_stay(evidence, &mut check.anomalies);
+    if !evidence.is_traced() {
+        let valid = format!("{}, none of a committed entry", count(truncations, "truncation"));
+        return check
+            .anomalies
+            .finding(Opportunities::new(truncations, NO_TRUNCATION), valid)
+            .with_checked("truncations", truncations)
+            .without("equal terms mean equal entries", NO_ENTRIES);
+    }
     let lineage = OnceCell::new();
     for trace in &evidence.traces {
         let mut removals = Removals::new(&lineage);
@@ -143,14 +154,16 @@ impl<'a> KnownEntries<'a> {
         let known = self.entries.entry((index, term)).or_insert(fresh);
         if known.digest != digest {
             let first = known.digest_place;
-            let (one, other) = (first.node(), place.node());
+            let one = first.node();
+            let other = place.node();
             let text = format!("entry {index} of term {term} differs between {one} and {other}");
             let sides = [(first, known.digest.to_string()), (place, digest.to_string())];
             self.anomalies.add_difference(AnomalyKind::DifferentEntriesWithTheSameIndexAndTerm, text, sides);
         }
         match (known.predecessor, previous) {
             (Some((first_term, first)), Some(term_here)) if first_term != term_here => {
-                let (one, other) = (first.node(), place.node());
+                let one = first.node();
+                let other = place.node();
                 let text = format!(
                     "entry {index} of term {term} is in the logs of {one} and {other}, which differ in the entry before it"
                 );
@@ -162,4 +175,32 @@ impl<'a> KnownEntries<'a> {
             (Some(_), Some(_)) | (_, None) => {}
         }
     }
+}
+
+/// A node never removes an entry that it has reported as committed. Returns the number of truncations after such a report.
+fn commits_stay(evidence: &Evidence, anomalies: &mut Anomalies<'_>) -> usize {
+    let mut committed = None;
+    let mut truncations = 0;
+    for (place, event) in evidence.events() {
+        match (event, committed) {
+            (TraceEvent::Boot { .. }, _) => committed = None,
+            (TraceEvent::Progress(progress), _) => {
+                committed = progress.commit.or(progress.applied).map(|index| (index, place)).or(committed);
+            }
+            (&TraceEvent::Truncate { from_index }, Some((index, shown))) => {
+                truncations += 1;
+                if from_index <= index {
+                    let what = format!("removed the committed entry {from_index} from its log");
+                    anomalies.add(
+                        AnomalyKind::CommittedEntryRemoved,
+                        place,
+                        &what,
+                        &[(shown, format!("had committed index {index}"))],
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+    truncations
 }

@@ -73,20 +73,20 @@ mod tests {
     use super::Terms;
 
     proptest! {
-        #[test]
-        fn runs_behave_like_a_map(steps in prop::collection::vec((0..12u64, 0..4u64), 0..40)) {
-            let (mut terms, mut map) = (Terms::default(), BTreeMap::new());
-            for (index, term) in steps {
-                prop_assert_eq!(terms.get(index), map.get(&index).copied());
-                if term == 0 {
-                    terms.cut(index);
-                    map.split_off(&index);
-                } else {
-                    terms.insert(index, term);
-                    map.insert(index, term);
+            #[test]
+            fn runs_behave_like_a_map(steps in prop::collection::vec((0..12u64, 0..4u64), 0..40)) {
+    let mut terms = Terms::default();let mut map = BTreeMap::new();
+                for (index, term) in steps {
+                    prop_assert_eq!(terms.get(index), map.get(&index).copied());
+                    if term == 0 {
+                        terms.cut(index);
+                        map.split_off(&index);
+                    } else {
+                        terms.insert(index, term);
+                        map.insert(index, term);
+                    }
+                    prop_assert!(terms.range(2, 10).eq(map.range(2..10).map(|(&index, &term)| (index, term))));
                 }
-                prop_assert!(terms.range(2, 10).eq(map.range(2..10).map(|(&index, &term)| (index, term))));
             }
         }
-    }
 }

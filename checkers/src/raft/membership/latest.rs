@@ -21,7 +21,8 @@ pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomal
             && let (Some((did, changed)), Some(used), Some(end)) = (change.take(), in_use, end)
             && let Some(latest) = lineage.contradiction(end, &used)
         {
-            let (what, source) = (format!("{did} and then used {used} instead of {latest}"), latest.source());
+            let what = format!("{did} and then used {used} instead of {latest}");
+            let source = latest.source();
             let right = format!("used {source}, which applies at the end of this log, {}@{}", end.0, end.1);
             let proof = [(latest.place, right), (used.place, format!("began to use {used}"))];
             anomalies.add(AnomalyKind::LatestConfigurationNotInUse, changed, &what, &proof);
@@ -30,7 +31,8 @@ pub(super) fn judge(lineage: &Lineage<'_>, trace: &Trace, anomalies: &mut Anomal
         }
         match *event {
             TraceEvent::Boot { last_index, last_term, .. } => {
-                (in_use, end) = (None, Some((last_index, last_term)));
+                in_use = None;
+                end = Some((last_index, last_term));
                 change = Some(("restarted", place));
             }
             TraceEvent::Append { first_index, ref entries, .. } => {

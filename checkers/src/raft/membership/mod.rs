@@ -79,7 +79,8 @@ impl<'a> MemberView<'a> {
                 }
                 TraceEvent::Role { role, term } => self.leads = (*role == Role::Leader).then_some(*term),
                 TraceEvent::Commit { index, entry_term, .. } => {
-                    (self.commit_index, self.commit_term) = (*index, *entry_term);
+                    self.commit_index = *index;
+                    self.commit_term = *entry_term;
                 }
                 TraceEvent::Truncate { from_index } => {
                     let is_truncated =

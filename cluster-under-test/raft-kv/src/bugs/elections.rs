@@ -44,7 +44,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a candidate counts votes that were granted in an earlier term (Raft §5.1)",
         source: "akka-raft#47",
         breaks: &["elections"],
-        exposed_by: "--scenario votes-arrive-late --pre-vote off",
+        exposed_by: "--scenario votes-arrive-a-term-late --nodes 3 --rate 30",
         rules: Rules { checks_term_of_votes: false, ..BASE },
     },
     // A candidate counts two votes from the same voter. A candidate repeats its vote request until it receives a reply,
@@ -75,7 +75,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a voter compares only the lengths of the logs, not their last terms (Raft §5.4.1)",
         source: "Raft §5.4.1",
         breaks: &["elections", "leader-completeness"],
-        exposed_by: "--scenario long-tail-campaigns",
+        exposed_by: "--scenario long-tail-campaigns --concurrency 60",
         rules: Rules { is_up_to_date: |candidate, voter| candidate.index >= voter.index, ..BASE },
     },
     // A voter ignores the election restriction: it does not compare the candidate's log with its own. A candidate can

@@ -44,7 +44,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a node resets its election timer when it grants a PreVote (Raft thesis §9.6)",
         source: "hashicorp/raft#609",
         breaks: &["pre-vote"],
-        exposed_by: "--scenario minority-keeps-asking",
+        exposed_by: "--scenario minority-keeps-asking --rate 30",
         rules: Rules { pre_vote_keeps_timer: false, ..BASE },
     },
     // A follower refuses the PreVote of its former leader, however long ago it last led. A leader that has restarted or
@@ -85,7 +85,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a pre-candidate still considers its old leader alive and refuses the other nodes (Raft thesis §9.6)",
         source: "etcd#8334",
         breaks: &["pre-vote"],
-        exposed_by: "--scenario minority-keeps-asking",
+        exposed_by: "--scenario minority-keeps-asking --rate 30",
         rules: Rules { pre_candidate_forgets_leader: false, ..BASE },
     },
     // A pre-candidate adds up the PreVotes of all its rounds. The node then campaigns although no majority supports it
@@ -115,7 +115,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a candidate that has not won campaigns again without asking for PreVotes (Raft thesis §9.6)",
         source: "canonical/raft#196",
         breaks: &["pre-vote"],
-        exposed_by: "--scenario votes-arrive-late",
+        exposed_by: "--scenario votes-arrive-late --nodes 3 --rate 30",
         rules: Rules { asks_for_pre_votes: |role| role != Role::Candidate, ..BASE },
     },
     // A leader that receives no replies stays leader. If the leader can send but not receive, its heartbeats prevent
@@ -136,7 +136,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a node considers vote requests although its leader is alive (Raft thesis §4.2.3)",
         source: "Raft thesis §4.2.3",
         breaks: &["stable-leader", "bounds"],
-        exposed_by: "--scenario removed-server-campaigns --pre-vote off",
+        exposed_by: "--scenario candidate-loses-leader --nodes 3",
         rules: Rules { sticks_to_leader: false, ..BASE },
     },
 ];

@@ -35,7 +35,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a leader confirms a read with replies that followers may have sent before the read arrived (Raft thesis §6.4)",
         source: "etcd#20418",
         breaks: &["linearizable"],
-        exposed_by: "--scenario replies-outlive-leader",
+        exposed_by: "--scenario paused-leader-reads-old-replies --nodes 3 --concurrency 18",
         rules: Rules { reads_begin_new_round: false, ..BASE },
     },
     // A leader measures its lease with the time of day. If the time of day steps back, the lease is still valid after
@@ -45,7 +45,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a leader measures its lease with the time of day (Raft thesis §6.4.1)",
         source: "nebula#2723",
         breaks: &["linearizable"],
-        exposed_by: "--reads lease --scenario paused-leader-is-cut-off",
+        exposed_by: "--scenario lease-outlives-pause --nodes 3 --concurrency 30",
         rules: Rules { lease_clock: LeaseClock::Realtime, ..BASE },
     },
     // A read lease lasts longer than the period in which the followers grant no votes. A replaced leader can return old
@@ -55,7 +55,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a read lease lasts three election timeouts, but followers refuse to vote for only one (Raft thesis §6.4.1)",
         source: "tikv#964",
         breaks: &["linearizable", "read-quorum"],
-        exposed_by: "--reads lease --scenario paused-leader-is-cut-off",
+        exposed_by: "--scenario lease-outlives-pause --nodes 3 --concurrency 30",
         rules: Rules { lease_ms: |granted_ms| 3 * granted_ms, ..BASE },
     },
     // A leader keeps its read lease during a leadership transfer. A lease relies on the rule that followers vote for no
@@ -88,7 +88,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a read lease starts when the followers' replies arrive, not when the leader sent the heartbeat (Raft thesis §6.4.1)",
         source: "yugabyte#16",
         breaks: &["linearizable"],
-        exposed_by: "--reads lease --scenario replies-outlive-leader",
+        exposed_by: "--scenario lease-outlives-pause --nodes 3 --concurrency 30",
         rules: Rules { lease_begins_at_send: false, ..BASE },
     },
     // A leader counts ticks for its lease, and does not read the clock before it serves a read. A paused process
@@ -98,7 +98,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a leader counts ticks for its lease, and does not read the clock before it serves a read (Raft thesis §6.4.1)",
         source: "Raft thesis §6.4.1",
         breaks: &["linearizable"],
-        exposed_by: "--reads lease --scenario paused-leader-is-cut-off",
+        exposed_by: "--scenario lease-outlives-pause --nodes 3 --concurrency 30",
         rules: Rules { lease_clock: LeaseClock::Ticks, ..BASE },
     },
 ];

@@ -97,7 +97,7 @@ pub(super) const BUGS: &[Bug] = &[
         about: "a follower appends entries without checking the term of the preceding entry (Raft Figure 2)",
         source: "Raft Figure 2",
         breaks: &["log-matching"],
-        exposed_by: "--scenario long-tail-campaigns",
+        exposed_by: "--scenario long-tail-campaigns --concurrency 60",
         rules: Rules { prev_log_matches: |own, _| own.is_some(), ..BASE },
     },
     // A follower keeps the first conflicting entry and removes only the entries after it. The follower then applies an

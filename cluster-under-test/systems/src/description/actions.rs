@@ -1,9 +1,9 @@
 //! What an operator does to a running cluster: the table `[actions]` of a description.
 //!
-//! An action is a sequence of [steps](super::step) for one node, which are tried once. All functions block, and an error is a
-//! message for the user. Even after an error, the cluster may have made the change.
+//! An action is a sequence of [steps](super::step) for one node, which are tried once. All functions block.
+//! Even after an error, the cluster may have made the change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use serde_json::Value as Json;
 
 use super::DescriptionFile;
 use super::pattern::Subject;
-use super::step::{QUOTED_CHARS, Step, StepOutput};
+use super::step::{ActionError, QUOTED_CHARS, Step, StepOutput};
 use super::values::{Placeholders, absolute, of_node};
 use crate::node::NodeSpec;
 use crate::node::observe::StateDigest;
@@ -105,11 +105,11 @@ impl<'de> Deserialize<'de> for Steps {
 }
 
 impl StepOutput {
-    fn number(&self, name: &str) -> Result<Option<u64>, String> {
-        let value = self.saved.iter().rfind(|(known, _)| known == name);
-        value
-            .map(|(_, text)| text.parse().map_err(|_| format!("`save.{name}` is `{text}`, not a number")))
-            .transpose()
+    fn number(&self, name: &str) -> Result<Option<u64>, ActionError> {
+        let Some((_, text)) = self.saved.iter().rfind(|(known, _)| known == name) else { return Ok(None) };
+        text.parse()
+            .map(Some)
+            .map_err(|_| ActionError::Output(format!("`save.{name}` is `{text}`, not a number")))
     }
 }
 
@@ -119,6 +119,19 @@ impl DescriptionFile {
         self.description.actions.contains_key(&action)
     }
 
+    fn steps(&self, action: Action) -> &[Step] {
+        self.description.actions.get(&action).map_or(&[], |steps| &steps.0)
+    }
+
+    /// Whether a step of the action has this placeholder.
+    fn takes(&self, action: Action, placeholder: &str) -> bool {
+        self.steps(action)
+            .iter()
+            .flat_map(Step::texts)
+            .flat_map(|text| super::text::names(text))
+            .any(|name| name == placeholder)
+    }
+
     /// Returns the output of the last step, and `own` with the values of all steps. An action that the description lacks
     /// has no steps.
     fn perform(
@@ -126,9 +139,9 @@ impl DescriptionFile {
         action: Action,
         node: &NodeSpec,
         own: Vec<(String, String)>,
-    ) -> Result<StepOutput, String> {
+    ) -> Result<StepOutput, ActionError> {
         let mut all = StepOutput { text: String::new(), saved: own };
-        for step in self.description.actions.get(&action).iter().flat_map(|steps| &steps.0) {
+        for step in self.steps(action) {
             let values = Placeholders { file: self, node, own: &all.saved };
             if step.r#if.as_ref().is_none_or(|condition| values.holds(condition)) {
                 let limit_s = match action {
@@ -145,10 +158,9 @@ impl DescriptionFile {
     }
 
     /// Returns the members that the node reports, each with its suffrage and its ID in the system.
-    pub fn members(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, (Suffrage, String)>, String> {
+    pub fn members(&self, asked: &NodeSpec) -> Result<BTreeMap<NodeId, (Suffrage, String)>, ActionError> {
         let text = self.perform(Action::Members, asked, Vec::new())?.text;
-        let step = self.description.actions.get(&Action::Members).and_then(|steps| steps.0.last());
-        let Step { list, id, learner, .. } = step.ok_or("the description has no `actions.members`")?;
+        let Step { list, id, learner, .. } = self.steps(Action::Members).last().cloned().unwrap_or_default();
         let subject = Subject::new(&text);
         let shown = |item: &Json| item.as_str().map_or_else(|| item.to_string(), str::to_owned);
         let items: Vec<String> =
@@ -162,68 +174,62 @@ impl DescriptionFile {
                 _ => text.lines().filter(|line| asked.member_in(line).is_some()).map(str::to_owned).collect(),
             };
         if items.is_empty() {
-            return Err(format!("no member is listed in {}", printable(&text, QUOTED_CHARS)));
+            return Err(ActionError::Output(format!(
+                "no member is listed in {}",
+                printable(&text, QUOTED_CHARS)
+            )));
         }
-        let member = |item: &String| {
+        let mut members = BTreeMap::new();
+        for item in &items {
             let subject = Subject::new(item);
-            let own = id
-                .as_ref()
-                .map(|pattern| pattern.extract(&subject).ok_or(format!("`id` does not match {item}")))
-                .transpose()?;
-            let (node, _) = asked
-                .member_in(item)
-                .or_else(|| asked.member_in(own.as_ref()?))
-                .ok_or(format!("the member {item} has neither the address nor the name of a node"))?;
+            let own = id.as_ref().and_then(|pattern| pattern.extract(&subject));
+            if id.is_some() && own.is_none() {
+                return Err(ActionError::Output(format!("`id` does not match {item}")));
+            }
+            let Some((node, _)) = asked.member_in(item).or_else(|| asked.member_in(own.as_ref()?)) else {
+                return Err(ActionError::Output(format!(
+                    "the member {item} has neither the address nor the name of a node"
+                )));
+            };
             let is_learner = learner.as_ref().is_some_and(|pattern| pattern.is_match(&subject));
-            Ok((
-                node,
-                (
-                    if is_learner { Suffrage::Learner } else { Suffrage::Voter },
-                    own.unwrap_or(node.0.to_string()),
-                ),
-            ))
-        };
-        items.iter().map(member).collect()
+            let suffrage = if is_learner { Suffrage::Learner } else { Suffrage::Voter };
+            members.insert(node, (suffrage, own.unwrap_or(node.0.to_string())));
+        }
+        Ok(members)
     }
 
     /// Asks a node to add, promote or remove `target`, or to transfer its leadership to it.
-    pub fn change(&self, action: Action, asked: &NodeSpec, target: &NodeSpec) -> Result<(), String> {
+    pub fn change(&self, action: Action, asked: &NodeSpec, target: &NodeSpec) -> Result<(), ActionError> {
         let mut own = of_node("target_", target.id, target.address);
-        let steps =
-            self.description.actions.get(&action).ok_or(format!("the description has no `{action}`"))?;
-        if steps
-            .0
-            .iter()
-            .flat_map(Step::texts)
-            .flat_map(|text| super::text::names(text))
-            .any(|name| name == "target_member")
-        {
-            let (_, id) =
-                self.members(asked)?.remove(&target.id).ok_or(format!("{} is not a member", target.id))?;
+        if self.takes(action, "target_member") {
+            let (_, id) = self
+                .members(asked)?
+                .remove(&target.id)
+                .ok_or(ActionError::Output(format!("{} is not a member", target.id)))?;
             own.push(("target_member".to_owned(), id));
         }
         self.perform(action, asked, own).map(drop)
     }
 
     /// Asks the node to take a snapshot or to discard old revisions, and then verifies that it has.
-    pub fn compact(&self, asked: &NodeSpec) -> Result<Compacted, String> {
+    pub fn compact(&self, asked: &NodeSpec) -> Result<Compacted, ActionError> {
         let output = self.perform(Action::Compact, asked, Vec::new())?;
         let last = if self.has(Action::Compacted) {
             self.perform(Action::Compacted, asked, output.saved)
         } else {
             Ok(output)
         };
-        Ok(last.map(|output| printable(output.text.trim(), QUOTED_CHARS)))
+        Ok(last.map(|output| printable(output.text.trim(), QUOTED_CHARS)).map_err(|error| error.to_string()))
     }
 
     /// Performs an action that has no result: a backup to `file`, a restoration from it, or what precedes a change of version.
-    pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), String> {
+    pub fn maintain(&self, action: Action, node: &NodeSpec, file: Option<&Path>) -> Result<(), ActionError> {
         self.perform(action, node, Vec::from_iter(file.map(|file| ("backup".to_owned(), absolute(file)))))
             .map(drop)
     }
 
     /// Returns the indexes that the node reports.
-    pub(super) fn status(&self, node: &NodeSpec) -> Result<Progress, String> {
+    pub(super) fn status(&self, node: &NodeSpec) -> Result<Progress, ActionError> {
         let output = self.perform(Action::Status, node, Vec::new())?;
         Ok(Progress {
             last: output.number("last")?,
@@ -233,7 +239,7 @@ impl DescriptionFile {
     }
 
     /// Returns the settings that must be equal on all nodes, whatever their versions.
-    pub fn settings(&self, node: &NodeSpec) -> Result<BTreeMap<String, String>, String> {
+    pub fn settings(&self, node: &NodeSpec) -> Result<BTreeMap<String, String>, ActionError> {
         Ok(self.perform(Action::Settings, node, Vec::new())?.saved.into_iter().collect())
     }
 
@@ -242,48 +248,55 @@ impl DescriptionFile {
     /// An action that takes `{index}` first gets 0, and then the lowest index of all nodes: a node that has lost a write may
     /// never reach a higher one. Other actions are repeated until the nodes are at the same index. Digests are comparable only
     /// if all further saved values are equal.
-    pub fn digests(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, String> {
-        let steps = self.description.actions.get(&Action::Digest).into_iter().flat_map(|steps| &steps.0);
-        let takes_index =
-            steps.flat_map(Step::texts).flat_map(|text| super::text::names(text)).any(|name| name == "index");
-        let ask = |index: LogIndex| {
-            let ask = |node: &&NodeSpec| {
-                let output =
-                    self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
-                let output = output.map_err(|reason| format!("{}: {reason}", node.id))?;
-                let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
-                let mut further =
-                    output.saved.into_iter().filter(|(name, _)| name != "index").collect::<BTreeMap<_, _>>();
-                let digest = further.remove("digest").filter(|digest| !digest.trim().is_empty());
-                let hash =
-                    sha256_of(digest.ok_or(format!("{}: `save.digest` is empty", node.id))?.as_bytes());
-                let digest =
-                    Digest(u64::from_str_radix(&hash[..16], 16).expect("a hash has hexadecimal digits"));
-                Ok((StateDigest { node: node.id, index, digest }, further))
-            };
-            nodes.iter().map(ask).collect::<Result<Vec<_>, String>>()
-        };
-        let attempt = || {
-            let mut all = ask(0)?;
-            if takes_index {
-                all = ask(all.iter().map(|(state, _)| state.index).min().unwrap_or(0))?;
-            }
-            match all.iter().all(|(state, further)| (state.index, further) == (all[0].0.index, &all[0].1)) {
-                true => Ok(all.into_iter().map(|(state, _)| state).collect()),
-                false => Err(format!("the states are not comparable: {all:?}")),
-            }
-        };
+    pub fn digests(&self, nodes: &[&NodeSpec]) -> Result<Vec<StateDigest>, ActionError> {
         let deadline = Instant::now() + DIGESTS_WITHIN;
         loop {
-            match attempt() {
-                Err(_) if Instant::now() < deadline => std::thread::sleep(DIGEST_PERIOD),
-                result => return result,
+            let mut digests = self.digests_at(nodes, 0, !self.takes(Action::Digest, "index"));
+            if let Ok(all) = &digests
+                && self.takes(Action::Digest, "index")
+            {
+                digests =
+                    self.digests_at(nodes, all.iter().map(|state| state.index).min().unwrap_or(0), true);
             }
+            if digests.is_ok() || Instant::now() >= deadline {
+                return digests;
+            }
+            std::thread::sleep(DIGEST_PERIOD);
         }
     }
 
+    /// Asks each node for its digest at an index; with 0, at its own one.
+    fn digests_at(
+        &self,
+        nodes: &[&NodeSpec],
+        index: LogIndex,
+        must_be_comparable: bool,
+    ) -> Result<Vec<StateDigest>, ActionError> {
+        let mut digests = Vec::new();
+        // The index and the further saved values of each node, without repetitions.
+        let mut positions = BTreeSet::new();
+        for node in nodes {
+            let output = self.perform(Action::Digest, node, vec![("index".to_owned(), index.to_string())]);
+            let output = output.map_err(|reason| ActionError::Failed(format!("{}: {reason}", node.id)))?;
+            let index = if index > 0 { index } else { output.number("index")?.unwrap_or(0) };
+            let mut further = BTreeMap::from_iter(output.saved);
+            further.remove("index");
+            let Some(text) = further.remove("digest").filter(|text| !text.trim().is_empty()) else {
+                return Err(ActionError::Output(format!("{}: `save.digest` is empty", node.id)));
+            };
+            let hash = u64::from_str_radix(&sha256_of(text.as_bytes())[..16], 16)
+                .expect("a hash has hexadecimal digits");
+            digests.push(StateDigest { node: node.id, index, digest: Digest(hash) });
+            positions.insert((index, further));
+        }
+        if must_be_comparable && positions.len() > 1 {
+            return Err(ActionError::Output(format!("the states are not comparable: {positions:?}")));
+        }
+        Ok(digests)
+    }
+
     /// Returns the committed operations in the system's own log on this node, with their positions.
-    pub fn logged(&self, node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, String> {
+    pub fn logged(&self, node: &NodeSpec) -> Result<Vec<(LogIndex, Op)>, ActionError> {
         #[derive(Deserialize)]
         struct LoggedOperation {
             index: LogIndex,
@@ -294,7 +307,9 @@ impl DescriptionFile {
         let entries = serde_json::Deserializer::from_str(&text).into_iter();
         entries
             .map(|entry| {
-                entry.map(|LoggedOperation { index, op }| (index, op)).map_err(|error| error.to_string())
+                entry
+                    .map(|LoggedOperation { index, op }| (index, op))
+                    .map_err(|error| ActionError::Output(error.to_string()))
             })
             .collect()
     }

@@ -1,115 +1,125 @@
 //! Calculations with whole numbers, such as `nodes / 2 + 1`, and conditions, such as `version >= 3.5 and not joins`.
+//!
+//! ```text
+//! condition = all {"or" all}             sum     = product {("+" | "-") product}
+//! all       = test {"and" test}          product = operand {("*" | "/" | "%") operand}
+//! test      = ["not"] sum [COMPARE sum]  operand = "(" sum ")" | "-" operand | NAME | NUMBER | VERSION | 'TEXT'
+//! ```
+//!
+//! A text is evaluated while it is parsed. General expression languages do not fit: they read `3.10` as less than `3.9`, and
+//! reject `3.5.14`.
 
 use std::cmp::Ordering;
-use std::iter::Peekable;
 use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::{Deserialize, Serialize};
+use winnow::Parser;
+use winnow::ascii::space0;
+use winnow::combinator::{alt, delimited, opt, preceded, separated_foldl1};
+use winnow::token::{one_of, take_till, take_while};
 
 use crate::node::package::numbers;
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
-type Tokens<'a> = Peekable<std::vec::IntoIter<&'a str>>;
-
-/// The operators, from the lowest to the highest precedence.
-const LEVELS: [&[&str]; 2] = [&["+", "-"], &["*", "/", "%"]];
-const COMPARISONS: [&str; 6] = ["==", "!=", "<=", ">=", "<", ">"];
-
-fn tokens(text: &str) -> Tokens<'_> {
-    static TOKEN: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"'[^']*'|[a-z_0-9.]+|[^ ]").expect("the pattern is valid"));
-    TOKEN.find_iter(text).map(|token| token.as_str()).collect::<Vec<_>>().into_iter().peekable()
-}
-
-fn is_name(token: &str) -> bool {
-    token.starts_with(|c: char| c.is_ascii_lowercase() || c == '_') && !["and", "not"].contains(&token)
-}
 
 /// Returns the placeholders in a calculation or a condition.
 pub(super) fn names(text: &str) -> impl Iterator<Item = &str> {
-    tokens(text).filter(|token| is_name(token))
+    static WORD: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"'[^']*'|[a-z_0-9.]+").expect("the pattern is valid"));
+    WORD.find_iter(text).map(|word| word.as_str()).filter(|word| is_name(word))
+}
+
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_lowercase() || c == '_') && !["and", "or", "not"].contains(&word)
 }
 
 /// Returns the result; `None` if the calculation is invalid, or if an operand of an operator is not a number.
 pub(super) fn calculate(text: &str, value: Lookup<'_>) -> Option<String> {
-    let mut tokens = tokens(text);
-    operand(&mut tokens, 0, value).filter(|_| tokens.next().is_none())
+    (|input: &mut &str| sum(input, value)).parse(text).ok()?
 }
 
 pub(super) fn is_valid(text: &str) -> bool {
     calculate(text, &|_| Some("1".to_owned())).is_some()
 }
 
-fn operand(tokens: &mut Tokens<'_>, level: usize, value: Lookup<'_>) -> Option<String> {
-    let Some(operators) = LEVELS.get(level) else {
-        return match tokens.next()? {
-            "(" => operand(tokens, 0, value).filter(|_| tokens.next() == Some(")")),
-            "-" => Some(operand(tokens, level, value)?.parse::<i128>().ok()?.saturating_neg().to_string()),
-            name if is_name(name) => value(name),
-            number if number.starts_with(|c: char| c.is_ascii_digit()) => Some(number.to_owned()),
-            quoted => Some(quoted.strip_prefix('\'')?.strip_suffix('\'')?.to_owned()),
-        };
-    };
-    let mut result = operand(tokens, level + 1, value)?;
-    while let Some(operator) = tokens.next_if(|token| operators.contains(token)) {
-        let (left, right) =
-            (result.parse::<i128>().ok()?, operand(tokens, level + 1, value)?.parse::<i128>().ok()?);
-        let number = match operator {
-            "+" => left.saturating_add(right),
-            "-" => left.saturating_sub(right),
-            "*" => left.saturating_mul(right),
-            "/" => left.checked_div(right).unwrap_or(0),
-            _ => left.checked_rem(right).unwrap_or(0),
-        };
-        result = number.to_string();
-    }
-    Some(result)
+fn sum(input: &mut &str, value: Lookup<'_>) -> winnow::Result<Option<String>> {
+    let product = separated_foldl1(|input: &mut &str| operand(input, value), one_of(['*', '/', '%']), apply);
+    separated_foldl1(product, one_of(['+', '-']), apply).parse_next(input)
 }
 
-/// Comparisons or placeholders that are joined by `and`, each with an optional `not`.
+fn operand(input: &mut &str, value: Lookup<'_>) -> winnow::Result<Option<String>> {
+    let word = take_while(1.., ('a'..='z', '0'..='9', '_', '.'));
+    let forms = alt((
+        delimited('(', |input: &mut &str| sum(input, value), ')'),
+        preceded('-', |input: &mut &str| operand(input, value))
+            .map(|number| apply(Some("0".to_owned()), '-', number)),
+        delimited('\'', take_till(0.., '\''), '\'').map(|text: &str| Some(text.to_owned())),
+        word.map(|word| if is_name(word) { value(word) } else { Some(word.to_owned()) }),
+    ));
+    delimited(space0, forms, space0).parse_next(input)
+}
+
+fn apply(left: Option<String>, operator: char, right: Option<String>) -> Option<String> {
+    let left: i128 = left?.parse().ok()?;
+    let right: i128 = right?.parse().ok()?;
+    let result = match operator {
+        '+' => left.saturating_add(right),
+        '-' => left.saturating_sub(right),
+        '*' => left.saturating_mul(right),
+        '/' => left.checked_div(right).unwrap_or(0),
+        _ => left.checked_rem(right).unwrap_or(0),
+    };
+    Some(result.to_string())
+}
+
+/// Comparisons or placeholders that are joined by `and` and `or`, each with an optional `not`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Condition(pub(crate) String);
-
-fn split_outside_quotes<'a>(text: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
-    let (at, _) =
-        text.match_indices(separator).find(|(at, _)| text[..*at].matches('\'').count().is_multiple_of(2))?;
-    Some((&text[..at], &text[at + separator.len()..]))
-}
-
-/// Returns the parts of a condition that `and` joins.
-fn parts(mut text: &str) -> impl Iterator<Item = &str> {
-    let mut parts = Vec::new();
-    while let Some((part, rest)) = split_outside_quotes(text, " and ") {
-        parts.push(part.trim());
-        text = rest;
-    }
-    parts.push(text.trim());
-    parts.into_iter()
-}
-
-/// Returns the sides of a comparison with its operator. A placeholder alone holds unless it is `false`, 0 or empty.
-fn comparison(part: &str) -> (&str, Option<(&str, &str)>) {
-    let split =
-        COMPARISONS.iter().find_map(|&operator| Some((operator, split_outside_quotes(part, operator)?)));
-    split.map_or((part, None), |(operator, (left, right))| (left, Some((operator, right))))
-}
 
 impl TryFrom<String> for Condition {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        if parts(&text)
-            .map(|part| comparison(part.strip_prefix("not ").unwrap_or(part)))
-            .all(|(left, right)| is_valid(left) && right.is_none_or(|(_, right)| is_valid(right)))
-        {
-            return Ok(Self(text));
+        match evaluate(&text, &|_| None) {
+            Some(_) => Ok(Self(text)),
+            None => Err(format!(
+                "`{text}` is not a condition; write for example `version >= 3.5 and not joins`, or `mode == 'sync'`"
+            )),
         }
-        Err(format!(
-            "`{text}` is not a condition; write for example `version >= 3.5 and not joins`, or `mode == 'sync'`"
-        ))
     }
+}
+
+impl Condition {
+    pub(crate) fn holds(&self, value: Lookup<'_>) -> bool {
+        evaluate(&self.0, value) == Some(true)
+    }
+}
+
+/// Returns `None` if the text is no condition.
+fn evaluate(text: &str, value: Lookup<'_>) -> Option<bool> {
+    let all = separated_foldl1(|input: &mut &str| test(input, value), "and ", |left, _, right| left && right);
+    separated_foldl1(all, "or ", |left, _, right| left || right).parse(text).ok()
+}
+
+/// A placeholder alone holds unless it is `false`, 0 or empty. Texts other than numbers and versions have no order.
+fn test(input: &mut &str, value: Lookup<'_>) -> winnow::Result<bool> {
+    let is_negated = opt((space0, "not ")).parse_next(input)?.is_some();
+    let left = sum(input, value)?;
+    let Some(operator) = opt(alt(["==", "!=", "<=", ">=", "<", ">"])).parse_next(input)? else {
+        return Ok(is_negated != left.is_some_and(|text| !["false", "0", ""].contains(&&*text)));
+    };
+    let holds =
+        left.zip(sum(input, value)?).is_some_and(|(left, right)| match (operator, order(&left, &right)) {
+            ("==", _) => left == right,
+            ("!=", _) => left != right,
+            ("<" | "<=", Some(Ordering::Less))
+            | (">" | ">=", Some(Ordering::Greater))
+            | ("<=" | ">=", Some(Ordering::Equal)) => true,
+            _ => false,
+        });
+    Ok(holds != is_negated)
 }
 
 /// Compares two numbers, or two versions without their suffixes. A missing part of a version is 0.
@@ -123,31 +133,6 @@ fn order(left: &str, right: &str) -> Option<Ordering> {
     left.resize(parts, 0);
     right.resize(parts, 0);
     Some(left.cmp(&right))
-}
-
-impl Condition {
-    /// Numbers and versions are compared by their parts, and other texts only for equality.
-    pub(crate) fn holds(&self, value: Lookup<'_>) -> bool {
-        let holds = |part: &str| {
-            let (left, right) = comparison(part);
-            let left = calculate(left, value)?;
-            let Some((operator, right)) = right else { return Some(!["false", "0", ""].contains(&&*left)) };
-            let right = calculate(right, value)?;
-            let order = || order(&left, &right);
-            Some(match operator {
-                "==" => left == right,
-                "!=" => left != right,
-                "<" => order()?.is_lt(),
-                "<=" => order()?.is_le(),
-                ">" => order()?.is_gt(),
-                _ => order()?.is_ge(),
-            })
-        };
-        parts(&self.0).all(|part| match part.strip_prefix("not ") {
-            Some(part) => holds(part) != Some(true),
-            None => holds(part) == Some(true),
-        })
-    }
 }
 
 #[cfg(test)]
@@ -178,11 +163,16 @@ mod tests {
         assert!(
             !["version >= 3.5.10", "joins", "unset", "mode != 'sync'", "mode > 1"].into_iter().any(holds)
         );
-        for text in
-            ["nodes - 9 < 0", "0 > nodes - 9", "nodes - 9 > -5", "3.5 >= 3.5.0", "mode != 'a == b and c'"]
-        {
+        for text in [
+            "joins and unset or nodes == 5",
+            "nodes - 9 < 0",
+            "0 > nodes - 9",
+            "nodes - 9 > -5",
+            "3.5 >= 3.5.0",
+            "mode != 'a == b and c'",
+        ] {
             assert!(holds(text), "{text}");
         }
-        assert!(["a = 1", "a or b", ""].iter().all(|text| Condition::try_from((*text).to_owned()).is_err()));
+        assert!(["a = 1", "a or", ""].iter().all(|text| Condition::try_from((*text).to_owned()).is_err()));
     }
 }

@@ -185,7 +185,7 @@ impl HttpKv {
         let mut texts = self.store.headers.values().map(String::as_str).chain([&*line.0, body]);
         texts
             .try_for_each(|text| values.require(text))
-            .map_err(|reason| RequestError { may_have_effect: false, reason })?;
+            .map_err(|error| RequestError { may_have_effect: false, reason: error.to_string() })?;
         self.session.follow(values, line, (body, &BTreeMap::new()), to, is_read).await
     }
 
@@ -217,7 +217,8 @@ impl HttpKv {
         };
         let text = |value| self.options.padding.text(op.key().unwrap_or_default(), value);
         own.extend([("value".to_owned(), text(value)), ("from".to_owned(), text(from.unwrap_or(0)))]);
-        let (revision, mut to) = (store.revision.as_ref().filter(|_| from.is_some()), None);
+        let revision = store.revision.as_ref().filter(|_| from.is_some());
+        let mut to = None;
         if revision.is_some() || self.reads_first {
             let (seen, response) = self.read(&own, Reads::ReadIndex).await?;
             to = Some(response.from);

@@ -33,6 +33,7 @@ use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::time::timeout;
 
 use super::CommandArgument;
+use crate::error::Result;
 use crate::protocol::{BoxFuture, Client, ClientOptions};
 use serde_json::Value as Json;
 
@@ -58,7 +59,7 @@ pub struct LinesOptions {
 }
 
 /// Creates the command of a client program, with its standard error. An error is a message for the user.
-pub(crate) type Start = Box<dyn Fn() -> Result<Command, String> + Send + Sync>;
+pub(crate) type Start = Box<dyn Fn() -> crate::error::Result<Command> + Send + Sync>;
 
 /// The maximum number of instances that still owe a response. Each needs memory, and may never answer.
 const LATE_MAX: usize = 2;
@@ -124,7 +125,7 @@ impl LinesClient {
 
     /// Starts the client program and waits until it is ready. If the start fails, the error is a message for the user.
     async fn start_until_ready(&self) -> Result<Running, String> {
-        let mut command = (self.start)()?;
+        let mut command = (self.start)().map_err(|error| error.message)?;
         // A program that gives up by itself a little earlier need not be replaced.
         command.env("HARNESS_TIMEOUT_MS", (self.options.timeout.as_millis() * 9 / 10).to_string());
         let program = command.get_program().display().to_string();
@@ -200,7 +201,9 @@ impl LinesClient {
             }
             Ok(Err(reason)) => uncertain(op, reason),
             Err(_) => {
-                self.late.extend(may_continue.then_some(running));
+                if may_continue {
+                    self.late.push(running);
+                }
                 self.late.drain(..self.late.len().saturating_sub(LATE_MAX));
                 uncertain(op, "timeout".into())
             }

@@ -1,9 +1,11 @@
 //! The fields of a description file. The user manual for description files is `docs/description.md`.
 
-use std::collections::BTreeMap;
+pub use step::ActionError;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use evidence::Exception;
+use evidence::{Exception, TraceCoverage};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
@@ -80,7 +82,8 @@ pub struct Description {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub download: Vec<Package>,
     /// The defaults of options of a run.
-    pub defaults: Option<RunDefaults>,
+    #[serde(default)]
+    pub defaults: RunDefaults,
     /// The settings that the user sets with `--param`. The name of each parameter is a placeholder in `[node]`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: Parameters,
@@ -122,8 +125,31 @@ pub struct Description {
     /// The exceptions that the checkers make only for this system.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exceptions: BTreeMap<Exception, Declaration>,
+    /// The points in the code at which a node can be made to crash.
+    pub failpoints: Option<FailpointTable>,
     /// How clients send operations to a node.
     pub client: Protocol,
+}
+
+/// The failpoints of a node. While the file `{failpoints}` contains the line `NAME=crash@NTH`, the node exits when it reaches
+/// the point `NAME` for the `NTH` time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "the table [failpoints]")]
+pub struct FailpointTable {
+    /// The points that a node reaches again and again. Random faults draw from these.
+    pub usual: Vec<String>,
+    /// Further points, which a fault must name.
+    #[serde(default)]
+    pub rare: Vec<String>,
+    /// The exit status of a node at a failpoint.
+    pub exit_status: i32,
+}
+
+impl FailpointTable {
+    /// Returns all points.
+    pub fn all(&self) -> Vec<&str> {
+        self.usual.iter().chain(&self.rare).map(String::as_str).collect()
+    }
 }
 
 /// Why a system needs an exception.
@@ -191,7 +217,16 @@ pub struct NodeTable {
     /// and sanitizers, which are always recognized.
     pub panic: Option<String>,
     /// The exit status after a panic. By default, that of Rust: 101.
-    pub panic_status: Option<i32>,
+    #[serde(default = "default_panic_status")]
+    pub panic_status: i32,
+    /// Whether a panic or an abort is a crash even after an error of the disk, because the node handles such errors.
+    #[serde(default)]
+    pub handles_disk_errors: bool,
+    /// The events that the node writes to `{trace}`; by default, all.
+    pub trace: Option<TraceCoverage>,
+    /// The ports that the node opens at `{listen_address}`. With them, the relay needs no seccomp notifications.
+    #[serde(default)]
+    pub ports: Vec<u16>,
     /// Whether a removed node may exit, and can return only with an empty disk. This is implied without `actions.add`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rejoins_empty: bool,
@@ -224,13 +259,10 @@ pub struct RunDefaults {
     pub time_limit_s: Option<u64>,
     /// The default of `--recovery-limit`.
     pub recovery_limit_s: Option<u64>,
-    /// Whether the system recovers within a few election timeouts, and bears many clients. Random faults then do not wait
-    /// until every node serves again, and searches use more clients and shorter timeouts.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub dense: bool,
-    /// The default of `--speed` for tactics, and the highest speed that a search tries.
+
+    /// The default of `--speed` for `--scenario all`, and the highest speed that a search tries.
     pub speed: Option<u32>,
-    /// The opt-in faults that the system promises to tolerate, so that tactics use them.
+    /// The opt-in faults that the system promises to tolerate, so that drawn scenarios use them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerates: Vec<String>,
     /// Options under which the system keeps its promises, such as `reads=lease`. A search sets each in some runs.
@@ -272,6 +304,9 @@ pub struct NodeSettings {
     pub pre_vote: Option<bool>,
     /// The default of `--check-quorum`.
     pub check_quorum: Option<bool>,
+    /// Whether the nodes keep exactly to the timers of the Raft paper, and trace every PreVote. Stricter rules then apply.
+    #[serde(default)]
+    pub exact_timers: bool,
 }
 
 /// The protocol of the clients. To add a protocol, add a variant to `Protocol`. The compiler then reports each `match`
@@ -283,6 +318,9 @@ pub enum Protocol {
     EtcdV3 {
         /// The client port of each node.
         port: u16,
+        /// Whether the server has only requests for single keys: no leases, no watches, and no conditions on ranges.
+        #[serde(default)]
+        keys_only: bool,
     },
     /// ZooKeeper's client protocol.
     #[serde(rename = "zookeeper")]
@@ -313,16 +351,48 @@ impl Protocol {
         }
     }
 
-    /// The client port of each node, if it is known.
-    pub(crate) fn port(&self) -> Option<u16> {
+    /// Whether clients can hold leases, and compare ranges of keys.
+    pub fn has_leases(&self) -> bool {
+        matches!(self, Self::EtcdV3 { keys_only: false, .. })
+    }
+
+    /// Whether the clients can make values large.
+    pub fn takes_large_values(&self) -> bool {
         match self {
-            Self::EtcdV3 { port } | Self::ZooKeeper { port, .. } | Self::Redis(RedisOptions { port, .. }) => {
-                Some(*port)
-            }
+            Self::HttpKv(store) => store.large_values,
+            _ => !self.is_program(),
+        }
+    }
+
+    /// Whether clients can update a list or a counter with one request that has no condition.
+    pub fn has_unguarded_updates(&self) -> bool {
+        !matches!(self, Self::ZooKeeper { .. })
+    }
+
+    /// Whether each client is a process, which a timeout may restart.
+    pub fn is_program(&self) -> bool {
+        matches!(self, Self::Lines(_))
+    }
+
+    /// What a user types before the address of a node.
+    pub fn scheme(&self) -> &str {
+        if matches!(self, Self::EtcdV3 { .. } | Self::HttpKv(_)) { "http://" } else { "" }
+    }
+
+    /// The client port of each node, if it is known.
+    pub fn port(&self) -> Option<u16> {
+        match self {
+            Self::EtcdV3 { port, .. }
+            | Self::ZooKeeper { port, .. }
+            | Self::Redis(RedisOptions { port, .. }) => Some(*port),
             Self::HttpKv(options) => Some(options.port),
             Self::Lines(options) => options.port,
         }
     }
+}
+
+fn default_panic_status() -> i32 {
+    101
 }
 
 fn default_member() -> String {
@@ -338,11 +408,6 @@ fn default_boot_limit_s() -> u64 {
 }
 
 impl DescriptionFile {
-    /// Returns whether the description passes this setting to the nodes.
-    pub fn passes(&self, setting: &str) -> bool {
-        self.description.uses_placeholder(setting)
-    }
-
     /// Reads a description file.
     ///
     /// # Errors
@@ -474,15 +539,20 @@ impl Description {
 
     /// Returns whether a command, a file or a request contains this placeholder.
     pub(crate) fn uses_placeholder(&self, name: &str) -> bool {
-        self.templates().iter().any(|template| template.names().any(|used| used == name))
+        self.placeholders().contains(name)
+    }
+
+    /// Returns the placeholders of all commands, files and requests.
+    pub(crate) fn placeholders(&self) -> BTreeSet<String> {
+        self.templates().iter().flat_map(validate::Template::names).map(str::to_owned).collect()
     }
 
     /// Returns whether a node can start only when the nodes before it serve: it joins them, or needs a value of their steps.
-    pub(crate) fn starts_in_order(&self) -> bool {
-        let templates = self.templates();
-        let mut names =
-            templates.iter().filter(|template| template.is_of_node).flat_map(validate::Template::names);
-        names.any(|name| name == "earlier" || self.saves(name))
+    pub fn starts_in_order(&self) -> bool {
+        self.node_templates()
+            .iter()
+            .flat_map(validate::Template::names)
+            .any(|name| name == "earlier" || self.saves(name))
     }
 
     /// Returns the default settings of the nodes, which command-line options override. PreVote and CheckQuorum are

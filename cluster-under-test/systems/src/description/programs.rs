@@ -79,8 +79,9 @@ impl DescriptionFile {
         let version = Pattern::known(r"(\d+(?:\.\d+)+)")
             .extract(&Subject::new(&text))
             .filter(|_| output.status.success());
-        let (path, name, text) =
-            (program.path.display(), &self.description.name, printable(text.trim(), 200));
+        let path = program.path.display();
+        let name = &self.description.name;
+        let text = printable(text.trim(), 200);
         version
             .map(Some)
             .ok_or_else(|| Error::usage(format!("{path} is not {name}: `version_command` prints `{text}`")))
@@ -159,7 +160,7 @@ impl DescriptionFile {
         let name = super::fill(name, &|placeholder| self.value(placeholder, program));
         let missing = format!("{}: {field}: program `{name}` not found", self.path.display());
         if name.contains('/') {
-            let path = self.directory()?.join(name);
+            let path = if name.starts_with('/') { name.into() } else { self.directory()?.join(name) };
             if path.is_file() {
                 return Ok(path);
             }
@@ -189,10 +190,11 @@ impl Placeholders<'_> {
     pub(crate) fn node_command(&self) -> io::Result<Command> {
         let description = &self.file.description;
         let mut command = description.node.command.clone();
-        if description
-            .program
-            .as_ref()
-            .map_or(description.download.is_empty(), |name| *name == command[0].texts()[0])
+        if self.node.program.is_some()
+            && description
+                .program
+                .as_ref()
+                .map_or(description.download.is_empty(), |name| *name == command[0].texts()[0])
         {
             // The plan contains the path of the first element, which `--binary` may have replaced.
             command[0] = CommandArgument::One("{program}".to_owned());

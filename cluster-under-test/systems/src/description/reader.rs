@@ -1,4 +1,8 @@
 //! Translates the log of a node into trace events, with the [patterns](super::leader) of a description.
+//!
+//! A line seldom has all that an event needs: "became leader" has no term, and "vote granted" no candidate. So the reader
+//! remembers the last term, role and requester of its node, and completes each event from them. Checkers then read the same
+//! events as from a trace, only fewer kinds of them.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -44,8 +48,10 @@ impl DescriptionFile {
         self.description.leader_table().map(|table| (None, table)).into_iter().chain(further)
     }
 
-    pub(crate) fn observe(&self, node: &NodeSpec) -> Observe {
-        let (values, mut tables) = (Placeholders::new(self, node), self.tables().collect::<Vec<_>>());
+    /// Returns the source from which the harness reads the roles and terms of this node.
+    pub fn observe(&self, node: &NodeSpec) -> Observe {
+        let values = Placeholders::new(self, node);
+        let mut tables = self.tables().collect::<Vec<_>>();
         // If the node does not write a trace file, the harness observes no events.
         let Some((_, main)) = tables.first() else { return Observe::Trace(node.trace.clone()) };
         let logs = match main.log {
@@ -112,9 +118,9 @@ impl DescriptionFile {
         let log = &without_colours(log);
         let mut all = Vec::new();
         for (name, mut table) in self.tables() {
-            table.patterns_mut().flatten().for_each(|pattern| {
+            for pattern in table.patterns_mut().flatten() {
                 pattern.retain(&|condition| Placeholders::new(self, node).holds(condition));
-            });
+            }
             let prefix = table_name(name.as_deref());
             all.extend(table.matches(log).map(|(field, lines)| PatternMatches {
                 field: format!("{prefix}.{field}"),
@@ -218,8 +224,11 @@ impl GroupState {
         };
         let mut events = Vec::new();
         if let Some(term) = entered {
-            (self.older, self.last) = (None, term);
-            events.extend((self.term.replace(term) != Some(term)).then_some(TraceEvent::Term { term }));
+            self.older = None;
+            self.last = term;
+            if self.term.replace(term) != Some(term) {
+                events.push(TraceEvent::Term { term });
+            }
         }
         let Some(role) = role else { return events };
         let term = self.term.unwrap_or(0);
@@ -275,10 +284,9 @@ impl LogReader {
         }
         let mut events = state.follow(term, role);
         let term = state.term.unwrap_or(0);
-        events.extend(
-            (role == Some(Role::PreCandidate))
-                .then_some(TraceEvent::PreVote { term: term.saturating_add(1) }),
-        );
+        if role == Some(Role::PreCandidate) {
+            events.push(TraceEvent::PreVote { term: term.saturating_add(1) });
+        }
         if matches!(events.last(), Some(TraceEvent::Role { role: Role::Candidate, .. })) {
             events.push(TraceEvent::Vote { term, candidate: self.node.id });
         }
@@ -290,14 +298,16 @@ impl LogReader {
             main.as_ref() != Some(group)
         });
         if further.is_none() {
-            events.extend(self.details(line, term));
+            events.extend(self.votes(line, term));
+            events.extend(self.replication(line, term));
         }
         Some((events, further))
     }
 
-    /// Returns the other events of the main group in a line. `term` is the term of the node.
-    fn details(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
-        let (table, this) = (&self.tables[0].1, &self.node);
+    /// Returns the events about votes and PreVotes in a line of the main group. `term` is the term of the node.
+    fn votes(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
+        let table = &self.tables[0].1;
+        let this = &self.node;
         self.requester =
             table.vote_request.as_ref().and_then(|pattern| pattern.extract(line)).or(self.requester.take());
         let mut events = Vec::new();
@@ -322,10 +332,6 @@ impl LogReader {
                 candidate: requester(groups)?,
                 answer,
             })
-        };
-        let snapshot = |groups: &Groups, origin| {
-            let index = number(groups, "index").unwrap_or(0);
-            Some(TraceEvent::Snapshot { index, entry_term: 0, origin, data: Digest(0), members: None })
         };
 
         add(&table.own_vote, &|groups| {
@@ -356,6 +362,22 @@ impl LogReader {
             Some((own, candidate)) if candidate >= own => answer(groups, PreVoteAnswer::TermPassed),
             _ => answer(groups, PreVoteAnswer::LogBehind),
         });
+        events
+    }
+
+    /// Returns the remaining events in such a line: those about the log, snapshots, transfers and members.
+    fn replication(&mut self, line: &Subject<'_>, term: Term) -> Vec<TraceEvent> {
+        let table = &self.tables[0].1;
+        let this = &self.node;
+        let mut events = Vec::new();
+        let mut add = |pattern: &Option<Pattern>, event: &dyn Fn(&Groups) -> Option<TraceEvent>| {
+            events.extend(pattern.as_ref().and_then(|pattern| event(&pattern.find(line)?)));
+        };
+        let node = |groups: &Groups| Some(this.member_in(groups.get("node")?)?.0);
+        let snapshot = |groups: &Groups, origin| {
+            let index = number(groups, "index").unwrap_or(0);
+            Some(TraceEvent::Snapshot { index, entry_term: 0, origin, data: Digest(0), members: None })
+        };
         add(&table.last_index, &|groups| {
             Some(TraceEvent::Progress(Progress {
                 last: Some(number(groups, "index")?),
@@ -392,9 +414,9 @@ impl LogReader {
 impl Translator for LogReader {
     fn start(&mut self, is_empty: bool) -> Vec<TraceEvent> {
         self.groups.retain(|_, _| !is_empty);
-        self.groups.values_mut().for_each(|state| {
+        for state in self.groups.values_mut() {
             *state = GroupState { last: state.last, led: state.led, ..GroupState::default() }
-        });
+        }
         // The log does not show the state that the node has loaded from disk, so the `Boot` event contains zeros.
         let boot = TraceEvent::Boot {
             term: 0,

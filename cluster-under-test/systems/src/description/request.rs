@@ -91,20 +91,24 @@ impl Session {
         let options = if let Protocol::HttpKv(options) = client { Some(options) } else { None };
         let (method, port, path) = line.parts().expect("the line was checked");
         let port = port.or(client.port()).expect("a request has a port, or the clients have one");
-        let (mut to, mut path) = (first.unwrap_or((values.node.address, port).into()), values.fill(path));
+        let mut to = first.unwrap_or((values.node.address, port).into());
+        let mut path = values.fill(path);
         // A step may precede the one that saves the token of the clients.
         let inherited = options
             .iter()
             .flat_map(|options| &options.headers)
             .filter(|(_, text)| values.require(text).is_ok());
         let headers = inherited.chain(headers).map(|(name, text)| (name.to_lowercase(), values.fill(text)));
-        let (headers, body) = (headers.collect::<BTreeMap<_, _>>(), Bytes::from(values.fill(body)));
+        let headers = headers.collect::<BTreeMap<_, _>>();
+        let body = Bytes::from(values.fill(body));
         for redirects in 0.. {
             let mut request = Request::builder().method(&method).uri(&path);
             if !headers.contains_key("host") {
                 request = request.header("host", to.to_string());
             }
-            let request = headers.iter().fold(request, |request, (name, text)| request.header(name, text));
+            for (name, text) in &headers {
+                request = request.header(name, text);
+            }
             let request = request.body(Full::new(body.clone())).map_err(|error| unsent(error.to_string()))?;
             let connection = self.connections.entry(to).or_insert_with(|| Connection::new(to));
             let (head, bytes) = connection.ask(request, self.deadline).await?;

@@ -64,6 +64,20 @@ pub struct Step {
     pub learner: Option<Pattern>,
 }
 
+/// Why a step or an action has failed. The cluster may still have made the change.
+#[derive(Debug, thiserror::Error)]
+pub enum ActionError {
+    /// The command or the request has failed, or its output does not match `expect` or `save`.
+    #[error("{}", printable(.0, QUOTED_CHARS))]
+    Failed(String),
+    /// The step has succeeded, but its output does not answer the question of the action.
+    #[error("{0}")]
+    Output(String),
+    /// A text needs the value with this name.
+    #[error("no step has saved {{{0}}} yet")]
+    NotSaved(String),
+}
+
 /// What a step has returned.
 #[derive(Default)]
 pub(super) struct StepOutput {
@@ -82,13 +96,13 @@ impl Step {
             .chain(self.headers.values())
     }
 
-    /// Makes one attempt. `limit_s` applies unless the step has its own. An error is a message for the user.
+    /// Makes one attempt. `limit_s` applies unless the step has its own.
     pub(super) fn perform(
         &self,
         field: &str,
         values: Placeholders<'_>,
         limit_s: u64,
-    ) -> Result<StepOutput, String> {
+    ) -> Result<StepOutput, ActionError> {
         self.texts().try_for_each(|text| values.require(text))?;
         let limit = Duration::from_secs(self.limit_s.unwrap_or(limit_s));
         let (sent, result) = match (&self.command, &self.request) {
@@ -113,7 +127,7 @@ impl Step {
             Ok(StepOutput { saved: saved.collect::<Result<_, _>>()?, text })
         });
         log(values.node, field, &sent, &result);
-        result.map_err(|reason| printable(&reason, QUOTED_CHARS))
+        result.map_err(ActionError::Failed)
     }
 
     fn send(
@@ -148,7 +162,8 @@ fn run(values: Placeholders<'_>, field: &str, command: &[CommandArgument], limit
         ["out", "err"].map(|stream| values.node.trace.with_file_name(format!("step-{call}.{stream}")));
     let wait = |mut command: Command| {
         command.stdin(Stdio::null()).stdout(File::create(&paths[0])?).stderr(File::create(&paths[1])?);
-        let (mut child, deadline) = (command.process_group(0).spawn()?, Instant::now() + limit);
+        let mut child = command.process_group(0).spawn()?;
+        let deadline = Instant::now() + limit;
         while child.try_wait()?.is_none() {
             if Instant::now() > deadline {
                 killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;

@@ -7,7 +7,7 @@ use std::fmt;
 use hyper::header::HeaderName;
 use toml::de::{DeTable, DeValue};
 
-use super::actions::Action;
+use super::actions::{Action, Steps};
 use super::calculation::{self, Condition};
 use super::leader::{LeaderTable, PRESETS, Terms};
 use super::pattern::Pattern;
@@ -46,7 +46,8 @@ impl Problem {
     /// Returns the line of the field in the file, or of the innermost table that should contain it.
     pub(super) fn line_in(&self, file: &str) -> Option<usize> {
         let root = DeValue::Table(DeTable::parse(file).ok()?.into_inner());
-        let (mut value, mut start) = (&root, None);
+        let mut value = &root;
+        let mut start = None;
         for key in self.field.split('.') {
             let inner = match (value, key.parse::<usize>()) {
                 (DeValue::Array(items), Ok(number)) => items.get(number - 1),
@@ -54,7 +55,8 @@ impl Problem {
                 _ => value.get(key),
             };
             let Some(inner) = inner else { break };
-            (value, start) = (inner.get_ref(), Some(inner.span().start));
+            value = inner.get_ref();
+            start = Some(inner.span().start);
         }
         Some(file[..start?].matches('\n').count() + 1)
     }
@@ -65,15 +67,14 @@ pub(super) struct Template<'a> {
     field: String,
     text: &'a str,
     is_condition: bool,
-    /// Whether it is needed to start a node.
-    pub(super) is_of_node: bool,
+
     /// The placeholders that only this field has.
     own: Vec<&'a str>,
 }
 
 impl<'a> Template<'a> {
     fn new(field: &str, text: &'a str, own: &[&'a str]) -> Self {
-        Self { field: field.to_owned(), text, is_condition: false, is_of_node: false, own: own.to_vec() }
+        Self { field: field.to_owned(), text, is_condition: false, own: own.to_vec() }
     }
 
     fn condition(field: &str, condition: &'a Condition, own: &[&'a str]) -> Self {
@@ -100,8 +101,8 @@ impl<'a> Template<'a> {
 }
 
 impl Description {
-    /// Returns all texts and conditions that reach the nodes.
-    pub(super) fn templates(&self) -> Vec<Template<'_>> {
+    /// Returns the texts and conditions that are needed to start a node.
+    pub(super) fn node_templates(&self) -> Vec<Template<'_>> {
         let node = &self.node;
         let mut all =
             Vec::from_iter(words(&node.command).map(|text| Template::new("node.command", text, &[])));
@@ -121,11 +122,17 @@ impl Description {
             all.extend(texts.map(|text| Template::new(&format!("processes.{name}"), text, &[])));
         }
         for (name, value) in &self.values {
-            let (field, (texts, conditions)) = (format!("values.{name}"), value.parts());
+            let field = format!("values.{name}");
+            let (texts, conditions) = value.parts();
             all.extend(texts.into_iter().map(|text| Template::new(&field, text, &[])));
             all.extend(conditions.into_iter().map(|condition| Template::condition(&field, condition, &[])));
         }
-        all.iter_mut().for_each(|template| template.is_of_node = true);
+        all
+    }
+
+    /// Returns all texts and conditions that reach the nodes.
+    pub(super) fn templates(&self) -> Vec<Template<'_>> {
+        let mut all = self.node_templates();
 
         for (field, action, step) in self.all_steps() {
             let mut own = action.map_or(&[][..], Action::placeholders).to_vec();
@@ -212,6 +219,19 @@ impl Description {
             let error = pattern.as_deref().and_then(|pattern| regex::Regex::new(pattern).err());
             error.map_or(Ok(()), |error| require(false, field, error))?;
         }
+        self.check_tolerances()?;
+        self.check_commands()?;
+        self.check_placeholders()?;
+        for (field, action, step) in self.all_steps() {
+            self.check_step(&field, action, step)?;
+        }
+        self.check_actions()?;
+        self.check_client()?;
+        self.check_leader()
+    }
+
+    /// Checks what the description says about the faults, speeds and behaviours that are normal for its system.
+    fn check_tolerances(&self) -> Checked {
         for (table, faults) in
             [("excluded_faults", &self.excluded_faults), ("opt_in_faults", &self.opt_in_faults)]
         {
@@ -225,7 +245,7 @@ impl Description {
                 )?;
             }
         }
-        let defaults = self.defaults.clone().unwrap_or_default();
+        let defaults = &self.defaults;
         require(
             defaults.speed.is_none_or(|speed| (1..=SPEED_MAX).contains(&speed)),
             "defaults.speed",
@@ -254,12 +274,7 @@ impl Description {
                 None => require(false, field, "write { reason = \"…\", log = 'the message of the stop' }")?,
             }
         }
-        self.check_commands()?;
-        self.check_placeholders()?;
-        self.all_steps().try_for_each(|(field, action, step)| self.check_step(&field, action, step))?;
-        self.check_actions()?;
-        self.check_client()?;
-        self.check_leader()
+        Ok(())
     }
 
     fn check_commands(&self) -> Checked {
@@ -343,6 +358,10 @@ impl Description {
             .map(|text| Template::new("version_command", text, &[]));
         examples.chain(version).try_for_each(|template| template.check(OF_EXAMPLES))?;
 
+        self.check_cycles(&templates)
+    }
+
+    fn check_cycles(&self, templates: &[Template<'_>]) -> Checked {
         // Each round removes the values that depend on no remaining one. The lists of nodes depend on `node.member`.
         let lists = ["members", "others", "earlier", "first"].map(|list| (list, "node.member".to_owned()));
         let mut open = Vec::from_iter(
@@ -415,9 +434,7 @@ impl Description {
     }
 
     fn check_actions(&self) -> Checked {
-        use Action::{
-            Add, Backup, Compact, Compacted, Digest, Members, Promote, Remove, Restore, Settings, Status,
-        };
+        use Action::{Add, Backup, Compact, Compacted, Members, Promote, Remove, Restore, Settings, Status};
         let has = |action| self.actions.contains_key(&action);
         let pairs = [
             (Remove, Members),
@@ -436,32 +453,7 @@ impl Description {
             )?;
         }
         for (&action, steps) in &self.actions {
-            let (field, saved) =
-                (action.to_string(), Vec::from_iter(steps.0.iter().flat_map(|step| step.save.keys())));
-            let saves = |name: &str| saved.iter().any(|known| *known == name);
-            require(!steps.0.is_empty(), &field, "the list of steps is empty")?;
-            let used =
-                Vec::from_iter(steps.0.iter().flat_map(Step::texts).flat_map(|text| text::names(text)));
-            let is_used = |name: &&&String| {
-                ["commit", "applied", "last"].contains(&name.as_str()) || used.contains(&name.as_str())
-            };
-            if let Some(name) = saved.iter().find(|name| action == Status && !is_used(name)) {
-                require(
-                    false,
-                    &field,
-                    format!("nothing uses `save.{name}`; save `commit`, `applied` or `last`"),
-                )?;
-            }
-            require(
-                action != Status || saves("commit") || saves("applied"),
-                &field,
-                r#"save `commit` or `applied`, and `last` if there is one: save = { commit = "/commit" }"#,
-            )?;
-            require(
-                action != Digest || saves("digest"),
-                &field,
-                r#"save `digest`, and `index` if there is one: save = { digest = "/hash" }"#,
-            )?;
+            check_saved(action, steps)?;
         }
         let shows_learners =
             self.actions.get(&Members).is_some_and(|steps| steps.0.iter().any(|step| step.learner.is_some()));
@@ -486,7 +478,8 @@ impl Description {
         let Protocol::HttpKv(store) = &self.client else { return Ok(()) };
         let field = |name: &str| format!("client.http-kv.{name}");
         require(store.port != 0, "client.http-kv", "missing field `port`")?;
-        let (read, write) = ([&store.read.0, &store.read_body], [&store.write.0, &store.body]);
+        let read = [&store.read.0, &store.read_body];
+        let write = [&store.write.0, &store.body];
         for (name, texts, needed) in
             [("read", read, "key"), ("write", write, "key"), ("write", write, "value")]
         {
@@ -560,10 +553,8 @@ impl Description {
         require(table.follower.is_some(), "leader", "missing field `follower`")?;
         table.check("leader")?;
         for (name, table) in &self.elections {
-            let (field, own) = (
-                format!("elections.{name}"),
-                ["group", "term", "next_term", "leader", "follower", "candidate"],
-            );
+            let field = format!("elections.{name}");
+            let own = ["group", "term", "next_term", "leader", "follower", "candidate"];
             let is_plain = table.log.is_none() && table.status.is_none() && table.terms.is_none();
             require(
                 is_plain && table.patterns().iter().all(|(name, _)| own.contains(name)),
@@ -574,6 +565,32 @@ impl Description {
         }
         Ok(())
     }
+}
+
+/// Checks that the steps of an action save the values that the harness reads.
+fn check_saved(action: Action, steps: &Steps) -> Checked {
+    let field = action.to_string();
+    let saved = Vec::from_iter(steps.0.iter().flat_map(|step| step.save.keys()));
+    let saves = |name: &str| saved.iter().any(|known| *known == name);
+    require(!steps.0.is_empty(), &field, "the list of steps is empty")?;
+    let used = Vec::from_iter(steps.0.iter().flat_map(Step::texts).flat_map(|text| text::names(text)));
+    let is_used = |name: &&&String| {
+        ["commit", "applied", "last"].contains(&name.as_str()) || used.contains(&name.as_str())
+    };
+    if let Some(name) = saved.iter().find(|name| action == Action::Status && !is_used(name)) {
+        require(false, &field, format!("nothing uses `save.{name}`; save `commit`, `applied` or `last`"))?;
+    }
+    require(
+        action != Action::Status || saves("commit") || saves("applied"),
+        &field,
+        r#"save `commit` or `applied`, and `last` if there is one: save = { commit = "/commit" }"#,
+    )?;
+    require(
+        action != Action::Digest || saves("digest"),
+        &field,
+        r#"save `digest`, and `index` if there is one: save = { digest = "/hash" }"#,
+    )?;
+    Ok(())
 }
 
 impl LeaderTable {

@@ -7,6 +7,7 @@ use evidence::history::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::calculation::Condition;
+use super::step::ActionError;
 use super::text::{fill, names};
 use super::{CommandArgument, DescriptionFile};
 use crate::node::NodeSpec;
@@ -37,8 +38,16 @@ pub(super) const RESERVED: &[&str] = &[
     "check_quorum",
 ];
 /// The other placeholders that are valid everywhere.
-pub(super) const FURTHER: &[&str] =
-    &["shared", "joins", "unsafe_no_fsync", "lease_reads", "local_reads", "bug"];
+pub(super) const FURTHER: &[&str] = &[
+    "shared",
+    "joins",
+    "unsafe_no_fsync",
+    "lease_reads",
+    "local_reads",
+    "bug",
+    "failpoints",
+    "listen_address",
+];
 /// The placeholders that are valid in the examples of a client.
 pub(super) const OF_EXAMPLES: &[&str] = &["address", "port", "here", "root", "program", "version"];
 
@@ -116,9 +125,9 @@ impl<'a> Placeholders<'a> {
     }
 
     /// Fails if the text contains a value that no step has saved yet.
-    pub(crate) fn require(&self, text: &str) -> Result<(), String> {
+    pub(crate) fn require(&self, text: &str) -> Result<(), ActionError> {
         let missing = names(text).find(|name| self.get(name).is_none() && self.file.description.saves(name));
-        missing.map_or(Ok(()), |name| Err(format!("no step has saved {{{name}}} yet")))
+        missing.map_or(Ok(()), |name| Err(ActionError::NotSaved(name.to_owned())))
     }
 
     /// Replaces the placeholders in the arguments of a command. A group of arguments is omitted if one of its
@@ -132,7 +141,8 @@ impl<'a> Placeholders<'a> {
 
     fn get(&self, name: &str) -> Option<String> {
         let Self { file, node, own } = *self;
-        let (description, settings) = (&file.description, &node.settings);
+        let description = &file.description;
+        let settings = &node.settings;
         if let Some((_, value)) = own.iter().rfind(|(known, _)| known == name) {
             return Some(value.clone());
         }
@@ -157,6 +167,8 @@ impl<'a> Placeholders<'a> {
             "files" => absolute(&node.files()),
             "shared" => absolute(&node.shared()),
             "trace" => absolute(&node.trace),
+            "failpoints" => absolute(node.failpoints.as_ref()?),
+            "listen_address" => node.listen_address.to_string(),
             "seed" => node.seed.to_string(),
             "joins" => node.joins.to_string(),
             "bug" => settings.bug.clone().unwrap_or_default(),

@@ -36,14 +36,14 @@ struct Fetched {
     program: Program,
 }
 
-fn directory(system: &dyn System, package: &Package) -> Result<PathBuf> {
+fn directory(system: &System, package: &Package) -> Result<PathBuf> {
     let hash = sha256_of(&serde_json::to_vec(package).expect("a package has string keys only"));
-    Ok(cache()?.join(format!("{}-{}-{}", system.name(), package.version, &hash[..8])))
+    Ok(cache()?.join(format!("{}-{}-{}", system.name, package.version, &hash[..8])))
 }
 
-fn pins(system: &dyn System, package: &Package) -> Result<Checksums> {
-    let text = system.facts().described.map(|file| file.beside(PINS)).transpose()?.unwrap_or_default();
-    let (prefix, mut pins) = (format!("{}-{}/", system.name(), package.version), Checksums::new());
+fn pins(system: &System, package: &Package) -> Result<Checksums> {
+    let text = system.file.beside(PINS)?;
+    let (prefix, mut pins) = (format!("{}-{}/", system.name, package.version), Checksums::new());
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let wrong = || Error::usage(format!("{PINS}: write `{line}` as HASH  {prefix}FILE"));
         let (hash, path) = line.split_once(' ').filter(|(_, path)| path.contains('/')).ok_or_else(wrong)?;
@@ -58,7 +58,7 @@ fn pins(system: &dyn System, package: &Package) -> Result<Checksums> {
 /// # Errors
 ///
 /// Fails if the program in the cache has changed since its download.
-pub fn cached(system: &dyn System, package: &Package) -> Result<Option<Program>> {
+pub fn cached(system: &System, package: &Package) -> Result<Option<Program>> {
     let directory = directory(system, package)?;
     let record = directory.join(RECORD);
     let Ok(text) = fs::read_to_string(&record) else { return Ok(None) };
@@ -77,7 +77,7 @@ pub fn cached(system: &dyn System, package: &Package) -> Result<Option<Program>>
 }
 
 /// Returns the program of a version, and downloads it first if it is not in the cache.
-pub(super) fn obtain(system: &dyn System, package: &Package) -> Result<Program> {
+pub(super) fn obtain(system: &System, package: &Package) -> Result<Program> {
     if let Some(program) = cached(system, package)? {
         return Ok(program);
     }
@@ -90,19 +90,19 @@ pub(super) fn obtain(system: &dyn System, package: &Package) -> Result<Program> 
     if let Some(program) = cached(system, package)? {
         return Ok(program);
     }
-    let (name, version) = (system.name(), &package.version);
+    let (name, version) = (&system.name, &package.version);
     let _ = writeln!(std::io::stderr(), "  fetch    {name} {version} ({})", package.source());
     // The directory exists only after an interrupted download, or in a cache that was moved.
     let _ = fs::remove_dir_all(&directory);
     download(system, package, &directory, lock).map_err(|error| {
         let help = error.help.map(|help| help + "\n").unwrap_or_default();
-        let option = system.facts().described.map_or(name.to_owned(), crate::DescriptionFile::selector);
+        let option = system.file.selector();
         Error::machine(format!("failed to download {name} {version}: {}", error.message))
             .help(format!("{help}use another version, or your own program: --system {option} --binary PATH"))
     })
 }
 
-fn download(system: &dyn System, package: &Package, directory: &Path, lock: File) -> Result<Program> {
+fn download(system: &System, package: &Package, directory: &Path, lock: File) -> Result<Program> {
     create_directory(directory)?;
     let directory = directory.canonicalize().map_err(|error| Error::io("find", directory, &error))?;
     let pins = pins(system, package)?;
@@ -118,13 +118,12 @@ fn download(system: &dyn System, package: &Package, directory: &Path, lock: File
     let version = package.version.clone();
     let program =
         Program { version, sha256: sha256(&path)?, path, package: Some(exact), ..Program::default() };
-    if let Some(found) =
-        system.facts().described.and_then(|file| file.version_of(&program).transpose()).transpose()?
+    if let Some(found) = system.file.version_of(&program)?
         && found != program.version
     {
         return Err(Error::machine(format!("the packages contain version {found}, not {}", program.version)));
     }
-    let line = |(name, hash)| format!("{hash}  {}-{}/{name}\n", system.name(), package.version);
+    let line = |(name, hash)| format!("{hash}  {}-{}/{name}\n", system.name, package.version);
     let (lines, list) = (packages.iter().map(line).collect::<String>(), directory.join(PINS));
     fs::write(&list, lines).map_err(|error| Error::io("write", &list, &error))?;
     let others = packages.keys().filter(|name| !name.ends_with(".deb")).count();

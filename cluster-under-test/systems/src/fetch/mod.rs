@@ -25,10 +25,10 @@ mod tool;
 ///
 /// Fails if the version is unknown, if the download fails, or if the program in the cache has changed since its
 /// download.
-pub fn program(system: &dyn System, version: Option<&str>) -> Result<Option<Program>> {
+pub fn program(system: &System, version: Option<&str>) -> Result<Option<Program>> {
     match choose(system, version)? {
         Some(package) => cache::obtain(system, &package).map(Some),
-        None => system.facts().described.map(|file| file.program(None)).transpose(),
+        None => system.recorded().map(|file| file.program(None)).transpose(),
     }
 }
 
@@ -39,7 +39,7 @@ pub fn program(system: &dyn System, version: Option<&str>) -> Result<Option<Prog
 /// # Errors
 ///
 /// Fails if the download fails, or if the program in the cache has changed since its download.
-pub fn equivalent(system: &dyn System, wanted: &Program) -> Result<Option<Program>> {
+pub fn equivalent(system: &System, wanted: &Program) -> Result<Option<Program>> {
     let Ok(Some(package)) = choose(system, Some(&wanted.version)) else { return Ok(None) };
     wanted.package.is_some().then(|| cache::obtain(system, &package)).transpose()
 }
@@ -49,9 +49,9 @@ pub fn equivalent(system: &dyn System, wanted: &Program) -> Result<Option<Progra
 /// # Errors
 ///
 /// Fails if the program cannot be run or does not have the requested version.
-pub fn from_file(system: &dyn System, version: Option<&str>, option: &str, path: &Path) -> Result<Program> {
-    let Some(file) = system.facts().described else {
-        return Err(Error::usage(format!("{option}: {} is built into harness", system.name())));
+pub fn from_file(system: &System, version: Option<&str>, option: &str, path: &Path) -> Result<Program> {
+    let Some(file) = system.recorded() else {
+        return Err(Error::usage(format!("{option}: {} is built into harness", system.name)));
     };
     let program = file
         .program(Some(path))
@@ -60,15 +60,15 @@ pub fn from_file(system: &dyn System, version: Option<&str>, option: &str, path:
         Some(version) if version != program.version => Err(Error::usage(format!(
             "{} is {} {}, not {version}",
             path.display(),
-            system.name(),
+            system.name,
             program.version
         ))),
         Some(_) | None => Ok(program),
     }
 }
 
-fn choose(system: &dyn System, version: Option<&str>) -> Result<Option<Package>> {
-    let packages = system.facts().packages;
+fn choose(system: &System, version: Option<&str>) -> Result<Option<Package>> {
+    let packages = &system.download;
     let (Some(version), Some(newest)) = (version, packages.first()) else {
         return Ok(packages.first().cloned());
     };
@@ -85,7 +85,7 @@ fn choose(system: &dyn System, version: Option<&str>) -> Result<Option<Package>>
     {
         return Ok(Some(later));
     }
-    let name = system.name();
+    let name = &system.name;
     let known = packages.iter().map(|package| package.version.as_str()).collect::<Vec<_>>().join(", ");
     Err(Error::usage(format!("{name} {version} cannot be downloaded; available versions: {known}"))
         .help(format!("to test another version, use your own program: --system {name} --binary PATH")))
@@ -95,14 +95,14 @@ fn choose(system: &dyn System, version: Option<&str>) -> Result<Option<Package>>
 mod tests {
     use super::*;
 
-    fn etcd() -> &'static dyn System {
+    fn etcd() -> &'static System {
         crate::find("etcd").expect("it is bundled")
     }
 
     #[test]
     fn the_default_version_of_every_system_is_its_newest() {
         for system in crate::all() {
-            let packages = system.facts().packages;
+            let packages = &system.download;
             assert!(
                 packages.iter().rev().is_sorted_by_key(|package| numbers(&package.version)),
                 "{packages:?}"

@@ -1,4 +1,4 @@
-//! The data that adapters need about a node: its place in the run, its program and its settings.
+//! The data that a description needs about a node: its place in the run, its program and its settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,6 +1,6 @@
 //! Parameters: settings that only one system has, such as its mode of replication or the size of a quorum.
 //!
-//! A system declares its parameters in [`Facts`](crate::Facts), or in its description file. The user sets them with
+//! A system declares its parameters in its description file. The user sets them with
 //! `--param`, and the plan records the values of all of them. A value is a number or a declared word, so a plan cannot
 //! pass arbitrary text to the nodes.
 
@@ -22,23 +22,6 @@ pub struct Parameter {
     pub values: Domain,
     /// The value if the user sets none.
     pub default: Value,
-}
-
-impl Parameter {
-    /// Declares a number from `min` to `max`.
-    pub(crate) fn number(about: &str, [min, max]: [u64; 2], default: u64) -> Self {
-        Self {
-            about: about.to_owned(),
-            values: Domain::Range([min, max]),
-            default: Value(default.to_string()),
-        }
-    }
-
-    /// Declares a choice of words, of which the first is the default.
-    pub(crate) fn choice(about: &str, words: &[&str]) -> Self {
-        let words = words.iter().map(|word| Value((*word).to_owned())).collect::<Vec<_>>();
-        Self { about: about.to_owned(), default: words[0].clone(), values: Domain::OneOf(words) }
-    }
 }
 
 /// The accepted values of a parameter.
@@ -102,7 +85,7 @@ impl fmt::Display for Domain {
 
 /// Values of parameters, by name. As text, they have the form `r=1,w=2`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assignments(pub(crate) BTreeMap<String, Value>);
+pub struct Assignments(pub BTreeMap<String, Value>);
 
 impl Assignments {
     /// Returns the defaults of these parameters.
@@ -118,19 +101,6 @@ impl Assignments {
     /// Returns the value of a parameter, if it has one of this type.
     pub fn get<T: std::str::FromStr>(&self, name: &str) -> Option<T> {
         self.0.get(name)?.0.parse().ok()
-    }
-
-    /// Sets the value of a parameter.
-    pub fn set(&mut self, name: &str, value: impl fmt::Display) {
-        self.0.insert(name.to_owned(), Value(value.to_string()));
-    }
-
-    /// Returns the values that differ from their defaults.
-    #[must_use]
-    pub fn changed(&self, declared: &Parameters) -> Self {
-        let mut values = self.0.clone();
-        values.retain(|name, value| declared.get(name).is_none_or(|parameter| parameter.default != *value));
-        Self(values)
     }
 
     /// Returns these values, and those of `base` for all other parameters.
@@ -171,7 +141,7 @@ mod tests {
 
     #[test]
     fn numbers_of_nodes_depend_on_the_size_of_the_cluster() {
-        let declared = crate::find("quorum").expect("it is bundled").facts().parameters;
+        let declared = &crate::find("quorum").expect("it is bundled").parameters;
         let set = "w=all".parse::<Assignments>().expect("it has a value");
         let resolve = |name| set.resolve(declared, name, 4);
         assert_eq!(["w", "r", "n"].map(resolve), [Some("4".to_owned()), Some("3".to_owned()), None]);

@@ -11,7 +11,7 @@ pub const TIMEOUT_MAX_MS: u64 = 600_000;
 /// applies so many entries, not even in a day.
 const SNAPSHOT_ENTRIES_MAX: u64 = 1_000_000_000_000;
 
-/// The settings of the nodes. An adapter rejects settings that its system does not support.
+/// The settings of the nodes. A system rejects those that it does not support.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {
@@ -78,22 +78,6 @@ impl Settings {
     /// Returns whether the nodes are known to use CheckQuorum.
     pub fn has_check_quorum(&self) -> bool {
         self.check_quorum == Some(true)
-    }
-
-    /// Checks that the heartbeat interval suits the election timeout of a built-in system. A described system may have any
-    /// timing.
-    pub fn check_timing(&self) -> Result<()> {
-        if self.heartbeat_ms < 10 {
-            return Err(Error::usage("--heartbeat must be at least 10 ms, the length of a tick"));
-        }
-        if self.election_ms < 3 * self.heartbeat_ms {
-            return Err(Error::usage(format!(
-                "--election-timeout {}ms is too short for --heartbeat {}ms",
-                self.election_ms, self.heartbeat_ms
-            ))
-            .help("the election timeout must be at least three heartbeat intervals; ten are typical"));
-        }
-        Ok(())
     }
 
     /// Checks that the values are in range and consistent with each other.

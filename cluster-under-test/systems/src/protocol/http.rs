@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use evidence::history::FailureReason;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::body::{Bytes, Incoming};
@@ -39,10 +40,10 @@ impl Connection {
         &self,
         request: Request<Full<Bytes>>,
         deadline: Instant,
-    ) -> Result<Incoming, String> {
+    ) -> Result<Incoming, FailureReason> {
         let exchange = async {
             let response = connect(self.address).await?.send_request(request).await;
-            response.map(hyper::Response::into_body).map_err(|error| error.to_string())
+            response.map(hyper::Response::into_body).map_err(|error| error.to_string().into())
         };
         timeout_at(deadline, exchange).await.map_err(|_| "timeout")?
     }

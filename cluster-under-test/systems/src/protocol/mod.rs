@@ -9,6 +9,7 @@ use evidence::history::Object;
 use evidence::history::{Completion, MicroOp, Op, Value};
 use evidence::trace::SecondResponse;
 
+use crate::error::Result;
 use crate::node::settings::Reads;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -29,7 +30,7 @@ pub const SESSION: Duration = Duration::from_secs(2);
 /// effect twice.
 pub trait Client: Send {
     /// Creates the data that the workload needs, before the first operation.
-    fn prepare(&mut self) -> BoxFuture<'_, std::result::Result<(), String>> {
+    fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 

@@ -31,7 +31,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
     if let Some(system) = &args.system {
         return system::examine(system, &args.locations);
     }
-    let machine = crate::spec::faults::machine(&args.locations.tun)?;
+    let machine = crate::spec::faults::machine()?;
     let mut lines = Vec::new();
     for check in &machine.sandbox.checks {
         lines.push((check.ok, check.name.to_owned(), check.detail.clone(), check.help.clone()));
@@ -67,7 +67,7 @@ pub(super) fn run(args: &DoctorArgs) -> Result<ExitCode> {
 
 /// Checks whether all programs that `harness` needs to download systems are installed.
 fn download_tools() -> (bool, String, String, Option<String>) {
-    let packages = systems::all().flat_map(|system| system.facts().packages);
+    let packages = systems::all().flat_map(|system| &system.download);
     let tools = packages.flat_map(Package::tools).collect::<BTreeSet<_>>();
     let missing = tools.iter().filter(|tool| !fetch::is_installed(tool)).copied().collect::<Vec<_>>();
     let name = "download of systems".to_owned();
@@ -81,13 +81,10 @@ fn download_tools() -> (bool, String, String, Option<String>) {
 fn fetch(text: &str) -> Result<()> {
     let (system, version) = systems::find_version(text)?;
     let Some(program) = fetch::program(system, version)?.filter(|program| program.package.is_some()) else {
-        let reason = if system.facts().described.is_some() {
-            "contains the path of its program"
-        } else {
-            "is built into harness"
-        };
+        let reason =
+            if !system.is_built_in { "contains the path of its program" } else { "is built into harness" };
         return Err(Error::usage(format!("{text} {reason}; there is nothing to download")));
     };
-    let (name, version) = (system.name(), &program.version);
+    let (name, version) = (&system.name, &program.version);
     super::print(&format!("  {name}@{version}  {}\n  sha256   {}\n", program.path.display(), program.sha256))
 }

@@ -2,30 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use checkers::log_lines::printable;
 use checkers::text::count;
+use checkers::timeline::Counter;
 use checkers::{CHECKERS, Checker, Verdict};
-use nemesis::faults::{self, FAULTS, Params};
-use nemesis::schedule::trigger::{Condition, Until};
-use nemesis::schedule::{Schedule, Step};
-use nemesis::target::Target;
+use nemesis::faults::FAULTS;
+use nemesis::script::Expectation;
 use systems::{NodeSpec, Observe, System};
 
 use crate::cli::locations::Locations;
 use crate::cli::{print_wrapped, short_path};
 use crate::error::{Error, Result};
 use crate::plan::consent::Admitted;
-use crate::plan::{Plan, RunConfig, plan_with};
+use crate::plan::{FaultSource, Plan, Planner};
 use crate::results::evidence::read_evidence;
 use crate::run::child::{RunResult, Runner};
-use crate::spec::faults::{machine, opt_in_reason, unsupported_reason};
+use crate::spec::faults::{check_support, machine, opt_in_reason};
 use crate::spec::scenario::{self, Scenario};
 use crate::spec::{ClusterSpec, RunSpec};
 use checkers::history::OpKind;
 
-/// The duration of a trial, in election timeouts. The wait for a successor can double it.
-const TRIAL_TIMEOUTS: u64 = 8;
 /// The checkers that judge only workloads with a certain operation.
 const OPERATIONS: [(&str, OpKind); 5] = [
     ("transactions", OpKind::Txn),
@@ -38,21 +36,17 @@ const EXAMPLE_CHARS: usize = 72;
 
 pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     let cluster = ClusterSpec { system: Some(name.to_owned()), nodes: Some(3), ..ClusterSpec::default() };
-    let spec = RunSpec { cluster, faults: Some("kill".to_owned()), rate: Some(50), ..RunSpec::default() };
-    let mut config = RunConfig::clone(&*Admitted::spec(spec, true)?.resolve(Some(&locations.tun))?);
-    let machine = machine(&locations.tun)?;
-    let runner = Runner {
-        keep_going: true,
-        keep_files: true,
-        ..Runner::new(locations.results.clone(), &locations.tun, None)
-    };
-    let (mut plan, mut ran) = trial(&config, &runner)?;
+    let spec = RunSpec { cluster, faults: Some("none".to_owned()), rate: Some(50), ..RunSpec::default() };
+    let mut config = Plan::clone(&Planner::new(&Admitted::spec(spec.clone(), true)?, false)?.base);
+    let machine = machine()?;
+    let runner =
+        Runner { keep_going: true, keep_files: true, ..Runner::new(locations.results.clone(), None) };
+    let (mut plan, mut ran) = trial(&config, &spec, &runner)?;
 
     let all_logs = plan.node_ids().into_iter().map(|node| read(&ran.run.logs(node))).collect::<Vec<_>>();
-    let (recognized, is_blind) =
-        (systems::recognize_library(&all_logs), !system_of(&plan)?.facts().shows_leader);
+    let (recognized, is_blind) = (systems::recognize_library(&all_logs), !plan.system().shows_leader);
     let stated = plan.described.as_ref().and_then(|file| file.description.library.clone());
-    let library = match (stated, recognized, &mut config.base.described) {
+    let library = match (stated, recognized, &mut config.described) {
         (Some(stated), Some(found), _) if stated != found => {
             format!("{stated} is stated, but the log is that of {found}")
         }
@@ -74,22 +68,19 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     };
     line("library", &library)?;
     if config.described != plan.described {
-        (plan, ran) = trial(&config, &runner)?;
+        (plan, ran) = trial(&config, &spec, &runner)?;
     }
-    let system = system_of(&plan)?;
+    let system = plan.system();
     failover(&plan, &ran)?;
     patterns(system, &plan, &ran)?;
     if !system.supports(OpKind::Cas) {
         line("clients", "have no compare-and-set; add `cas`")?;
     }
-    let states_failover =
-        plan.described.as_ref().is_some_and(|file| file.description.settings.failover_ms.is_some());
 
     let lacks_checker = |checker: &Checker| {
         let missing = OPERATIONS.iter().find(|(name, kind)| *name == checker.name && !system.supports(*kind));
         let of_clients = missing.map(|_| "clients with further operations; see [client.lines]".to_owned());
-        let is_unlimited =
-            checker.name == "availability" && system.facts().elects_within.is_none() && !states_failover;
+        let is_unlimited = checker.name == "availability" && system.failover_ms(1).is_none();
         let of_settings = is_unlimited.then(|| "`settings.election_ms` or `settings.failover_ms`".to_owned());
         checker
             .lacks(&plan.expectations)
@@ -101,9 +92,8 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
         "checkers",
         CHECKERS.iter().map(|checker| (checker.name.to_owned(), lacks_checker(checker))),
     )?;
-    let lacks_fault = |fault: &faults::Fault| match unsupported_reason(fault, Some(machine), system) {
-        Some((_, help)) if fault.needs != faults::Needs::Failpoints => Some(help),
-        other => other.map(|(reason, _)| reason),
+    let lacks_fault = |fault| {
+        check_support(fault, Some(machine), system).err().map(|error| error.help.unwrap_or(error.message))
     };
     let by_name = |fault| opt_in_reason(fault, system).map(|_| " (only by name)").unwrap_or_default();
     availability(
@@ -112,8 +102,7 @@ pub(super) fn examine(name: &str, locations: &Locations) -> Result<ExitCode> {
     )?;
     availability(
         "scenarios",
-        scenario::all()
-            .map(|scenario| (scenario.name.clone(), lacks_scenario(&scenario, &plan, system, &lacks_fault))),
+        scenario::SCENARIOS.iter().map(|scenario| (scenario.name.clone(), lacks_scenario(scenario, &plan))),
     )?;
 
     let mut problems = ran.found.findings.iter().filter(|finding| finding.verdict() != Verdict::Valid);
@@ -126,10 +115,6 @@ fn line(label: &str, text: &str) -> Result<()> {
     print_wrapped(&format!("  {label:<10} {text}\n"))
 }
 
-fn system_of(plan: &Plan) -> Result<&'static dyn System> {
-    Ok(systems::of(&plan.system, plan.described.as_ref())?)
-}
-
 fn read(logs: &[std::path::PathBuf]) -> String {
     logs.iter()
         .map(|log| String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned())
@@ -137,34 +122,28 @@ fn read(logs: &[std::path::PathBuf]) -> String {
 }
 
 /// Runs three nodes, and kills the leader until a successor has acknowledged a write. If no leader is visible, kills any node.
-fn trial(config: &RunConfig, runner: &Runner) -> Result<(Plan, RunResult)> {
-    let mut config = config.clone();
-    config.time_limit_ms = TRIAL_TIMEOUTS * config.settings.election_ms.max(500);
-    let shows_leader = system_of(&config)?.facts().shows_leader;
-    let until = shows_leader
-        .then_some(Until { when: Condition::SuccessorWrote, within_ms: 3 * config.time_limit_ms / 2 });
-    let target = if shows_leader { Target::Leader } else { Target::One };
-    let kill = Step {
-        at_ms: 1000,
-        duration_ms: 500,
-        fault: "kill".to_owned(),
-        target,
-        params: Params::default(),
-        trigger: None,
-        until,
-    };
-    let plan = Admitted::plan(plan_with(&config, 1, Some(&Schedule::from(vec![kill])))?, true)?;
+fn trial(base: &Plan, spec: &RunSpec, runner: &Runner) -> Result<(Admitted<Plan>, RunResult)> {
+    let shows_leader = base.system().shows_leader;
+    let target = if shows_leader { "leader" } else { "one" };
+    let text = format!(
+        "[trial]\nsteps = '''wait 1s\nkill {target}\nuntil successor_write\nheal\nwait 1s\nwait 3'''"
+    );
+    let programs = Admitted::plan(base.clone(), true)?;
+    let mut plan =
+        Planner::with_programs(&programs, spec, FaultSource::Named(scenario::read("trial", &text)?))?
+            .plan(1)?;
+    plan.expectations.successor = true;
+    let plan = programs.admit(plan)?;
     let victim = if shows_leader { "the leader" } else { "one of them" };
     line("trial", &format!("3 × {}; {victim} is killed", plan.system_label()))?;
     let ran =
         runner.run(&plan).map_err(|error| Error { message: "the trial has failed".to_owned(), ..error })?;
-    Ok((Plan::clone(&plan), ran))
+    Ok((plan, ran))
 }
 
 fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
-    let measures = checkers::measures::measure(&read_evidence(&ran.run)?.0);
-    let value =
-        |name: &str| measures.iter().find(|known| known.measure == name).and_then(|known| known.value);
+    let counted = checkers::counters(&read_evidence(&ran.run)?.0);
+    let value = |name: &str| counted.get(name).map(|value| *value as f64);
     let text = match (value("leader_changes"), value("leaderless_ms"), value("outage_ms")) {
         (Some(1.0..), Some(leaderless_ms), Some(outage_ms)) => {
             let (election_ms, suggested_ms) =
@@ -177,7 +156,7 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
             };
             format!("{leaderless_ms:.0} ms without a leader, {outage_ms:.0} ms without a write{advice}")
         }
-        _ if system_of(plan)?.facts().shows_leader => {
+        _ if plan.system().shows_leader => {
             "no successor was seen; check the patterns below, and settings.election_ms".to_owned()
         }
         _ => "not measured, because no leader is visible; add patterns under [leader]".to_owned(),
@@ -186,7 +165,7 @@ fn failover(plan: &Plan, ran: &RunResult) -> Result<()> {
 }
 
 /// Shows how many lines each pattern has matched, with the end of the first one.
-fn patterns(system: &dyn System, plan: &Plan, ran: &RunResult) -> Result<()> {
+fn patterns(system: &System, plan: &Plan, ran: &RunResult) -> Result<()> {
     let mut all = Vec::<systems::PatternMatches>::new();
     for (id, file) in plan.node_ids().into_iter().zip(plan.described.iter().cycle()) {
         let node = NodeSpec {
@@ -194,7 +173,7 @@ fn patterns(system: &dyn System, plan: &Plan, ran: &RunResult) -> Result<()> {
             program: plan.program.clone(),
             ..NodeSpec::new(id, Vec::new(), &ran.run.node(id))
         };
-        let Observe::Log { logs, .. } = system.observe(&node) else { continue };
+        let Observe::Log { logs, .. } = system.file.observe(&node) else { continue };
         for found in file.matches(&node, &read(&logs)) {
             match all.iter_mut().find(|known| known.field == found.field) {
                 Some(known) => {
@@ -238,26 +217,12 @@ fn availability(label: &str, items: impl Iterator<Item = (String, Option<String>
     })
 }
 
-fn lacks_scenario(
-    scenario: &Scenario,
-    plan: &Plan,
-    system: &dyn System,
-    lacks_fault: &dyn Fn(&faults::Fault) -> Option<String>,
-) -> Option<String> {
-    let of_fault = scenario.steps.iter().find_map(|step| lacks_fault(faults::find(&step.fault).ok()?));
-    let of_situation = |name: &String| {
-        Some(format!("needs {}", checkers::situations::find(name)?.lacks(&plan.expectations)?))
-    };
-    let options = RunSpec { scenario: Some(scenario.name.clone()), ..RunSpec::default() };
-    let of_plan = || {
-        options
-            .complete(system, plan.program.clone(), None, None)
-            .and_then(|config| crate::plan::plan(&config, 1))
-            .err()
-    };
-    let is_blind = !system.facts().shows_leader && Schedule::from(scenario.steps.clone()).needs_leader();
-    of_fault
-        .or(is_blind.then(|| "needs `library`, or patterns for its log".to_owned()))
-        .or_else(|| scenario.situations(&plan.settings).iter().find_map(of_situation))
-        .or_else(|| of_plan().map(|error| error.message))
+fn lacks_scenario(scenario: &Arc<Scenario>, plan: &Admitted<Plan>) -> Option<String> {
+    let planner =
+        Planner::with_programs(plan, &RunSpec::default(), FaultSource::Named(vec![Arc::clone(scenario)]));
+    if let Err(error) = planner.and_then(|planner| planner.plan(1)) {
+        return Some(error.help.unwrap_or(error.message));
+    }
+    let lacks = |expected: &Expectation| Counter::find(&expected.bound.counter)?.lacks(&plan.expectations);
+    scenario.expectations.iter().find_map(lacks).map(|fields| format!("needs {fields}"))
 }

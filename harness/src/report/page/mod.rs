@@ -7,14 +7,13 @@ pub(crate) mod frame;
 
 use std::cmp::Reverse;
 
+use checkers::chart::{ShownFault, ShownFinding, period};
 use checkers::history::NodeId;
 use checkers::plain::{lines, one_line};
-use checkers::situations::Observed;
 use checkers::sort::OrderBy;
-use checkers::timeline::{ShownFault, ShownFinding, period};
-use checkers::{Diagnosis, Evidence, Finding, Timeline, Verdict};
+use checkers::{Chart, Diagnosis, Evidence, Finding, Verdict};
 use maud::{Markup, html};
-use nemesis::schedule::Step;
+use nemesis::script::Injection;
 use nemesis::target::Target;
 use serde_json::{Value as Json, json};
 use systems::shell::quoted;
@@ -42,7 +41,7 @@ pub(crate) struct RunPage<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) evidence: &'a Evidence,
     pub(crate) findings: &'a [Finding],
-    pub(crate) situations: &'a [Observed],
+
     pub(crate) diagnosis: Option<&'a Diagnosis>,
     pub(crate) picture: Option<&'a str>,
 }
@@ -61,7 +60,7 @@ impl RunPage<'_> {
     }
 
     fn with_operations(&self, limit: usize) -> String {
-        let timeline = Timeline::new(self.evidence, self.findings, self.situations, self.diagnosis, limit);
+        let timeline = Chart::new(self.evidence, self.findings, self.diagnosis, limit);
         let logs = timeline.nodes.iter().filter_map(|name| {
             let node = name.parse::<NodeId>().ok()?;
             Some((name.clone(), Json::from(self.log_lines(node, timeline.focus))))
@@ -101,7 +100,7 @@ impl RunPage<'_> {
         }
     }
 
-    fn summary(&self, timeline: &Timeline) -> Markup {
+    fn summary(&self, timeline: &Chart) -> Markup {
         let verdict = checkers::verdict(self.findings);
         let plan = self.plan;
         let about = [
@@ -122,7 +121,7 @@ impl RunPage<'_> {
                 @for cause in causes.into_iter().flatten() {
                     p.cause { (one_line(cause)) }
                 }
-                @for line in plan.left_out.lines() { p.note { "Left out: " (line) } }
+                @for line in plan.left_out.lines() { p.note { "Not covered: " (line) } }
                 @if let Some(excused) = super::terminal::excused(self.findings) { p.note { "Excused: " (excused) } }
                 @if verdict == Verdict::Valid && !not_checked.is_empty() {
                     p.cause { "Not checked: " (not_checked.iter().map(|item| item.promise.as_str()).collect::<Vec<_>>().join(", ")) "." }
@@ -178,12 +177,12 @@ impl RunPage<'_> {
 
     fn tables(&self) -> [(&'static str, Vec<(String, String)>); 3] {
         let plan = self.plan;
-        // A target that refers to another step means nothing without this step.
-        let fault = |step: &Step| match step.target {
-            Target::Step(_) | Target::Beside(_) | Target::Role(_) | Target::Links(_) => step.fault.clone(),
-            _ => format!("{}:{}", step.fault, step.target),
+        // A target that refers to a role means nothing without its script.
+        let fault = |step: &Injection| match step.target {
+            Target::Role(_) | Target::Links(_) => step.fault.name.to_owned(),
+            _ => format!("{}:{}", step.fault.name, step.target),
         };
-        let mut faults = plan.schedule.steps.iter().map(fault).collect::<Vec<_>>();
+        let mut faults = plan.schedule.injections().map(fault).collect::<Vec<_>>();
         faults.sort_unstable();
         faults.dedup();
         let row = |name: &str, value: String| (name.to_owned(), value);
@@ -197,7 +196,7 @@ impl RunPage<'_> {
         run.extend(plan.scenario.as_ref().map(|scenario| row("Scenario", scenario.clone())));
         let settings = serde_json::to_value(&plan.settings).expect("settings have string keys only");
         // A description file passes only some of the settings to the nodes.
-        let is_used = |name: &str| plan.described.as_ref().is_none_or(|file| file.passes(name));
+        let is_used = |name: &str| plan.system().passes(name);
         let settings = settings.as_object().into_iter().flatten();
         let settings = settings.filter(|(name, value)| !value.is_null() && is_used(name));
         let settings = settings.map(|(name, value)| {

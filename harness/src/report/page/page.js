@@ -76,7 +76,7 @@ const leaders = addAll("leader", run.leaders, (l) => ({
   until: l.until ?? Infinity,
 }));
 const elections = addAll("election", run.elections, (e) => ({ title: e.text, from: e.at, nodes: node(e) }));
-const situations = addAll("situation", run.situations, (s) => ({ title: s.name, text: s.text, from: s.at }));
+const covered = addAll("aim", run.covered, (s) => ({ title: s.name, text: s.text, from: s.at }));
 const findings = addAll("finding", run.findings, (f) => ({ ...f, title: `${f.checker}: ${f.title}` }));
 
 // Log lines and trace events of each node, in order of time.
@@ -177,9 +177,9 @@ const byTime = (values) => [...values].sort((a, b) => a.from - b.from);
 byTime(marks).forEach((mark, i) => {
   mark.lane = i % MARK_LANES;
 });
-for (const situation of situations) situation.lane = 0;
+for (const aim of covered) aim.lane = 0;
 addRow("marks", null, byTime(marks), Math.min(marks.length, MARK_LANES), 18);
-addRow("situations", null, byTime(situations), situations.length && 1, 18);
+addRow("covered", null, byTime(covered), covered.length && 1, 18);
 for (const name of nodes) {
   const here = (values) => byTime(values.filter((item) => item.nodes.includes(name)));
   rowsHeight += 6;
@@ -400,8 +400,8 @@ const painters = {
       paintFlag(c, row, mark, mark.cause ? "●" : "✗", mark.cause ? colours.cause : colours.fail);
   },
 
-  situations(c, row) {
-    for (const situation of row.items) paintFlag(c, row, situation, "◆", colours.ink);
+  covered(c, row) {
+    for (const aim of row.items) paintFlag(c, row, aim, "◆", colours.ink);
   },
 
   leader(c, row) {

@@ -1,18 +1,16 @@
 //! Repeats a recorded run with the same configuration, operations and faults, and reports how often its failure recurs.
-//! Each fault is injected after the same events as in the recorded run.
+//! If the seed has drawn the scenarios, the one that failed is repeated.
 //!
 //! Each repetition is a new run, in which the processes interleave differently. So the result is a rate with its
 //! confidence interval. A failure recurs if a checker finds the same kind of anomaly again.
 
-mod anchor;
 mod failure;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use anchor::{anchor, resolve};
 use checkers::Verdict;
 use checkers::plain::one_line;
-pub(crate) use failure::{Failure, REPETITIONS};
+pub(crate) use failure::{Failure, REPETITIONS, with_recorded_roles};
 use serde_json::json;
 
 use crate::error::{Error, Result};
@@ -54,8 +52,8 @@ struct Repetition {
     run: std::path::PathBuf,
 }
 
-/// Repeats the recorded run, whose plan is `admitted`. If `as_planned`, the plan is used without changes. Otherwise, each
-/// fault waits for the events after which it was injected in the recorded run, and a tactic that failed is repeated.
+/// Repeats the recorded run, whose plan is `admitted`. If `as_planned`, the plan is used without changes. Otherwise, the
+/// faults hit nodes with the recorded roles, and a drawn script that failed is repeated.
 ///
 /// # Errors
 ///
@@ -70,17 +68,17 @@ pub fn replay(
     let original = read_findings(recorded.path())?;
     let original_kinds = sought_kinds(recorded.path())?;
     let runner = &runner.seeking(&original_kinds);
-    let plan = if as_planned {
-        Plan::clone(admitted)
-    } else {
+    let mut plan = Plan::clone(admitted);
+    if !as_planned {
         let evidence = read_evidence(recorded)?.0;
-        let failure =
-            Failure::first(&evidence, &original, &original_kinds).filter(|_| admitted.has_tactics());
-        failure.map_or_else(
-            || anchor(admitted, &evidence),
-            |failure| failure.repeated(admitted, usize::MAX, REPETITIONS),
-        )
-    };
+        plan.schedule = with_recorded_roles(&plan, &evidence);
+        // Random faults have begun at any time, so their whole schedule offers as many chances as a repetition.
+        let is_drawn = plan.scenario.is_none() && plan.deadline_ms.is_none() && plan.schedule.0.len() > 1;
+        if is_drawn && let Some(failure) = Failure::first(&evidence, &original, &original_kinds) {
+            plan.schedule = failure.repeated(&plan.schedule, usize::MAX, REPETITIONS);
+            plan.expect_drawn_scripts();
+        }
+    }
     print_progress(&plan.summary());
 
     let mut runs = BTreeMap::new();

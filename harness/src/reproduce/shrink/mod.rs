@@ -1,117 +1,114 @@
-//! Finds the smallest plan that still fails. The search is delta debugging over faults, nodes, time, clients and
-//! settings, for failures that do not occur in every run.
+//! Finds the smallest scenario that still fails, by delta debugging for failures that do not occur in every run.
 //!
-//! The search starts with the shortest plan that fails again. A candidate is accepted if its failure rate is at least three
-//! quarters of that of the first plan; a comparison with the previous plan would let the rate fall step by step. Each result
-//! is written to `shrink.json` at once, so that an interrupted search can be continued.
+//! Each candidate is written as a scenario file and planned from that text, so the result is exactly what was tested. On real
+//! processes, a candidate must keep three quarters of the failure rate of the first one; a comparison with the previous one would
+//! let the rate fall step by step. The runs that have selected the smallest candidate are biased, so further runs measure its
+//! rate, and revert the last edit if it is too low. In the simulation, one seed that fails is enough, because it always will.
 //!
-//! The runs that have selected the smallest plan are biased, so further runs measure its failure rate. If it is too low, the
-//! last edit is reverted, and the search continues.
+//! Each result is written to `shrink.json` at once, so that an interrupted search can continue.
 
-mod describe;
 mod edit;
-pub mod simulated;
 
-use std::cell::Cell;
-use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use checkers::plain::one_line;
+use checkers::sort::OrderBy;
 use checkers::text::count;
-
 use serde::{Deserialize, Serialize};
+use systems::program::Program;
 
-pub(crate) use self::describe::options;
-use self::edit::{Edit, PASSES};
+use super::local::was_given;
+use super::replay::{Failure, REPETITIONS, with_recorded_roles};
 use crate::error::{Error, Result};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
-use crate::report::statistics::rate;
+use crate::plan::{FaultSource, Plan, Planner};
 use crate::report::{ProgressView, labelled};
-use crate::reproduce::replay::{Failure, REPETITIONS, anchor, resolve};
 use crate::results::evidence::read_evidence;
-use crate::results::findings::{read_findings, sought_kinds};
+use crate::results::findings::{SavedFindings, read_findings, sought_kinds};
 use crate::results::run_dir::RunDir;
 use crate::run::child::Runner;
+use crate::simulation::{save_in, simulate, sweep};
+use crate::spec::{RunSpec, SYSTEM, scenario};
+use edit::Candidate;
+use nemesis::faults::Needs;
+use nemesis::script::{Schedule, Script, Step};
 
-/// The version of the format of `shrink.json`.
-const FORMAT: u32 = 4;
-/// The minimum failure rate of an accepted candidate, as a share of the failure rate of the first plan.
+/// The file with the result.
+pub(crate) const FILE: &str = "scenario.toml";
+/// The least failure rate of an accepted candidate, as a share of that of the first one.
 const KEPT: f64 = 0.75;
-/// The search starts with the shortest plan that has at least this failure rate.
-const OFTEN: f64 = 0.5;
-/// The minimum number of runs that measure the failure rate of the first plan, with which all candidates are compared.
+/// The least number of runs that measure the failure rate of the first candidate.
 const FIRST_TRIES: u32 = 4;
-/// The time for the boot, the recovery and the checkers of a run.
-const RUN_OVERHEAD: Duration = Duration::from_secs(4);
+/// The number of seeds for each simulated candidate, and how many of them run at once.
+const SEEDS: u64 = 32;
+const SEEDS_AT_ONCE: u64 = 4;
 
 /// The limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Effort {
-    /// Maximum number of runs per candidate.
+    /// The most runs on real processes per candidate.
     pub tries: u32,
-    /// Number of runs of the smallest plan at the end, to measure its failure rate.
+    /// The runs of the smallest candidate at the end.
     pub confirmations: u32,
-    /// Time limit of the search.
     pub budget: Duration,
 }
 
-/// The state of a search. Saved after every candidate.
+/// The state of a search.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ShrinkState {
-    format: u32,
-    /// The kinds of anomalies in the recorded run. A run reproduces the failure if it has one of them.
-    kinds: Vec<String>,
-    /// Number of failed runs of the first plan, out of `first_tries` runs.
-    first_hits: u32,
-    first_tries: u32,
-    /// Summary of the first plan.
-    first: String,
-    /// The smallest plan so far that still fails.
-    best: Plan,
-    /// The earlier values of `best`, oldest first.
-    before: Vec<Plan>,
-    /// Duration of the search, including earlier `harness shrink` commands for the same failed run.
-    spent_ms: u64,
-    /// Number of candidate plans that were tried.
-    candidates: usize,
-    /// The candidates with their results, in the order in which they were tried.
-    log: Vec<TriedEdit>,
-    /// The plans that failed too rarely.
-    refused: Vec<Plan>,
+    /// The seed of the failed run, by which the search of another run is recognized.
+    seed: u64,
+    /// The first candidate and each accepted edit, ending with the smallest.
+    accepted: Vec<Trial>,
+    /// The candidates that failed too rarely.
+    refused: Vec<Trial>,
 }
 
-/// A candidate plan and its result.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The runs of a candidate.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TriedEdit {
-    /// Description of the edit.
+struct Trial {
     about: String,
-    /// Number of candidates that were accepted before this one, which identifies the edited plan.
-    after: usize,
+    candidate: Candidate,
+    /// The number of runs that have shown the failure, and of all runs.
     hits: u32,
     tries: u32,
-    /// Whether the candidate was accepted.
-    taken: bool,
+    /// A seed with which it has failed.
+    seed: u64,
 }
 
-/// The result of a search: the smallest plan that still fails.
+/// The result of a search.
 pub(crate) struct Shrunk {
-    search: ShrinkState,
-    /// The final runs of the smallest plan.
-    confirmed: Repeated,
-    /// Whether every further edit was refused; otherwise the search has reached its time limit.
-    is_minimal: bool,
+    /// The scenario file, and the further options of `harness test` with which it fails.
+    pub scenario: String,
+    pub options: String,
+    /// A run of it that has failed.
+    pub run: Option<RunDir>,
+    /// The report for the terminal.
+    pub text: String,
 }
 
-/// Shrinks the plan of a failed run. `directory` contains the state of the search, so an unfinished search is
-/// continued. It also gets the result, as `plan.json` and as `scenario.toml`.
+struct Shrinker<'a> {
+    original: &'a Admitted<Plan>,
+    /// The kinds of violations that count as the same failure.
+    kinds: Vec<String>,
+    runner: &'a Runner,
+    effort: Effort,
+    file: PathBuf,
+    began: Instant,
+    progress: ProgressView,
+    state: ShrinkState,
+    /// The last real run that has failed.
+    failed: Option<RunDir>,
+}
+
+/// Shrinks a failed run. `directory` gets the state of the search and the result.
 ///
 /// # Errors
 ///
-/// Fails if the verdict of the run is not `invalid`, if its plan does not fail again, or if a run ends without a
-/// verdict.
+/// Fails if the run is not invalid, if it does not fail again, or if a run ends without a verdict.
 pub(crate) fn shrink(
     failed: &RunDir,
     original: &Admitted<Plan>,
@@ -119,373 +116,296 @@ pub(crate) fn shrink(
     runner: &Runner,
     effort: Effort,
 ) -> Result<Shrunk> {
-    let (file, progress) =
-        (&directory.join("shrink.json"), ProgressView::new("shrink", effort.budget.as_secs()));
-    let (began, pace) = (Instant::now(), Cell::default());
-    let mut context = SearchContext { original, runner, effort, file, began, earlier_ms: 0, pace, progress };
-    let mut search = match ShrinkState::read(file, original)? {
-        Some(search) => {
-            context.earlier_ms = search.spent_ms;
-            context.progress.line(&format!("continuing after {}", count(search.candidates, "candidate")));
-            search
-        }
-        None => ShrinkState::begin(failed, &context)?,
+    let kinds = sought_kinds(failed.path())?;
+    if kinds.is_empty() {
+        return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
+            .help("`harness check` shows its verdict"));
+    }
+    let mut shrinker = Shrinker {
+        original,
+        kinds,
+        runner,
+        effort,
+        file: directory.join("shrink.json"),
+        began: Instant::now(),
+        progress: ProgressView::new("shrink", effort.budget.as_secs()),
+        state: ShrinkState { seed: original.seed, ..ShrinkState::default() },
+        failed: None,
     };
-    search.write(&context)?;
-    let (outcome, is_minimal) = loop {
-        let is_minimal = search.run(&context)?;
-        context.progress.line("measuring the failure rate of the smallest plan");
-        let last = effort.budget.saturating_sub(2 * runner.jobs * context.pace.get());
-        let goes_on =
-            |hits, left| hits == 0 || effort.confirmations - left < FIRST_TRIES || began.elapsed() < last;
-        let outcome = context.repeat(&search.best, &search.kinds, effort.confirmations, &goes_on)?;
-        let is_frequent = outcome.hits >= search.needed_hits(outcome.tries);
-        // A plan that never fails is no result, even if the time is over.
-        if is_frequent || (outcome.hits > 0 && context.is_over()) || !search.revert(&outcome) {
-            break (outcome, is_minimal);
+    if shrinker.file.exists() {
+        shrinker.resume()?;
+    } else {
+        shrinker.begin(failed)?;
+    }
+    loop {
+        let is_minimal = shrinker.search()?;
+        let smallest = shrinker.smallest().candidate.clone();
+        let end = shrinker.began + effort.budget;
+        let confirmed =
+            shrinker.run("the smallest scenario", smallest, effort.confirmations, &|hits, _| {
+                hits == 0 || Instant::now() < end
+            })?;
+        // A scenario that never fails is no result, even if the time is over.
+        let needed = if is_minimal { shrinker.needed_hits(confirmed.tries) } else { 1 };
+        if confirmed.hits >= needed || shrinker.state.accepted.len() == 1 {
+            let shrunk = shrinker.finish(&confirmed, is_minimal)?;
+            crate::os::write(&directory.join(FILE), &shrunk.scenario)?;
+            return Ok(shrunk);
         }
-        search.write(&context)?;
-        let (hits, tries, left) = (outcome.hits, outcome.tries, search.best.summary());
-        context.progress.line(&format!("  failed in {hits} of {tries}, too rarely; back to {left}"));
-    };
-    context.progress.clear();
-    search.write(&context)?;
-    search.best.write(&directory.join("plan.json"))?;
-    let rate = format!("in {} of {} runs ({})", outcome.hits, outcome.tries, search.kinds.join("; "));
-    let (options, scenario) = (options(&search.best), describe::scenario(&search.best, &rate).to_toml());
-    let text = format!("# harness test --scenario scenario.toml {options}\n{scenario}");
-    crate::os::write(&directory.join("scenario.toml"), &text)?;
-    Ok(Shrunk { search, confirmed: outcome, is_minimal })
+        shrinker.state.refused.extend(shrinker.state.accepted.pop());
+        shrinker.save()?;
+    }
 }
 
-impl ShrinkState {
-    fn read(file: &Path, original: &Admitted<Plan>) -> Result<Option<Self>> {
-        if !file.exists() {
-            return Ok(None);
-        }
-        let refuse = |reason: &dyn Display| {
-            Error::usage(format!("{}: {reason}", file.display()))
+impl Shrinker<'_> {
+    fn resume(&mut self) -> Result<()> {
+        let refuse = |reason: String| {
+            Error::usage(format!("{}: {reason}", self.file.display()))
                 .help("delete the file to start a new search")
         };
-        let mut search: Self =
-            serde_json::from_str(&systems::file::read(file)?).map_err(|error| refuse(&error))?;
-        if search.format != FORMAT {
-            return Err(refuse(&format_args!("unknown format {}", search.format)));
+        self.state = serde_json::from_str(&systems::file::read(&self.file)?)
+            .map_err(|error| refuse(error.to_string()))?;
+        if self.state.seed != self.original.seed || self.state.accepted.is_empty() {
+            return Err(refuse("this search belongs to another run".to_owned()));
         }
-        for plan in search.before.iter_mut().chain(&mut search.refused).chain([&mut search.best]) {
-            // The search may have begun in another checkout, and the file must not decide which programs start.
-            plan.system.clone_from(&original.system);
-            plan.described.clone_from(&original.described);
-            plan.program.clone_from(&original.program);
-            plan.other_program.clone_from(&original.other_program);
-        }
-        for plan in search.before.iter().chain([&search.best]) {
-            plan.check(file)?;
-            if plan.streams != original.streams {
-                return Err(refuse(&"this search belongs to another run"));
-            }
-        }
-        Ok(Some(search))
+        self.progress.line(&format!("continuing after {}", self.candidates()));
+        Ok(())
     }
 
-    fn write(&mut self, context: &SearchContext<'_>) -> Result<()> {
-        self.spent_ms = context.earlier_ms + context.began.elapsed().as_millis() as u64;
-        let text = serde_json::to_string_pretty(self).expect("a search has only string keys") + "\n";
-        crate::os::write(context.file, &text)
+    fn save(&self) -> Result<()> {
+        crate::os::write(
+            &self.file,
+            &serde_json::to_string_pretty(&self.state).expect("all keys are strings"),
+        )
     }
 
-    /// Starts a search: selects the first plan and measures its failure rate.
-    fn begin(failed: &RunDir, context: &SearchContext<'_>) -> Result<Self> {
-        let kinds = sought_kinds(failed.path())?;
-        if kinds.is_empty() {
-            return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
-                .help("`harness check` shows its verdict"));
-        }
-        let tries = context.effort.tries.max(FIRST_TRIES);
-        let needed = (OFTEN * f64::from(tries)).ceil() as u32;
-        let can_succeed = |hits: u32, left: u32| hits + left >= needed;
-        let mut best: Option<(Plan, u32, u32)> = None;
-        context.progress.line(&format!("reproducing the failure ({})", kinds.join("; ")));
-        for (about, plan) in first_plans(failed, Plan::clone(context.original))? {
-            let Repeated { hits, tries, .. } = context.repeat(&plan, &kinds, tries, &can_succeed)?;
-            context.progress.line(&format!("  {about}, {}: failed in {hits} of {tries}", plan.summary()));
-            // Prefer the plan with the most failures per second: a short plan that fails sometimes is better than a
-            // long plan that always fails.
-            let failures_per_s = |(plan, hits, tries): &(Plan, u32, u32)| {
-                f64::from(*hits) / f64::from(*tries) / run_duration(plan).as_secs_f64()
-            };
-            let tried = (plan, hits, tries);
-            if best.as_ref().is_none_or(|best| failures_per_s(&tried) >= failures_per_s(best)) {
-                best = Some(tried);
+    fn candidates(&self) -> String {
+        count(self.state.accepted.len() + self.state.refused.len(), "candidate")
+    }
+
+    fn smallest(&self) -> &Trial {
+        self.state.accepted.last().expect("a search begins with a candidate")
+    }
+
+    /// Selects the first candidate: the shortest part of the schedule that fails in half of its runs, or else the best one.
+    fn begin(&mut self, failed: &RunDir) -> Result<()> {
+        self.progress.line(&format!("reproducing the failure ({})", self.kinds.join("; ")));
+        let (evidence, _) = read_evidence(failed)?;
+        let whole = self.candidate(with_recorded_roles(self.original, &evidence))?;
+        let mut schedules = Vec::new();
+        if whole.assertions.is_empty()
+            && let Some(failure) = Failure::first(&evidence, &read_findings(failed.path())?, &self.kinds)
+        {
+            schedules.push(("the script that failed", failure.repeated(&whole.schedule, 0, 1)));
+            if whole.schedule.0.len() > 1 {
+                schedules.push(("the same, repeated", failure.repeated(&whole.schedule, 0, REPETITIONS)));
+                schedules.push((
+                    "the same after the one before",
+                    failure.repeated(&whole.schedule, 1, REPETITIONS),
+                ));
             }
-            if hits >= needed {
+        }
+        schedules.push(("the whole schedule", self.candidate(self.original.schedule.clone())?.schedule));
+        let tries = self.effort.tries.max(FIRST_TRIES);
+        for (about, schedule) in schedules {
+            let trial = self.run(about, Candidate { schedule, ..whole.clone() }, tries, &|hits, left| {
+                hits > 0 || 2 * left >= tries
+            })?;
+            let is_frequent = 2 * trial.hits >= trial.tries;
+            if trial.hits > self.state.accepted.first().map_or(0, |best| best.hits) {
+                self.state.accepted = vec![trial];
+            }
+            if is_frequent || self.began.elapsed() >= self.effort.budget {
                 break;
             }
         }
-        let (best, hits, tried) = best.expect("there are several first plans");
-        // The selected plan may have had fewer than `tries` runs.
-        let more = context.repeat(&best, &kinds, tries - tried, &|_, _| true)?;
-        let hits = hits + more.hits;
-        if hits == 0 {
-            return Err(Error::usage(format!("the plan did not fail again in {tries} runs"))
-                .help("measure the failure rate with `harness replay --runs 20`, and increase --runs"));
+        if self.state.accepted.is_empty() {
+            return Err(Error::usage("the run did not fail again").help(
+                "measure the failure rate with `harness replay --runs 20`, and increase --runs or --budget",
+            ));
         }
-        Ok(Self {
-            format: FORMAT,
-            kinds,
-            first_hits: hits,
-            first_tries: tries,
-            first: best.summary(),
-            best,
-            ..Self::default()
-        })
+        self.save()
     }
 
-    /// Tries edits until no edit is accepted. Returns `false` if the search reached its time limit first.
-    fn run(&mut self, context: &SearchContext<'_>) -> Result<bool> {
-        if self.log.is_empty()
-            && let Some(edit) = edit::no_faults(&self.best)
+    /// Returns the original run with this schedule, as a candidate.
+    fn candidate(&self, mut schedule: Schedule) -> Result<Candidate> {
+        let plan = self.original;
+        // The clients continue after the last script until the time limit.
+        let rest_ms = plan.time_limit_ms.saturating_sub(schedule.length_ms(0));
+        if schedule.0.is_empty() {
+            schedule.0.push(Script { name: "no-faults".to_owned(), ..Script::default() });
+        }
+        if rest_ms > 0
+            && let Some(last) = schedule.0.last_mut()
         {
-            self.first_that_fails(vec![edit], context)?;
+            last.steps.extend([Step::Heal([].into()), Step::Wait(rest_ms)]);
         }
+        let mut assertions = plan.expectations.bounds.clone();
+        assertions
+            .retain(|bound| bound.is_asserted && self.kinds.iter().any(|kind| kind.starts_with("bounds")));
+        let options = plan.options().to_settings();
+        let mut candidate = Candidate {
+            options: options.clone(),
+            nodes: plan.nodes,
+            schedule,
+            assertions,
+            simulation: plan.simulation,
+        };
+        self.plan(&candidate, plan.seed)?;
+        for option in &options {
+            let mut shorter = candidate.clone();
+            shorter.options.retain(|other| other != option);
+            if self.plan(&shorter, plan.seed).is_ok_and(|same| same.options() == plan.options()) {
+                candidate = shorter;
+            }
+        }
+        Ok(candidate)
+    }
+
+    /// Tries edits until none is accepted. Returns `false` if the time ends first. The last runs get a fifth of it.
+    fn search(&mut self) -> Result<bool> {
+        let deadline = self.began + self.effort.budget * 4 / 5;
+        let tries = self.effort.tries;
+        let needed = self.needed_hits(tries);
+        // Half of the runs suffice if they all fail, because the last runs revert a wrong decision.
+        let is_clear =
+            move |hits: u32, left: u32| hits >= needed || (hits + left == tries && hits >= left.max(3));
+        let is_undecided = |hits, left| !is_clear(hits, left) && hits + left >= needed;
         loop {
-            let mut is_smaller = false;
-            for pass in PASSES {
-                context.report(pass.name, &self.best);
-                // After an accepted edit, try edits of the same kind on the smaller plan.
-                while let Some(accepted) = self.first_that_fails(pass.edits(&self.best), context)? {
-                    context.progress.line(&format!("  accepted: {accepted}; now {}", self.best.summary()));
-                    context.report(pass.name, &self.best);
-                    is_smaller = true;
-                }
-                if context.is_over() {
-                    context.progress.line(&format!("reached the time limit while shrinking {}", pass.name));
-                    return Ok(false);
-                }
-            }
-            if !is_smaller {
+            let refused = &self.state.refused;
+            let mut edits = self.smallest().candidate.edits();
+            edits.retain(|(_, candidate)| refused.iter().all(|trial| trial.candidate != *candidate));
+            // An edit that was refused for a larger candidate will probably be refused again.
+            edits.order_by(|(about, _)| refused.iter().filter(|trial| trial.about == *about).count());
+            let Some((about, candidate)) =
+                edits.into_iter().find(|(_, candidate)| self.plan(candidate, 0).is_ok())
+            else {
                 return Ok(true);
+            };
+            if Instant::now() >= deadline {
+                return Ok(false);
             }
+            let trial = self.run(&about, candidate, tries, &|hits, left| {
+                is_undecided(hits, left) && Instant::now() < deadline
+            })?;
+            let left = tries.saturating_sub(trial.tries);
+            if is_clear(trial.hits, left) {
+                self.state.accepted.push(trial);
+            } else if !is_undecided(trial.hits, left) {
+                self.state.refused.push(trial);
+            }
+            self.save()?;
         }
     }
 
-    /// Accepts the first of these edits whose plan still fails, and returns the description of the accepted edit.
-    fn first_that_fails(&mut self, edits: Vec<Edit>, context: &SearchContext<'_>) -> Result<Option<String>> {
-        for edit in edits {
-            // The system might not support the smaller plan, for example a cluster with a single node.
-            let can_run = has_valid_schedule(&edit.plan) && edit.plan.check_system().is_ok();
-            if self.refused.contains(&edit.plan) || !can_run {
-                continue;
-            }
-            if context.is_over() {
-                return Ok(None);
-            }
-            let (needed, tries) = (self.needed_hits(context.effort.tries), context.effort.tries);
-            // Half of the runs suffice if they all fail, because the final runs revert a wrong decision.
-            let is_clear =
-                |hits: u32, left: u32| hits >= needed || (hits + left == tries && hits >= left.max(3));
-            let is_undecided = |hits: u32, left: u32| !is_clear(hits, left) && hits + left >= needed;
-            let deadline = context.began + context.ends_after();
-            let goes_on = |hits, left| is_undecided(hits, left) && Instant::now() < deadline;
-            let Repeated { hits, tries: done, .. } =
-                context.repeat(&edit.plan, &self.kinds, tries, &goes_on)?;
-            if is_undecided(hits, tries - done) {
-                return Ok(None);
-            }
-            let (after, is_accepted) = (self.accepted().count(), is_clear(hits, tries - done));
-            let candidate =
-                TriedEdit { about: edit.about.clone(), after, hits, tries: done, taken: is_accepted };
-            context.progress.line(&format!("  {}", candidate.summary()));
-            self.log.push(candidate);
-            self.candidates += 1;
-            if is_accepted {
-                self.before.push(std::mem::replace(&mut self.best, edit.plan));
-                self.write(context)?;
-                return Ok(Some(edit.about));
-            }
-            self.refused.push(edit.plan);
-            self.write(context)?;
-        }
-        Ok(None)
-    }
-
-    fn accepted(&self) -> impl Iterator<Item = &TriedEdit> {
-        self.log.iter().filter(|candidate| candidate.taken)
-    }
-
-    /// Reverts the last accepted edit, because the smallest plan fails too rarely. Returns `false` if no edit was
-    /// accepted.
-    fn revert(&mut self, outcome: &Repeated) -> bool {
-        let Some(before) = self.before.pop() else { return false };
-        self.refused.push(std::mem::replace(&mut self.best, before));
-        // Delete the results for edits of the reverted plan, because they do not apply to the previous plan.
-        let accepted = self.accepted().count();
-        self.log.retain(|candidate| candidate.after < accepted);
-        if let Some(last) = self.log.iter_mut().rfind(|candidate| candidate.taken) {
-            (last.taken, last.hits, last.tries) = (false, outcome.hits, outcome.tries);
-        }
-        true
-    }
-
-    /// The number of runs that must fail, out of `tries` runs, so that a candidate is accepted.
+    /// The number of runs that must fail, out of `tries`.
     fn needed_hits(&self, tries: u32) -> u32 {
-        let kept = KEPT * f64::from(self.first_hits) / f64::from(self.first_tries);
-        ((kept * f64::from(tries)).ceil() as u32).clamp(1, tries)
+        let first = &self.state.accepted[0];
+        let rate = if self.original.simulation.is_some() {
+            0.0
+        } else {
+            KEPT * f64::from(first.hits) / f64::from(first.tries)
+        };
+        ((rate * f64::from(tries)).ceil() as u32).max(1)
     }
 
-    /// The refused edits of the smallest plan, each with the number of failed runs.
-    fn needed(&self) -> Vec<String> {
-        let accepted = self.accepted().count();
-        let refused = self.log.iter().filter(|candidate| !candidate.taken && candidate.after == accepted);
-        refused
-            .map(|candidate| format!("{}: {} of {}", candidate.about, candidate.hits, candidate.tries))
-            .collect()
-    }
-}
-
-/// The plans with which a search may start, each with a description. The shortest plan comes first.
-fn first_plans(failed: &RunDir, plan: Plan) -> Result<Vec<(&'static str, Plan)>> {
-    let (evidence, _) = read_evidence(failed)?;
-    let failure = Failure::first(&evidence, &read_findings(failed.path())?, &sought_kinds(failed.path())?);
-    if plan.has_tactics() {
-        let repeated =
-            |(about, earlier, times)| Some((about, failure.as_ref()?.repeated(&plan, earlier, times)));
-        let lengths = [
-            ("the tactic that failed", 0, 1),
-            ("the same, repeated", 0, REPETITIONS),
-            ("the same after the one before", 1, REPETITIONS),
-            ("the same after all before", usize::MAX, REPETITIONS),
-        ];
-        let mut plans = Vec::from_iter(
-            lengths.into_iter().filter_map(repeated).chain([("the original plan", plan.clone())]),
-        );
-        plans.dedup_by(|one, other| one.1 == other.1);
-        return Ok(plans);
-    }
-    let (resolved, anchored) = (resolve(&plan, &evidence), anchor(&plan, &evidence));
-    let mut plans = Vec::new();
-    if let Some(Failure { at_ms, begun }) = failure {
-        let begun = begun.len();
-        let until_failure = edit::up_to(&resolved, begun, at_ms);
-        plans.extend(edit::active_at(&until_failure, at_ms).map(|plan| ("active faults", plan)));
-        plans.push(("faults until the failure", until_failure));
-        plans.push(("the same, triggered by events", edit::up_to(&anchored, begun, at_ms)));
-    }
-    plans.push(("the original plan", plan));
-    plans.push(("all recorded faults, triggered by events", anchored));
-    plans.retain(|(_, plan)| has_valid_schedule(plan));
-    Ok(plans)
-}
-
-/// An edit that moves or removes steps can leave a condition that refers to a step which has not begun.
-fn has_valid_schedule(plan: &Plan) -> bool {
-    plan.schedule.check(usize::from(plan.nodes)).is_ok()
-}
-
-impl TriedEdit {
-    fn summary(&self) -> String {
-        let result = if self.taken { "still fails" } else { "fails too rarely" };
-        format!("{}: {result}, {} of {}", self.about, self.hits, self.tries)
-    }
-}
-
-/// The result of several runs of one plan.
-struct Repeated {
-    hits: u32,
-    tries: u32,
-    failed: Option<RunDir>,
-}
-
-struct SearchContext<'a> {
-    /// The plan of the failed run.
-    original: &'a Admitted<Plan>,
-    runner: &'a Runner,
-    effort: Effort,
-    /// The path of `shrink.json`.
-    file: &'a Path,
-    began: Instant,
-    /// The duration of earlier commands for the same failed run.
-    earlier_ms: u64,
-    /// The time per run of the last plan that has failed. It stays the same once the search is over.
-    pace: Cell<Duration>,
-    progress: ProgressView,
-}
-
-impl SearchContext<'_> {
-    /// Whether the search must end, because the final runs need the remaining time. They get at most a third of the budget.
-    fn is_over(&self) -> bool {
-        self.began.elapsed() >= self.ends_after()
+    /// The options that a scenario file cannot have, and the planted bug, without which the file is a regression test.
+    fn command_line(&self, candidate: &Candidate) -> RunSpec {
+        let plan = self.original;
+        let path = |program: &Program| program.path.display().to_string();
+        let mut system = plan.system().file.selector();
+        let mut spec = RunSpec { simulated: plan.simulation.is_some(), ..RunSpec::default() };
+        match &plan.program {
+            Some(program) if program.package.is_some() => system += &format!("@{}", program.version),
+            Some(program) if was_given(plan, program) => spec.cluster.binary = Some(path(program)),
+            _ => {}
+        }
+        if candidate.schedule.needs(Needs::Versions)
+            && let Some(other) = &plan.other_program
+        {
+            spec.other_version =
+                Some(if other.package.is_some() { other.version.clone() } else { path(other) });
+        }
+        spec.cluster.system = (system != SYSTEM).then_some(system);
+        spec.cluster.bug.clone_from(&plan.settings.bug);
+        spec
     }
 
-    fn ends_after(&self) -> Duration {
-        self.effort.budget - (self.effort.confirmations * self.pace.get()).min(self.effort.budget / 3)
+    fn plan(&self, candidate: &Candidate, seed: u64) -> Result<Plan> {
+        let source = FaultSource::Named(scenario::read(FILE, &candidate.to_toml())?);
+        Planner::with_programs(self.original, &self.command_line(candidate), source)?.plan(seed)
     }
 
-    fn report(&self, pass: &str, best: &Plan) {
-        let (faults, nodes) = (best.schedule.steps.len(), usize::from(best.nodes));
-        let text = format!("{}, {}; shrinking {pass}", count(faults, "fault"), count(nodes, "node"));
-        self.progress.at(self.began.elapsed().as_secs(), &text);
-    }
-
-    /// Runs a plan up to `tries` times, while `goes_on(failed runs, remaining runs)` holds. Keeps only the last failed run.
-    fn repeat(
-        &self,
-        plan: &Plan,
-        kinds: &[String],
+    /// Runs a candidate on real processes up to `tries` times, while `goes_on(failed runs, remaining runs)` holds, or simulates it.
+    fn run(
+        &mut self,
+        about: &str,
+        candidate: Candidate,
         tries: u32,
         goes_on: &(dyn Fn(u32, u32) -> bool + Sync),
-    ) -> Result<Repeated> {
-        let (mut outcome, began) = (Repeated { hits: 0, tries: 0, failed: None }, Instant::now());
-        self.runner.seeking(kinds).repeat(&self.original.admit(plan.clone())?, tries, &mut |_, ran| {
-            outcome.tries += 1;
-            outcome.hits += u32::from(ran.found.shows(kinds));
-            let unneeded =
-                if ran.found.shows(kinds) { outcome.failed.replace(ran.run) } else { Some(ran.run) };
-            unneeded.map(RunDir::remove).transpose()?;
-            Ok(goes_on(outcome.hits, tries - outcome.tries))
-        })?;
-        if (outcome.hits > 0 || self.pace.get().is_zero()) && outcome.tries > 0 && !self.is_over() {
-            self.pace.set(began.elapsed() / outcome.tries);
+    ) -> Result<Trial> {
+        self.progress.at(self.began.elapsed().as_secs(), about);
+        let seed = self.state.accepted.last().map_or(self.state.seed, |smallest| smallest.seed);
+        let plan = self.plan(&candidate, seed)?;
+        let mut trial = Trial { about: about.to_owned(), candidate, hits: 0, tries: 0, seed };
+        let Self { kinds, failed, .. } = self;
+        if plan.simulation.is_some() {
+            let fails =
+                |plan: &Plan| simulate(plan).is_ok_and(|run| SavedFindings::from(run.judge()).shows(kinds));
+            let batch =
+                |first| sweep(first..first + SEEDS_AT_ONCE, |nth| Some(plan.interleaving(nth)).filter(fails));
+            let found = (0..SEEDS)
+                .step_by(SEEDS_AT_ONCE as usize)
+                .find_map(|first| batch(first).into_values().flatten().next());
+            return Ok(match found {
+                Some(plan) => Trial { hits: 1, tries: 1, seed: plan.seed, ..trial },
+                None => Trial { tries, ..trial },
+            });
         }
-        Ok(outcome)
-    }
-}
-
-/// The duration of a run of this plan, if no violation ends it early.
-fn run_duration(plan: &Plan) -> Duration {
-    plan.duration() + RUN_OVERHEAD
-}
-
-impl Shrunk {
-    /// The smallest plan that still fails.
-    pub(crate) fn plan(&self) -> &Plan {
-        &self.search.best
+        self.runner.seeking(kinds).repeat(&self.original.admit(plan)?, tries, &mut |_, ran| {
+            let is_hit = ran.found.shows(kinds);
+            trial.tries += 1;
+            trial.hits += u32::from(is_hit);
+            let unneeded = if is_hit { failed.replace(ran.run) } else { Some(ran.run) };
+            unneeded.map(RunDir::remove).transpose()?;
+            Ok(goes_on(trial.hits, tries - trial.tries))
+        })?;
+        self.progress.line(&format!("  {about}: failed in {} of {}", trial.hits, trial.tries));
+        Ok(trial)
     }
 
-    /// The directory of a final run that failed.
-    pub(crate) fn run(&self) -> Option<&RunDir> {
-        self.confirmed.failed.as_ref()
-    }
-
-    pub(crate) fn to_text(&self) -> String {
-        let (search, Repeated { hits, tries, .. }) = (&self.search, &self.confirmed);
-        let interval = rate(*hits as usize, *tries as usize).map(|share| format!(", failure rate {share}"));
-        let fails = format!("{hits} of {tries} runs, with {}", search.kinds.join("; "));
-        let end = if self.is_minimal {
-            "no smaller plan fails"
+    fn finish(mut self, confirmed: &Trial, is_minimal: bool) -> Result<Shrunk> {
+        self.progress.clear();
+        let Trial { candidate, hits, tries, seed, .. } = confirmed;
+        let plan = self.plan(candidate, *seed)?;
+        let mut fails = format!("{hits} of {}", count(*tries as usize, "run"));
+        if plan.simulation.is_some() {
+            self.failed = Some(save_in(&self.runner.results, &plan)?);
+            fails = format!("the simulation of seed {seed}");
+        }
+        let fails = format!("{fails}, with {}", one_line(&self.kinds.join("; ")));
+        let options =
+            format!("{} --seed {seed}", self.command_line(candidate).to_options()).trim_start().to_owned();
+        let file = candidate.to_toml();
+        let end = if is_minimal {
+            "no smaller scenario fails"
         } else {
-            "reached the time limit; run the same command again to continue"
+            "reached the time limit; the same command continues"
         };
-        let (candidates, minutes) =
-            (count(search.candidates, "candidate"), search.spent_ms as f64 / 60_000.0);
         let sections = [
-            ("first plan", vec![search.first.clone()]),
-            ("still fails", search.accepted().map(|candidate| candidate.about.clone()).collect()),
-            ("too rarely", search.needed()),
-            ("smallest", describe::describe_plan(&search.best)),
-            ("fails", vec![fails + &interval.unwrap_or_default()]),
-            ("search", vec![format!("{candidates} in {minutes:.1} minutes; {end}")]),
+            ("original", vec![self.original.summary()]),
+            ("smallest", file.lines().map(str::to_owned).collect()),
+            ("fails", vec![fails.clone()]),
+            ("search", vec![format!("{}; {end}", self.candidates())]),
         ];
-        sections.iter().map(|(label, lines)| labelled(label, 13, lines)).collect()
+        Ok(Shrunk {
+            scenario: format!(
+                "# harness test --scenario {FILE} {}\n# Fails in {fails}\n{file}",
+                one_line(&options)
+            ),
+            options,
+            text: sections.iter().map(|(label, lines)| labelled(label, 13, lines)).collect(),
+            run: self.failed,
+        })
     }
 }

@@ -47,6 +47,8 @@ static INTERRUPTION: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i)interrupted system call|\bEINTR\b").expect("a test compiles the pattern")
 });
 
+const FROM_RELAY: &str = ", perhaps because of the relay (repeat the run with namespaces)";
+
 /// The end of a node that was not killed by the harness.
 #[derive(Clone, Debug)]
 pub struct Death {
@@ -124,11 +126,12 @@ impl RunningCluster {
     /// Handles a node that ended although the harness did not kill it. An exit at an armed failpoint belongs to its fault.
     /// So does an orderly end after SIGTERM. Any other end is recorded as a death.
     pub(super) fn ended_by_itself(&self, node: NodeId, end: NodeEnd) {
+        let _span = tracing::info_span!("node", %node).entered();
         let NodeEnd { status, in_background, was_stopped } = end;
-        let facts = self.shared.system.facts();
+        let system = self.shared.system;
         let logged = self.errors(node, true).end();
         let intent = self.intent(node, status, &logged);
-        let may_abort = logged.after_disk_error && facts.aborts_on_disk_error;
+        let may_abort = logged.after_disk_error && !system.node.handles_disk_errors;
         let is_reported = logged.report.as_ref().is_some_and(|(severity, _)| match severity {
             Severity::MemoryError | Severity::Survived => true,
             Severity::Panic | Severity::Signal => !may_abort,
@@ -140,7 +143,7 @@ impl RunningCluster {
                     && !(was_stopped && (status.success() || signal(status) == Some(Signal::SIGTERM)))
             }
         });
-        let crash = is_reported || is_crash(status, facts.panic_status, may_abort);
+        let crash = is_reported || is_crash(status, system.node.panic_status, may_abort);
         if was_stopped {
             self.states().terminated.insert(node, describe_status(status));
             if !crash {
@@ -149,10 +152,10 @@ impl RunningCluster {
         } else if intent == Some(ExitIntent::Retry) {
             // The node waits for work of the others, which faster clocks do not speed up.
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY);
-        } else if facts.restarts && intent != Some(ExitIntent::Removed) {
+        } else if system.node.restart && intent != Some(ExitIntent::Removed) {
             self.states().restarts.insert(node, Instant::now() + RESTART_DELAY / self.shared.plan.speed());
         }
-        let at_point = facts.failpoints.map(|points| points.exit_status);
+        let at_point = system.failpoints.as_ref().map(|points| points.exit_status);
         if at_point.is_some() && status.code() == at_point && self.states().armed.contains(&node) {
             self.states().at_failpoint.insert(node, describe_status(status));
             return;
@@ -164,10 +167,9 @@ impl RunningCluster {
             );
         }
         let cause = cause(status, logged);
-        // A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
-        let may_be_ours = self.network().kind() == SandboxKind::Loopback && INTERRUPTION.is_match(&cause);
+        let may_be_ours = self.may_be_from_relay(&cause);
         if may_be_ours {
-            status_seen += ", perhaps because of the relay (repeat the run with namespaces)";
+            status_seen += FROM_RELAY;
         }
         let death = Death {
             node,
@@ -183,10 +185,15 @@ impl RunningCluster {
         self.states().unreported.push((death, path, bytes));
     }
 
+    /// A signal can interrupt a call that waits for the relay, such as `bind`, which never happens on a real machine.
+    fn may_be_from_relay(&self, cause: &str) -> bool {
+        self.network().kind() == SandboxKind::Loopback && INTERRUPTION.is_match(cause)
+    }
+
     /// Returns why a node may have ended on purpose.
     fn intent(&self, node: NodeId, status: ExitStatus, logged: &LoggedEnd) -> Option<ExitIntent> {
-        let facts = self.shared.system.facts();
-        let is_orderly = signal(status).is_none() && status.code() != Some(facts.panic_status);
+        let system = self.shared.system;
+        let is_orderly = signal(status).is_none() && status.code() != Some(system.node.panic_status);
         // The kernel sends SIGKILL when memory runs out.
         if logged.after_disk_error && signal(status) != Some(Signal::SIGKILL) {
             return Some(ExitIntent::DiskError);
@@ -196,16 +203,16 @@ impl RunningCluster {
         if is_orderly && self.states().removed.contains(&node) && is_about(&REMOVAL) {
             return Some(ExitIntent::Removed);
         }
-        let description = &facts.described?.description;
+
         let compiled = |pattern| Regex::new(pattern).expect("descriptions are checked when they are read");
-        if let Some(retry) = description.node.retry.as_deref().map(compiled)
+        if let Some(retry) = system.node.retry.as_deref().map(compiled)
             && is_orderly
             && logged.lines.iter().any(|line| retry.is_match(line))
             && is_about(&retry)
         {
             return Some(ExitIntent::Retry);
         }
-        let stop = compiled(description.exceptions.get(&Exception::StopOnClockSkew)?.log()?);
+        let stop = compiled(system.exceptions.get(&Exception::StopOnClockSkew)?.log()?);
         // The message must be the reason for the end. An earlier warning about the clock excuses no other crash.
         let message = logged.report.as_ref().map(|(_, text)| text).or(logged.last_words.as_ref())?;
         (stop.is_match(message) && signal(status).is_none_or(|signal| signal == Signal::SIGABRT))
@@ -219,7 +226,21 @@ impl RunningCluster {
             for node in cluster.node_ids() {
                 let lines = cluster.errors(node, is_last).take(is_last);
                 for (panic, text) in lines {
-                    recorder.record(|time| Event::NodeError { time, node, panic, text });
+                    if panic && cluster.may_be_from_relay(&text) {
+                        // A part of the node has ended, so the run is neither valid nor a proof of a crash.
+                        let status = format!("a panic of one of its threads or processes{FROM_RELAY}");
+                        recorder.record(|time| Event::Death {
+                            time,
+                            node,
+                            status,
+                            crash: false,
+                            cause: text,
+                            intent: None,
+                            log: Vec::new(),
+                        });
+                    } else {
+                        recorder.record(|time| Event::NodeError { time, node, panic, text });
+                    }
                 }
             }
             let earlier = std::mem::take(&mut cluster.states().boot_deaths);

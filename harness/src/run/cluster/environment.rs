@@ -19,7 +19,7 @@ use nix::unistd::Pid;
 
 use super::RunningCluster;
 use crate::error::{Error, Result};
-use crate::plan::Plan;
+use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::spec::left_out::{LeftOut, Omitted};
 use nemesis::cluster::machine::{PrivateDirectory, TEMPORARY};
@@ -210,10 +210,10 @@ pub(super) fn disks(plan: &Plan, run: &RunDir) -> Result<BTreeMap<NodeId, Arc<Di
         let at = at.canonicalize().map_err(|error| Error::io("find", &at, &error))?;
         let disk = Disk::mount(Path::new(disk::DEVICE), &at, disk::CAPACITY_BYTES)
             .map_err(|error| Error::harness(&error).help(error.help()))?;
-        let mean_us = SYNC_US[plan.streams.nodes as usize % SYNC_US.len()];
+        let mean_us = SYNC_US[plan.seed_of(RandomStream::Nodes) as usize % SYNC_US.len()];
         disk.set_sync_time(
             Duration::from_micros(mean_us) / plan.speed(),
-            nemesis::Rng::new(plan.streams.nodes, node.0.into()),
+            nemesis::Rng::new(plan.seed_of(RandomStream::Nodes), node.0.into()),
         );
         Ok((node, Arc::new(disk)))
     };

@@ -11,7 +11,7 @@ use checkers::STOP_LIMIT_NS;
 use checkers::log_lines::{is_error, printable};
 use checkers::text::identity;
 use regex::Regex;
-use systems::{Facts, NodeSpec};
+use systems::{NodeSpec, System};
 
 use super::crash_report::{CrashReport, Severity, last_words};
 use crate::run::observer::Tail;
@@ -77,14 +77,14 @@ pub(super) struct Errors {
 }
 
 impl Errors {
-    pub(super) fn new(node: &NodeSpec, facts: &Facts) -> Self {
-        let own_panic = facts.described.and_then(|file| file.description.node.panic.as_deref());
+    pub(super) fn new(node: &NodeSpec, system: &System) -> Self {
+        let own_panic = system.node.panic.as_deref();
         let stream = |path| OutputStream { tail: Tail::new(path), open: None, recent: VecDeque::new() };
         Self {
             streams: [node.stdout(), node.stderr()].map(stream),
             own_panic: own_panic
                 .map(|pattern| Regex::new(pattern).expect("descriptions are checked when they are read")),
-            aborts_on_disk_error: facts.aborts_on_disk_error,
+            aborts_on_disk_error: !system.node.handles_disk_errors,
             disk_errors: 0,
             disk_error_at: None,
             last_report: None,

@@ -7,16 +7,11 @@ use nemesis::cluster::{ClusterError, Failpoints};
 use super::RunningCluster;
 
 impl Failpoints for RunningCluster {
-    fn points(&self) -> &'static [&'static str] {
-        self.shared.system.facts().failpoints.map_or(&[], |points| points.usual)
+    fn points(&self) -> Vec<&'static str> {
+        self.shared.system.failpoints.iter().flat_map(|points| &points.usual).map(String::as_str).collect()
     }
 
     fn arm(&mut self, node: NodeId, points: &[&str], nth: u64) -> Result<(), ClusterError> {
-        let known = self.shared.system.facts().failpoints.map_or(&[][..], |points| points.all);
-        if let Some(point) = points.iter().find(|point| !known.contains(point)) {
-            let reason = format!("unknown failpoint `{point}`; known failpoints: {}", known.join(", "));
-            return Err(ClusterError::Refused { action: "arm a failpoint of", node, reason });
-        }
         self.states().armed.insert(node);
         self.states().at_failpoint.remove(&node);
         let lines = points.iter().map(|point| format!("{point}=crash@{nth}\n"));

@@ -9,7 +9,7 @@ use checkers::history::{Backup, NodeId};
 use checkers::trace::{Members, ReportedSettings, TraceEvent};
 use nemesis::cluster::{Answer, ClusterError, Compacted, Maintenance, Processes, Suffrage, VersionChange};
 use systems::program::Program;
-use systems::{Action, DescriptionFile, NodeSpec};
+use systems::{Action, ActionError, DescriptionFile, NodeSpec};
 
 use super::RunningCluster;
 use crate::os::clock::monotonic_ns;
@@ -23,7 +23,7 @@ impl Maintenance for RunningCluster {
     }
 
     fn prepare_version(&mut self, node: NodeId) -> Answer<()> {
-        match self.system().facts().action(Action::ChangeVersion) {
+        match self.system().action(Action::ChangeVersion) {
             Some(_) => {
                 self.request("prepare", node, |api, spec| api.maintain(Action::ChangeVersion, spec, None))
             }
@@ -37,7 +37,7 @@ impl Maintenance for RunningCluster {
         let [Some(from), Some(to)] = self.programs(node) else {
             return Err(refused("the plan has only one version"));
         };
-        if let Some(reason) = self.system().facts().version_changes.refusal(&from.version, &to.version) {
+        if let Some(reason) = self.system().version_changes.refusal(&from.version, &to.version) {
             return Err(refused(reason));
         }
         let changed = &mut self.states().changed;
@@ -113,9 +113,9 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Returns the members and the settings that a node reports. An error is a message for the user.
-    pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, String> {
-        let api = self.system().facts().operator.ok_or("the system cannot list its members")?;
+    /// Returns the members and the settings that a node reports.
+    pub(crate) fn configuration(&self, node: NodeId) -> Result<ReportedSettings, ActionError> {
+        let api = &self.system().file;
         let all = api.members(self.spec(node))?;
         let (voters, learners) = all.keys().partition(|node| all[*node].0 == Suffrage::Voter);
         Ok(ReportedSettings {
@@ -140,14 +140,16 @@ impl RunningCluster {
         &self,
         action: &'static str,
         node: NodeId,
-        procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, String> + Send + 'static,
+        procedure: impl FnOnce(&DescriptionFile, &NodeSpec) -> Result<T, ActionError> + Send + 'static,
     ) -> Answer<T> {
-        let api = self.system().facts().operator;
+        let api = &self.system().file;
         let spec = self.spec(node).clone();
         Answer::of(move || {
-            let api = api.ok_or_else(|| "the system has no such procedure".to_owned());
-            let refused = |reason| ClusterError::Refused { action, node, reason };
-            api.and_then(|api| procedure(api, &spec)).map_err(refused)
+            procedure(api, &spec).map_err(|error| ClusterError::Refused {
+                action,
+                node,
+                reason: error.to_string(),
+            })
         })
     }
 }

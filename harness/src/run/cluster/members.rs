@@ -80,7 +80,7 @@ impl Membership for RunningCluster {
             position.wait();
             let refused =
                 |reason| ClusterError::Refused { action: "list the members of", node: asked, reason };
-            let members = api.members(&spec).map_err(refused)?;
+            let members = api.members(&spec).map_err(|error| refused(error.to_string()))?;
             Ok(members.into_iter().map(|(node, (suffrage, _))| (node, suffrage)).collect())
         })
     }
@@ -139,7 +139,7 @@ impl Membership for RunningCluster {
 
 impl RunningCluster {
     fn api(&self) -> &'static DescriptionFile {
-        self.system().facts().operator.expect("`membership` returns `None` for systems without actions")
+        &self.system().file
     }
 
     /// Sends the request to the leader, because every other node would forward it to the leader.
@@ -152,7 +152,7 @@ impl RunningCluster {
         let position = ChangeOrder::new(&self.shared.changes, Some(leader));
         Answer::of(move || {
             position.wait();
-            api.change(change, &leader_spec, &spec).map_err(refused)
+            api.change(change, &leader_spec, &spec).map_err(|error| refused(error.to_string()))
         })
     }
 }

@@ -9,15 +9,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use checkers::history::NodeId;
+use checkers::timeline::CounterValues;
 use checkers::trace::{SecondResponse, TraceEvent};
 use clients::PausedClients;
 use errors::Errors;
 use machine::RunningNode;
 use members::MemberChanges;
 use nemesis::clock::NodeClock;
-use nemesis::cluster::{
-    Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes, Signals,
-};
+use nemesis::cluster::{Clients, Clocks, Disks, Failpoints, Links, Maintenance, Membership, Processes};
 use nemesis::disk::{Disk, FaultyDisk};
 use nemesis::faults::Needs;
 use nemesis::net::Network;
@@ -27,8 +26,8 @@ use rand_pcg::Pcg64Mcg;
 use systems::{Action, NodeSpec, StateDigest, System};
 
 use crate::error::{Error, Result};
-use crate::plan::Plan;
 use crate::plan::consent::Admitted;
+use crate::plan::{Plan, RandomStream};
 use crate::results::run_dir::RunDir;
 use crate::run::observer::{ObservedFiles, Observer};
 use nemesis::cluster::machine::{Machine, PrivateDirectory};
@@ -54,7 +53,7 @@ pub struct RunningCluster {
 }
 
 struct ClusterParts {
-    system: &'static dyn System,
+    system: &'static System,
     plan: Plan,
     run: RunDir,
     specs: BTreeMap<NodeId, NodeSpec>,
@@ -112,7 +111,7 @@ struct NodeStates {
 impl RunningCluster {
     /// Creates the cluster of a plan on this network, without starting the nodes.
     pub fn new(plan: &Admitted<Plan>, run: &RunDir, network: Network) -> Result<Self> {
-        let system = systems::of(&plan.system, plan.described.as_ref())?;
+        let system = plan.system();
         let nodes = plan.node_ids();
         let members = nodes.iter().map(|&node| (node, network.address(node))).collect::<Vec<_>>();
         if network.kind().has_namespaces()
@@ -122,7 +121,7 @@ impl RunningCluster {
             tracing::warn!(%error, "failed to replace /etc/hosts in the sandbox; the names of the nodes do not resolve");
         }
         let disks = environment::disks(plan, run)?;
-        let mut seeds = Pcg64Mcg::seed_from_u64(plan.streams.nodes);
+        let mut seeds = Pcg64Mcg::seed_from_u64(plan.seed_of(RandomStream::Nodes));
         // Nodes read a failpoint file only if a fault of the plan needs failpoints.
         let has_failpoints = plan.schedule.needs(Needs::Failpoints);
         let shared = Arc::default();
@@ -131,7 +130,7 @@ impl RunningCluster {
             .map(|&(id, _)| {
                 let usual = NodeSpec::new(id, members.clone(), &run.node(id));
                 let spec = NodeSpec {
-                    listen_address: network.publish(id, system.facts().proxied_ports),
+                    listen_address: network.publish(id, &system.node.ports),
                     data_dir: disks.get(&id).map_or_else(|| run.data(id), |disk| disk.data()),
                     failpoints: has_failpoints.then(|| run.node(id).join("failpoints")),
                     program: plan.program.clone(),
@@ -145,12 +144,12 @@ impl RunningCluster {
             .collect::<BTreeMap<_, _>>();
         let observed = |spec: &NodeSpec| ObservedFiles {
             node: spec.id,
-            observe: system.observe(spec),
+            observe: system.file.observe(spec),
             trace: spec.trace.clone(),
             logs: run.logs(spec.id).into(),
         };
         let observer = Observer::start(specs.values().map(observed).collect())?;
-        if let Some(file) = system.facts().described {
+        if let Some(file) = system.recorded() {
             for (period, ask, spec) in specs.values().flat_map(|spec| {
                 file.polls().into_iter().map(move |(period, ask)| (period, ask, spec.clone()))
             }) {
@@ -158,8 +157,7 @@ impl RunningCluster {
             }
         }
         let clocks = environment::clocks(plan, &nodes)?;
-        let errors =
-            specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, &system.facts())))).collect();
+        let errors = specs.values().map(|spec| (spec.id, Mutex::new(Errors::new(spec, system)))).collect();
         Ok(Self {
             shared: Arc::new(ClusterParts {
                 system,
@@ -205,7 +203,7 @@ impl RunningCluster {
     }
 
     /// The system under test.
-    pub fn system(&self) -> &'static dyn System {
+    pub fn system(&self) -> &'static System {
         self.shared.system
     }
 
@@ -241,12 +239,12 @@ impl RunningCluster {
     /// its trace contains no state.
     pub fn record_states(&self) -> Result<()> {
         let specs = self.shared.specs.values().collect::<Vec<_>>();
-        let Some(file) = self.system().facts().action(Action::Digest).filter(|_| specs.len() > 1) else {
+        let Some(file) = self.system().action(Action::Digest).filter(|_| specs.len() > 1) else {
             return Ok(());
         };
         let states = file
             .digests(&specs)
-            .inspect_err(|reason| tracing::warn!(reason, "failed to read the states of the nodes"));
+            .inspect_err(|reason| tracing::warn!(%reason, "failed to read the states of the nodes"));
         for StateDigest { node, index, digest } in states.unwrap_or_default() {
             self.append_to_trace(node, [TraceEvent::State { index, state: digest }])?;
         }
@@ -287,11 +285,11 @@ impl nemesis::cluster::Cluster for RunningCluster {
     }
 
     fn failpoints(&mut self) -> Option<&mut dyn Failpoints> {
-        self.shared.system.facts().failpoints.is_some().then_some(self as &mut dyn Failpoints)
+        self.shared.system.failpoints.is_some().then_some(self as &mut dyn Failpoints)
     }
 
     fn membership(&mut self) -> Option<&mut dyn Membership> {
-        self.shared.system.facts().operator.is_some().then_some(self as &mut dyn Membership)
+        Some(self)
     }
 
     fn maintenance(&mut self) -> Option<&mut dyn Maintenance> {
@@ -302,15 +300,14 @@ impl nemesis::cluster::Cluster for RunningCluster {
         Some(self)
     }
 
-    fn signals(&self) -> Signals {
-        let mut signals =
-            Signals { leader: nemesis::cluster::Cluster::leader(self), ..self.shared.observer.signals() };
-        for (&node, seen) in &mut signals.nodes {
-            let others = self.shared.specs.keys().filter(|&&other| other != node);
-            let packets = others.map(|&other| self.network().counters(node, other).seen).sum();
-            let syncs = self.shared.disks.get(&node).map_or(0, |disk| disk.counts().syncs);
-            seen.events.extend([("packet".to_owned(), packets), ("sync".to_owned(), syncs)]);
+    fn counts(&self) -> CounterValues {
+        let mut counts = self.shared.observer.counts();
+        for &node in self.shared.specs.keys() {
+            for &other in self.shared.specs.keys().filter(|&&other| other != node) {
+                counts.add("packets", node, self.network().counters(node, other).seen);
+            }
+            counts.add("syncs", node, self.shared.disks.get(&node).map_or(0, |disk| disk.counts().syncs));
         }
-        signals
+        counts
     }
 }

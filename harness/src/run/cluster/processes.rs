@@ -216,8 +216,8 @@ impl RunningCluster {
             first.get_or_insert(process.pid());
             machine.add(name, process);
         }
-        if let Some(file) = self.system().facts().described.filter(|file| !file.description.steps.is_empty())
-        {
+        let file = &self.system().file;
+        if !file.description.steps.is_empty() {
             machine.steps = Arc::new(Mutex::new(Some("step 1 has not ended".to_owned())));
             let steps = Arc::downgrade(&machine.steps);
             let report = move |state| steps.upgrade().map(|steps| *steps.lock() = state).is_some();

@@ -1,4 +1,4 @@
-//! Derives the current leader and the log position of each node from the traces. The observed state is used by the
+//! Keeps the timeline of a run while it happens. It is used by the
 //! progress line, by faults that target the leader, and by steps that wait for an event.
 //!
 //! A thread reads the lines that the nodes append to their traces. The thread notices a new leader some milliseconds
@@ -7,19 +7,17 @@
 //! translates the log into a trace ([`source`]). This module also adds the end of a node's processes to the trace,
 //! because a node cannot report its own end.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use checkers::history::{NodeId, Op};
+use checkers::Trace;
+use checkers::history::{NodeId, Time};
+use checkers::timeline::{CounterValues, Moment, Timeline};
 use checkers::trace::{Progress, TraceEvent};
-use nemesis::cluster::{NodeSignals, Signals, Succession};
 use parking_lot::Mutex;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use source::TraceSource;
 use systems::Observe;
 pub(crate) use tail::Tail;
@@ -27,6 +25,7 @@ pub(crate) use tail::Tail;
 use crate::error::{Error, Result};
 use crate::os::logs::BoundedLog;
 use crate::os::periodic::Periodic;
+use crate::run::monotonic_ns;
 
 mod source;
 mod tail;
@@ -99,26 +98,13 @@ pub struct ObservedFiles {
     pub logs: Vec<PathBuf>,
 }
 
-#[derive(Debug, Default)]
 struct ObservedCluster {
     nodes: BTreeMap<NodeId, NodeView>,
-    /// The highest term in which a leader was observed, and that leader.
-    newest: Option<(u64, NodeId)>,
-    /// Number of leader changes since the first leader.
-    changes: u64,
-    /// The term of the newest leader at the time of the last acknowledged write.
-    written_term: u64,
-    succession: Succession,
+    timeline: Timeline,
 }
 
 #[derive(Clone, Debug, Default)]
 struct NodeView {
-    /// The term in which the node is leader. `None` if the node is not leader.
-    leads: Option<u64>,
-    /// The last role that the trace contains, such as `follower`. `None` if the node is down or has reported no role.
-    role: Option<String>,
-    term: u64,
-    signals: NodeSignals,
     /// The number of lines in the trace.
     lines: u64,
     /// The last response to a status request, with its time.
@@ -134,7 +120,9 @@ impl Observer {
             let source = TraceSource::new(node, observe, trace.clone());
             sources.insert(node, Mutex::new(source.map_err(|error| Error::io("create", &trace, &error))?));
         }
-        let traces = Arc::new(Traces { view: Mutex::default(), sources, error: Mutex::default() });
+        let timeline = Timeline::new(&Vec::from_iter(sources.keys().copied()));
+        let view = Mutex::new(ObservedCluster { nodes: BTreeMap::new(), timeline });
+        let traces = Arc::new(Traces { view, sources, error: Mutex::default() });
         let shared = Arc::clone(&traces);
         let read = move |is_last| {
             shared.read_all();
@@ -187,56 +175,33 @@ impl Observer {
 
     /// The leader of the highest known term, and that term. This leader may be down or isolated by now.
     pub fn leader(&self) -> Option<(NodeId, u64)> {
-        self.traces.view.lock().leader()
-    }
-
-    /// Number of leader changes since the first leader. A new election of the same leader in a later term also counts
-    /// as a change.
-    pub fn leader_changes(&self) -> u64 {
-        self.traces.view.lock().changes
+        self.traces.view.lock().timeline.state.leader()
     }
 
     /// The role and the term of a node, such as `follower` and 5. `None` if the node is down or has reported no role.
     pub fn role(&self, node: NodeId) -> Option<(String, u64)> {
-        let view = self.traces.view.lock();
-        let seen = view.nodes.get(&node)?;
-        Some((seen.role.clone()?, seen.term))
+        let state = self.traces.view.lock().timeline.state.nodes[&node];
+        Some((serde_json::json!(state.role?).as_str()?.to_owned(), state.term))
     }
 
     /// Forgets the observed terms and indexes, because a restored cluster counts them from the beginning. All nodes must be down.
     pub fn forget_cluster(&self) {
         let mut view = self.traces.view.lock();
-        view.newest = view.newest.map(|(_, leader)| (0, leader));
-        view.nodes.values_mut().for_each(|seen| (seen.term, seen.status) = (0, None));
+        view.timeline.state.newest = view.timeline.state.newest.map(|(_, leader)| (0, leader));
+        view.nodes.values_mut().for_each(|seen| seen.status = None);
     }
 
-    /// Notes an operation that a client sends to this node, and returns the number of the request.
-    pub fn invoked(&self, node: NodeId, op: &Op) -> u64 {
-        self.traces.view.lock().succession.invoked(node, op)
-    }
-
-    /// Counts an operation that a client completed through this node. `write` is the operation, if it has written.
-    pub fn acknowledged(&self, node: NodeId, request: u64, write: Option<&Op>) {
+    /// Adds what a client or the nemesis has just done to the timeline, and returns its time.
+    pub fn follow(&self, moment: Moment<'_>) -> Time {
         let mut view = self.traces.view.lock();
-        if let Some(write) = write {
-            view.written_term = view.newest.map_or(0, |(term, _)| term);
-            view.succession.wrote(node, write, request);
-        }
-        view.nodes.entry(node).or_default().signals.acknowledged += 1;
+        let now = monotonic_ns();
+        view.timeline.follow(now, moment);
+        now
     }
 
-    /// The observed state of all nodes. The reported leader may be down, because the observer cannot determine whether
-    /// a node is up.
-    pub fn signals(&self) -> Signals {
-        let view = self.traces.view.lock();
-        Signals {
-            leader: view.leader().map(|(node, _)| node),
-            elections: view.newest.map_or(0, |_| view.changes + 1),
-            written_term: view.written_term,
-            succession: view.succession.clone(),
-            is_injecting: false,
-            nodes: view.nodes.iter().map(|(&node, seen)| (node, seen.signals.clone())).collect(),
-        }
+    /// The counters so far.
+    pub fn counts(&self) -> CounterValues {
+        self.traces.view.lock().timeline.counts()
     }
 
     /// Records that a node is about to start; with `is_empty`, after its data was deleted.
@@ -249,92 +214,20 @@ impl Observer {
     /// returns.
     pub fn down(&self, node: NodeId) {
         self.traces.follow(node, TraceSource::exit);
-        let mut view = self.traces.view.lock();
-        let seen = view.nodes.entry(node).or_default();
-        (seen.leads, seen.role) = (None, None);
+        // The line of the exit may not have been written.
+        self.traces.view.lock().timeline.state.nodes.entry(node).or_default().role = None;
     }
 }
 
-/// The fields of a trace line that the observer uses. Other fields are ignored, and unknown events are only counted.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct TraceEventFields<'a> {
-    event: Cow<'a, str>,
-    role: Option<Cow<'a, str>>,
-    term: u64,
-    index: u64,
-    first_index: u64,
-    from_index: u64,
-    last_index: u64,
-    last: Option<u64>,
-    commit: Option<u64>,
-    entries: Vec<IgnoredAny>,
-}
-
-/// Updates the observed state of the cluster with lines from a node's trace.
+/// Adds lines of a node's trace to the timeline. A damaged line is reported when the run is judged.
 fn update_view(node: NodeId, lines: &[u8], view: &Mutex<ObservedCluster>) {
-    let lines = lines.split(|&byte| byte == b'\n');
-    let parsed: Vec<TraceEventFields<'_>> =
-        lines.filter_map(|line| serde_json::from_slice(line).ok()).collect();
-    let mut view = view.lock();
-    for line in &parsed {
-        view.update_view(node, line);
-    }
-}
-
-impl ObservedCluster {
-    fn leader(&self) -> Option<(NodeId, u64)> {
-        self.nodes.iter().filter_map(|(&node, seen)| Some((node, seen.leads?))).max_by_key(|&(_, term)| term)
-    }
-
-    fn update_view(&mut self, node: NodeId, line: &TraceEventFields<'_>) {
-        let seen = self.nodes.entry(node).or_default();
-        seen.lines += 1;
-        count(&mut seen.signals, line);
-        match &*line.event {
-            "role" => seen.role = line.role.as_deref().map(ToOwned::to_owned),
-            "boot" => seen.role = Some("follower".to_owned()),
-            "exit" => seen.role = None,
-            "term" => (),
-            _ => return,
+    for line in String::from_utf8_lossy(lines).split_inclusive('\n') {
+        let parsed = Trace::parse(line, "", node);
+        let mut view = view.lock();
+        view.nodes.entry(node).or_default().lines += 1;
+        for line in parsed.iter().flat_map(|(trace, _)| trace.lines()) {
+            view.timeline.follow(monotonic_ns(), Moment::Traced(node, &line.event));
         }
-        seen.term = line.term.max(seen.term);
-        let leads = line.event == "role" && line.role.as_deref() == Some("leader");
-        seen.leads = leads.then_some(line.term);
-        let newer = self.newest.is_none_or(|(term, _)| line.term > term);
-        if leads && newer {
-            self.changes += u64::from(self.newest.is_some());
-            self.newest = Some((line.term, node));
-            self.succession.elected(node);
-        }
-    }
-}
-
-/// Updates the signals of a node with a line from its trace.
-fn count(signals: &mut NodeSignals, line: &TraceEventFields<'_>) {
-    match signals.events.get_mut(&*line.event) {
-        Some(times) => *times += 1,
-        None => drop(signals.events.insert(line.event.to_string(), 1)),
-    }
-    match &*line.event {
-        "role" => {
-            let role = format!("role {}", line.role.as_deref().unwrap_or_default());
-            *signals.events.entry(role).or_default() += 1;
-        }
-        "boot" => signals.last_index = line.last_index,
-        "append" => signals.last_index = (line.first_index + line.entries.len() as u64).saturating_sub(1),
-        "truncate" => signals.last_index = line.from_index.saturating_sub(1),
-        "commit" => signals.commit_index = signals.commit_index.max(line.index),
-        "progress" => {
-            signals.commit_index = signals.commit_index.max(line.commit.unwrap_or(0));
-            signals.last_index = line.last.unwrap_or(signals.commit_index);
-        }
-        // A snapshot contains only committed entries.
-        "restore" => {
-            signals.commit_index = signals.commit_index.max(line.index);
-            signals.last_index = signals.last_index.max(line.index);
-        }
-        _ => (),
     }
 }
 
@@ -370,27 +263,7 @@ mod tests {
         wait(None);
         trace.write_all(b"{\"event\":\"role\",\"role\":\"leader\",\"term\":5}\n").expect("write");
         wait(Some((NodeId(2), 5)));
-        assert_eq!(observer.leader_changes(), 1);
-        observer.acknowledged(NodeId(2), 1, None);
-        let lines = [
-            r#"{"event":"append","term":5,"first_index":4,"entries":[[5,"a"],[5,"b"]]}"#,
-            r#"{"event":"commit","term":5,"index":4,"entry_term":5}"#,
-            r#"{"event":"something-new","index":99}"#,
-        ];
-        trace.write_all((lines.join("\n") + "\n").as_bytes()).expect("write");
-        let deadline = Instant::now() + Duration::from_secs(20);
-        let seen = loop {
-            let signals = observer.signals();
-            let node = signals.nodes[&NodeId(2)].clone();
-            if node.events.contains_key("something-new") {
-                assert_eq!((signals.leader, signals.elections), (Some(NodeId(2)), 2));
-                break node;
-            }
-            assert!(Instant::now() < deadline, "the last line was not read");
-            thread::sleep(READ_PERIOD);
-        };
-        assert_eq!((seen.acknowledged, seen.last_index, seen.commit_index), (1, 5, 4));
-        assert_eq!((seen.events["role leader"], seen.events["append"]), (2, 1));
+        assert_eq!(observer.counts().get("leader_changes", Some(NodeId(2))), 1);
         std::fs::remove_file(path).expect("the temporary file is ours");
     }
 }

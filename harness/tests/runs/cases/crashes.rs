@@ -19,6 +19,8 @@ fn retries_are_counted_and_limited() {
     let checkout = Checkout::new("retry");
     // One exit may precede the receipt of the heal, from which the retries are counted.
     checkout.write("store.py", &checkout.read("store.py").replace("starts <= 12", "starts <= 13"));
+    // The final heal, which begins a new count, must precede the retries.
+    checkout.write("one-kill.toml", &checkout.read("one-kill.toml").replace("wait 1.8s", ""));
     let text =
         checkout.run(2, &format!("{STORE} --scenario one-kill.toml --param flaw=retry --recovery-limit 60"));
     assert!(text.contains("join-retry 1") && text.contains("after the limit of 10 retries"), "{text}");

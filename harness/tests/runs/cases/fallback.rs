@@ -69,13 +69,13 @@ fn the_first_run_does_the_whole_job_with_few_descriptors_and_fits_the_terminal()
         "linearizable (",
         "no lost write (",
         "recovery after the heal (5 nodes)",
-        "left out packet and disk faults",
+        "not covered: packet and disk faults",
     ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     assert!(text.lines().all(|line| line.chars().count() <= 80 || line.ends_with("report.html")), "{text}");
     assert!(text.contains("report.html") && checkout.path("results/latest/report.html").is_file());
-    assert!(checkout.read("results/latest/plan.json").contains("paused-leader-returns"));
+    assert!(checkout.read("results/latest/plan.json").contains("two_leaders"));
 }
 
 #[apply(case)]
@@ -83,7 +83,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
     refuse(&[libc::SYS_unshare, libc::SYS_seccomp, libc::SYS_ptrace]);
     let checkout = Checkout::without_python("cooperative");
     let text = checkout.run(1, "test --seed 1 --bug stale-read --check-quorum off --keep-going");
-    assert!(text.contains("stale read") && text.contains("left out clock-rate"), "{text}");
+    assert!(text.contains("stale read") && text.contains("not covered: clock-rate"), "{text}");
     assert_eq!(faults(&checkout, "installed"), "kill,partition,pause");
     let text = checkout.run(255, "test --system black-box --runs 4");
     assert_eq!(text.matches("cannot run black-box").count(), 1, "{text}");
@@ -94,8 +94,7 @@ fn without_seccomp_and_ptrace_a_stale_read_is_found_and_other_systems_get_one_er
 fn daemons_get_partitions_delays_resets_kills_and_pauses() {
     let checkout = in_container("relay");
     let all = "delay,kill,partition-clients,partition-one-way,partition-refuse,pause,reset-connections";
-    let text =
-        checkout.run(0, &format!("{DAEMONS} --faults {all} --max-concurrent-faults 1 --time-limit 35"));
+    let text = checkout.run(0, &format!("{DAEMONS} --faults {all} --time-limit 35"));
     assert_eq!(faults(&checkout, "installed"), all, "{text}");
 }
 
@@ -105,7 +104,7 @@ fn a_partition_that_datagrams_or_unix_sockets_bypass_is_not_installed() {
     for (mode, means) in [("udp", "UDP"), ("connected-udp", "UDP"), ("unix", "Unix sockets")] {
         let text = checkout
             .run(2, &format!("{DAEMONS} --param mode={mode} --faults partition:follower --time-limit 6"));
-        assert!(text.contains(&format!("left out {means}")), "{text}");
+        assert!(text.contains(&format!("not covered: {means}")), "{text}");
         assert_eq!(faults(&checkout, "installed"), "");
         assert_eq!(faults(&checkout, "indeterminate"), "partition");
     }
@@ -124,7 +123,7 @@ fn no_client_program_and_no_node_reaches_another_server_of_the_machine() {
     checkout.write("foreign.toml", &checkout.read("foreign.toml").replace("PORT", &port.to_string()));
     nix::unistd::mkfifo(&checkout.path("tried"), nix::sys::stat::Mode::S_IRWXU).expect("a temporary file");
     let text = checkout.run(255, "test --system foreign.toml --nodes 1 --faults none");
-    assert!(text.contains("left out a port"), "{text}");
+    assert!(text.contains("not covered: a port"), "{text}");
     assert!(server.accept().is_err());
 }
 
@@ -132,8 +131,13 @@ fn no_client_program_and_no_node_reaches_another_server_of_the_machine() {
 fn a_crash_that_the_relay_may_have_caused_is_unknown_and_another_one_is_invalid() {
     let checkout = in_container("interrupted");
     let store = checkout.read("store.py");
-    for (errno, status) in [(libc::EINTR, 2), (libc::EINVAL, 1)] {
-        let failing = format!("if starts == 2:\n    raise OSError({errno}, os.strerror({errno}))");
+    // The second form stands for a child that panics while its node keeps running.
+    let forms = ["raise ERROR", "print('panic:', ERROR, file=sys.stderr, flush=True)"];
+    for (form, errno, status) in
+        forms.into_iter().flat_map(|form| [(form, libc::EINTR, 2), (form, libc::EINVAL, 1)])
+    {
+        let failing = format!("if starts == 2:\n    {form}")
+            .replace("ERROR", &format!("OSError({errno}, os.strerror({errno}))"));
         checkout.write("store.py", &store.replace("if starts == 2:", &failing));
         let text = checkout
             .run(status, "test --system store.toml --scenario one-kill.toml --param flaw=none --rate 50");

@@ -23,7 +23,7 @@ fn assert_outage(checkout: &Checkout) {
 #[apply(case)]
 fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
     let checkout = Checkout::new("no-failover");
-    let test = "test --seed 1 --system no-failover.toml --nodes 3 --rate 50 --tactics ./kill-then-cut.toml --time-limit 1";
+    let test = "test --seed 1 --system no-failover.toml --nodes 3 --rate 50 --scenario ./kill-then-cut.toml";
     let output = checkout.command(test).output().expect("the harness starts");
     // An overload of the machine makes the same outage unknown.
     if checkout.finding("availability")["doubts"][0]["reason"] != "overload" {
@@ -39,7 +39,7 @@ fn a_leader_that_is_never_replaced_stays_cut_off_until_availability_fails() {
 fn random_faults_and_fixed_waits_last_until_the_failover_too() {
     let checkout = Checkout::new("deaf-leader");
     checkout.write("deaf.toml", "[deaf]\nsteps = \"partition-deaf leader\\nwait 2.1\"");
-    for faults in ["--faults partition-deaf:leader", "--tactics ./deaf.toml"] {
+    for faults in ["--faults partition-deaf:leader", "--scenario ./deaf.toml"] {
         let test = format!("test --simulated --seed 1 --nodes 3 --rate 20 --time-limit 8 {faults}");
         checkout.run(0, &test);
         assert!(checkout.finding("availability")["checked"]["failovers"].as_u64() > Some(0));
@@ -61,8 +61,8 @@ fn a_slight_delay_excuses_no_outage() {
 #[apply(case)]
 fn a_leader_that_reaches_only_a_learner_must_step_down() {
     let checkout = Checkout::new("leader-with-learner");
-    let test = "test --system black-box --simulated --seed 1 --nodes 4 --rate 10 --time-limit 1 \
-                --tactics ./leader-stays-with-a-learner.toml";
+    let test = "test --system black-box --simulated --seed 1 --nodes 4 --rate 10 \
+                --scenario ./leader-stays-with-a-learner.toml";
     checkout.run(0, test);
     assert!(checkout.finding("check-quorum")["opportunities"].as_u64() > Some(0));
     checkout.run(1, &format!("{test} --bug no-check-quorum"));
@@ -72,8 +72,8 @@ fn a_leader_that_reaches_only_a_learner_must_step_down() {
 #[apply(case)]
 fn a_learner_must_catch_up() {
     let checkout = Checkout::new("learner-stays");
-    let test = "test --system black-box --simulated --seed 1 --nodes 3 --rate 10 --time-limit 1 \
-                --snapshot-entries 2 --tactics ./learner-stays.toml";
+    let test = "test --system black-box --simulated --seed 1 --nodes 3 --rate 10 \
+                --snapshot-entries 2 --scenario ./learner-stays.toml";
     checkout.run(0, test);
     checkout.run(1, &format!("{test} --bug no-snapshot-for-laggard"));
     let finding = checkout.finding("replication");
@@ -96,10 +96,7 @@ fn a_removal_waits_for_the_heal_of_the_previous_one() {
     checkout.write("slow-return.toml", &checkout.read("slow-return.toml").replace(r#""5""#, r#""2""#));
     let removal = "remove-member follower\\nuntil injected\\nheal\\n";
     checkout.write("twice.toml", &format!("[twice]\nsteps = \"{removal}{removal}\""));
-    checkout.run(
-        0,
-        "test --seed 1 --system slow-return.toml --nodes 3 --speed 1 --time-limit 1 --tactics ./twice.toml",
-    );
+    checkout.run(0, "test --seed 1 --system slow-return.toml --nodes 3 --speed 1 --scenario ./twice.toml");
     let records = records(&checkout, "remove-member");
     assert_eq!(
         Vec::from_iter(records.iter().map(|record| &record["phase"])),
@@ -114,7 +111,7 @@ fn a_disk_fault_counts_only_if_the_data_is_on_that_disk() {
     let checkout = Checkout::new("data-in-cwd");
     let steps = "wait 0.3\\nuntil 30 answers\\npower-loss all\\nuntil injected";
     checkout.write("power.toml", &format!("[power]\nnodes = [1]\nsteps = \"{steps}\""));
-    let test = "test --seed 1 --nodes 1 --speed 1 --time-limit 1 --rate 50 --tactics ./power.toml --system";
+    let test = "test --seed 1 --nodes 1 --speed 1 --rate 50 --scenario ./power.toml --system";
     let text = checkout.run(2, &format!("{test} data-in-cwd.toml"));
     assert!(text.contains("n1 stores nothing in {data}"), "{text}");
     assert_eq!(records(&checkout, "power-loss")[0]["receipt"]["outcome"], "indeterminate");

@@ -79,7 +79,7 @@ fn a_search_tolerates_no_death() {
     checkout
         .write("dies-in-search.toml", &checkout.read("dies-in-search.toml").replace("sleep 8", "sleep 3"));
     checkout.write("short.toml", "[short]\nsteps = \"partition follower\\nwait 3\"");
-    let text = checkout.run(1, "test --system dies-in-search.toml --tactics short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
+    let text = checkout.run(1, "test --system dies-in-search.toml --scenario short.toml --nodes 3 --speed 1 --time-limit 4s --runs 3 --jobs 3");
     has(&text, &["node crashed (FATAL: a committed entry is missing from the log)", "in 1 of"]);
 }
 
@@ -114,14 +114,14 @@ fn a_series_names_the_promises_that_no_run_checked() {
 }
 
 #[apply(case)]
-fn a_series_with_changed_tactics_starts_anew() {
-    let checkout = Checkout::new("tactics");
+fn a_series_with_changed_scenarios_starts_anew() {
+    let checkout = Checkout::new("scenarios");
     let run = |fault: &str| {
         checkout.write("mine.toml", &format!("[one]\nsteps = \"{fault} leader\\nuntil successor\""));
-        checkout.run(0, "test --system black-box --simulated --tactics mine.toml --time-limit 5s --runs 1")
+        checkout.run(0, "test --system black-box --simulated --scenario mine.toml --time-limit 5s --runs 1")
     };
     run("kill");
-    has(&run("pause"), &["tactic changed, so the series starts anew"]);
+    has(&run("pause"), &["scenario changed, so the series starts anew"]);
 }
 
 #[apply(case)]
@@ -146,12 +146,10 @@ fn both_sides_of_a_comparison_get_the_same_faults() {
 #[apply(case)]
 fn a_pair_that_misses_its_aim_is_replaced_and_counted() {
     let checkout = Checkout::new("replaced");
-    // The pause is skipped if the clients happen to be slow.
-    let steps = "steps = [{ at_ms = 500, duration_ms = 6400, fault = 'kill', target = 'leader' }, { at_ms = 600, duration_ms = 100, fault = 'pause', target = 'n1', \
-        trigger = { when = { acknowledged = { operations = 11, since = 'start' } }, within_ms = 1, otherwise = 'skip' } }]";
+    // A run that kills a follower misses the expectation.
     checkout.write(
         "mine.toml",
-        &format!("about = ''\nmust = ''\nmay = ''\nmust_not = ''\nnodes = 5\ntime_limit_s = 7\n{steps}"),
+        "[mine]\nsteps = '''wait 2\nkill {follower|leader|leader|leader}\nwait 6\nexpect leader_change'''",
     );
     let summary = checkout.summary(
         "compare --simulated --a pre-vote=off --b pre-vote=on --scenario mine.toml --rate 20 --runs 12",

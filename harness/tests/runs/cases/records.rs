@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::Checkout;
-use crate::common::object;
+use crate::common::{object, shown};
 
 /// Returns a checkout with a failure in `results/saved/lost`.
 fn with_failure(name: &str, flaw: &str) -> Checkout {
@@ -36,7 +36,8 @@ fn a_replay_runs_this_checkout_and_names_the_differences() {
     assert!(laptop.run(254, "replay lost --allow-programs").contains("--system FILE.toml"));
     // Without a network, these commands end after they have named their programs.
     for command in ["shrink lost", "test --plan lost/plan.json"] {
-        let text = laptop.run(255, &format!("{command} --system ./renamed.toml --tun /nonexistent"));
+        let mut command = laptop.command(&format!("{command} --system ./renamed.toml"));
+        let text = shown(&command.env("HARNESS_TUN", "/nonexistent").output().expect("the harness starts"));
         assert!(text.contains("renamed.toml") && text.contains("store.py has changed"), "{text}");
     }
 }

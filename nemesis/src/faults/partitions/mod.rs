@@ -150,6 +150,14 @@ pub(super) fn require_no_bypass(cx: &mut FaultContext<'_>) -> FaultResult {
     if let Some(link) = all_links(&nodes).find(|&link| links.counters(link).bypassed > 0) {
         cx.proof.require(false, SwitchCounters.saw("UDP or a Unix socket bypasses the relay").of(link));
     }
+    if crate::net::foreign::has_client_bypassed()
+        && cx.active.cut.keys().any(|&link| !is_among(&nodes, link.from))
+    {
+        cx.proof.require(
+            false,
+            SwitchCounters.saw("a client has learned the hidden address of a node, and bypasses the relay"),
+        );
+    }
     Ok(())
 }
 

@@ -63,7 +63,7 @@ fn crash_at(cx: &mut FaultContext<'_>, injection: &InjectionParams<'_>, rng: &mu
     let nth = injection.params.get("nth");
     let wait = injection.params.millis("wait_ms");
     let mut points = match injection.params.word("point") {
-        ANY => failpoints(cx.cluster)?.points().to_vec(),
+        ANY => failpoints(cx.cluster)?.points(),
         point => vec![point],
     };
     for &node in injection.targets {

@@ -50,6 +50,11 @@ impl Subnet {
         address.to_bits().wrapping_sub(FIRST.to_bits()) >> SUBNET_BITS < SUBNETS
     }
 
+    /// Whether an address in the subnet of any run is not the public one of its endpoint.
+    pub(super) fn is_hidden(address: IpAddr) -> bool {
+        matches!(address.to_canonical(), IpAddr::V4(address) if address.octets()[2] % 4 != AddressKind::Public as u8)
+    }
+
     pub(in crate::net) fn address(&self, kind: AddressKind, host: u8) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.first | (kind as u32) << 8 | u32::from(host))
     }

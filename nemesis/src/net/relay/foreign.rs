@@ -6,6 +6,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Child, Command};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use nix::errno::Errno;
@@ -18,6 +19,14 @@ use crate::os::seccomp::{CallAnswer, CallListener, Intercepted};
 /// An address of no run. Its ports are taken only by servers that listen on all addresses.
 const UNUSED: Ipv4Addr = Ipv4Addr::new(127, 63, 255, 254);
 
+/// A process has only one run.
+static HAS_BYPASSED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a client has connected to the address at which a node really listens. No fault on its link reaches it there.
+pub fn has_client_bypassed() -> bool {
+    HAS_BYPASSED.load(Ordering::Relaxed)
+}
+
 /// Verifies that a connection to a node's address cannot reach another program. Other addresses always pass.
 ///
 /// # Errors
@@ -26,6 +35,9 @@ const UNUSED: Ipv4Addr = Ipv4Addr::new(127, 63, 255, 254);
 pub fn check_port(address: SocketAddr) -> io::Result<()> {
     if !Subnet::any_contains(address.ip()) {
         return Ok(());
+    }
+    if Subnet::is_hidden(address.ip()) {
+        HAS_BYPASSED.store(true, Ordering::Relaxed);
     }
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.set_reuse_address(true)?;

@@ -382,7 +382,7 @@ fn a_missing_device_is_reported_with_help() {
     assert_eq!(status.code(), Some(255));
     assert!(
         text.contains("failed to open the TUN device /nonexistent/tun: No such file")
-            && text.contains("--tun"),
+            && text.contains("HARNESS_TUN"),
         "{text}"
     );
 }

@@ -43,6 +43,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::error::Error;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, Guard, Lease, OpResult, apply, fail, http, info};
 pub use connection::Posted;
@@ -351,13 +352,15 @@ impl EtcdGateway {
 }
 
 impl Client for EtcdGateway {
-    fn prepare(&mut self) -> BoxFuture<'_, Result<(), String>> {
+    fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async move {
             let is_guarded = self.options.guard == Guard::Range;
             for guards in wire::guards().filter(|_| is_guarded) {
                 self.deadline = Instant::now() + self.options.timeout;
                 let made = self.guarded(Vec::new(), guards).await;
-                made.map_err(|completion| format!("failed to create the guard keys: {completion:?}"))?;
+                made.map_err(|completion| {
+                    Error::machine(format!("failed to create the guard keys: {completion:?}"))
+                })?;
             }
             Ok(())
         })

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 
+use evidence::history::FailureReason;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
@@ -31,7 +32,7 @@ pub(super) struct RedisConnection {
 }
 
 impl RedisConnection {
-    pub(super) async fn open(address: SocketAddr, deadline: Instant) -> Result<Self, String> {
+    pub(super) async fn open(address: SocketAddr, deadline: Instant) -> Result<Self, FailureReason> {
         let connected = timeout_at(deadline, crate::protocol::connect(address)).await;
         let stream = connected.map_err(|_| format!("timeout while connecting to {address}"))?;
         let stream = stream.map_err(|error| format!("{address}: {error}"))?;

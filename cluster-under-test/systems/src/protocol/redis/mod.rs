@@ -38,6 +38,7 @@ use evidence::history::{Completion, FailureReason, Op, OpKind, Reply, Value};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::error::Error;
 use crate::node::settings::Reads;
 use crate::protocol::{BoxFuture, Client, ClientOptions, OpResult, fail, info};
 use connection::{RedisConnection, RedisReply};
@@ -365,11 +366,11 @@ fn address(answer: &RedisReply) -> Option<SocketAddr> {
 impl Client for RedisClient {
     /// Waits until every replica has synchronized with the master. Before this synchronization, a new cluster is not
     /// ready for operations.
-    fn prepare(&mut self) -> BoxFuture<'_, Result<(), String>> {
+    fn prepare(&mut self) -> BoxFuture<'_, crate::error::Result<()>> {
         Box::pin(async move {
             self.deadline = Instant::now() + COPY_MAX;
             self.wait_for_all_replicas().await.map_err(|completion| {
-                format!("the replicas have not synchronised with the master: {completion:?}")
+                Error::machine(format!("the replicas have not synchronised with the master: {completion:?}"))
             })
         })
     }

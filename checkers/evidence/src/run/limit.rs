@@ -1,0 +1,107 @@
+//! The time within which a connected majority must serve again, as a sum of named terms.
+//!
+//! The plan has the terms that are known before the run. The nemesis keeps faults in force for longer than their sum, and the
+//! checker `availability` adds the terms that depend on the period. A violation lists all of them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::connectivity::StablePeriod;
+use super::disturbance::Disturbance;
+use crate::history::{NodeId, Time};
+use crate::text::seconds;
+
+const MILLISECOND: Time = 1_000_000;
+
+/// With a longer timeout, waiting clients send so few requests that two short outages can look like one long outage.
+const PROMPT_TIMEOUT_MAX_MS: u64 = 5000;
+
+/// The steps between the loss of a leader and the next commit. The old leader steps down. Then a follower times out, requests
+/// PreVotes, requests votes, and sends its first entry. Each needs a timer or a round trip.
+const FAILOVER_STEPS: u64 = 5;
+
+/// A time limit: the purpose of each term, and its length in nanoseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeLimit(Vec<(String, Time)>);
+
+impl TimeLimit {
+    /// The limit that a system or a user states for a failover.
+    pub fn stated(failover_ms: u64) -> Self {
+        Self(vec![("a failover".to_owned(), failover_ms.saturating_mul(MILLISECOND))])
+    }
+
+    /// The limit of a plan. Without PreVote, a candidate that cannot win may delay the one that can: it `is_disrupted`.
+    pub fn planned(failover_ms: u64, is_disrupted: bool, operation_timeout_ms: u64) -> Self {
+        let mut limit = Self::stated(failover_ms);
+        if is_disrupted {
+            limit.add("a second election without PreVote", limit.total());
+        }
+        if operation_timeout_ms > PROMPT_TIMEOUT_MAX_MS {
+            limit.add("the timeout of the clients", operation_timeout_ms.saturating_mul(MILLISECOND));
+        }
+        limit
+    }
+
+    /// Converts the limit to real time. Fast clocks do not shorten it below `minimum_ms`.
+    pub(super) fn speed_up(&mut self, speed: u32, minimum_ms: u64) {
+        let minimum = self.total().min(minimum_ms * MILLISECOND);
+        for (_, time) in &mut self.0 {
+            *time /= Time::from(speed);
+        }
+        self.add("work that fast clocks do not speed up", minimum.saturating_sub(self.total()));
+    }
+
+    /// The limit for the `majority` of one period. `boot` is the time that the boot of the cluster took, and `lateness` that by
+    /// which the timers of the clients were late in the period.
+    #[must_use]
+    pub fn in_period(
+        &self,
+        period: &StablePeriod,
+        majority: Option<&BTreeSet<NodeId>>,
+        faults: &[Disturbance],
+        boot: Time,
+        lateness: Time,
+    ) -> Self {
+        let mut booting = 0;
+        let mut in_flight = 0;
+        for fault in faults {
+            let Some(since) = fault.ended.and_then(|ended| period.from.checked_sub(ended)) else { continue };
+            if majority.is_some_and(|nodes| !nodes.is_disjoint(&fault.effect.down)) {
+                booting = booting.max(boot.saturating_sub(since));
+            }
+            // Delayed packets arrive after their heal, and TCP keeps its long timeouts for a while.
+            let delay = fault.effect.packet_delay_ms.unwrap_or(0).saturating_mul(MILLISECOND);
+            if since < self.total().saturating_add(delay) {
+                in_flight = in_flight.max(delay);
+            }
+        }
+        let mut limit = self.clone();
+        limit.add("the boot of a restarted node", booting);
+        limit.add("packets that a healed delay still holds", in_flight);
+        limit.add("slight delays", period.slight_delay.saturating_mul(2 * FAILOVER_STEPS));
+        limit.add("late timers on this machine", lateness.saturating_mul(FAILOVER_STEPS));
+        limit
+    }
+
+    /// The sum of the terms, in nanoseconds.
+    pub fn total(&self) -> Time {
+        self.0.iter().map(|(_, time)| *time).fold(0, Time::saturating_add)
+    }
+
+    fn add(&mut self, purpose: &str, time: Time) {
+        if time > 0 {
+            self.0.push((purpose.to_owned(), time));
+        }
+    }
+}
+
+/// Lists the terms: `6.000 s for a failover + 0.020 s for slight delays`.
+impl fmt::Display for TimeLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let terms: Vec<_> =
+            self.0.iter().map(|(purpose, time)| format!("{} for {purpose}", seconds(*time))).collect();
+        f.write_str(&terms.join(" + "))
+    }
+}

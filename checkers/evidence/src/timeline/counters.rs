@@ -1,0 +1,337 @@
+//! The named counters. A counter is no verdict: everything that they count can happen in a correct run.
+//!
+//! To add one, add it to [`COUNTERS`]. Scenarios can then wait for it and expect it, reports show it, and series compare it.
+
+use super::state::ClusterState;
+use crate::history::{NodeId, Time};
+use crate::trace::{PreVoteAnswer, Role, SnapshotOrigin, TraceEvent, TransferPhase};
+use crate::{Expectations, Observable, TraceCoverage};
+use Counting::{Answers, Duration, Elsewhere, Events, OnlyLive, Onsets, Value};
+
+const MILLISECOND: Time = 1_000_000;
+
+/// A number about a run.
+#[derive(Debug)]
+pub struct Counter {
+    /// A plural, or a name that ends with its unit.
+    pub name: &'static str,
+    /// What it counts, in one line.
+    pub about: &'static str,
+    /// Whether runs with faults aim at it. Every report then says how often it was covered, also if never.
+    pub is_aim: bool,
+    /// The events that the traces must contain.
+    pub needs: TraceCoverage,
+    /// What a system without a trace must show in addition.
+    observables: &'static [Observable],
+    pub(super) counting: Counting,
+}
+
+/// How a counter gets its value.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Counting {
+    /// The trace events that this function accepts, by node. It gets the state before the event.
+    Events(fn(&ClusterState, NodeId, &TraceEvent) -> bool),
+    /// How often this condition begins to hold.
+    Onsets(fn(&ClusterState) -> bool),
+    /// For how many milliseconds this condition holds.
+    Duration(fn(&ClusterState) -> bool),
+    /// A value that follows from the last state; `None` if the run does not have it.
+    Value(fn(&ClusterState) -> Option<u64>),
+    /// The successful operations, by node.
+    Answers,
+    /// The switch or the disks count it by node during the run, and no file records it.
+    OnlyLive,
+    /// A checker or a series computes it after the run.
+    Elsewhere,
+}
+
+/// All counters, in the order in which tables show them.
+pub const COUNTERS: &[Counter] = &[
+    // Clients.
+    Counter {
+        name: "answers",
+        about: "successful operations",
+        needs: TraceCoverage::Nothing,
+        ..counter(Answers)
+    },
+    Counter {
+        name: "write_gap_ms",
+        about: "the longest time without an acknowledged write on any node",
+        needs: TraceCoverage::Nothing,
+        ..counter(Value(|state| Some(state.write_gap / MILLISECOND)))
+    },
+    Counter {
+        name: "outage_ms",
+        about: "like write_gap_ms, but without the gaps that ended before the first fault",
+        needs: TraceCoverage::Nothing,
+        ..counter(Value(|state| Some(state.outage? / MILLISECOND)))
+    },
+    Counter {
+        name: "checked_writes",
+        about: "acknowledged writes whose keys were read at the end",
+        needs: TraceCoverage::Nothing,
+        ..counter(Elsewhere)
+    },
+    Counter {
+        name: "lost_writes",
+        about: "checked writes that the final reads through all nodes missed",
+        needs: TraceCoverage::Nothing,
+        ..counter(Elsewhere)
+    },
+    // Leaders.
+    Counter {
+        name: "leader_changes",
+        about: "elections won after the first one; `until leader` waits for one",
+        ..counter(Events(is_leader_change))
+    },
+    Counter {
+        name: "term_rise",
+        about: "increase of the highest term of any node",
+        ..counter(Value(|state| Some(state.highest_term - state.first_term)))
+    },
+    Counter {
+        name: "leader_losses",
+        about: "faults that keep the heartbeats of the leader from a connected majority",
+        ..counter(Onsets(has_lost_leader))
+    },
+    Counter {
+        name: "successor_writes",
+        about: "faults on a leader during which its successor acknowledged a write",
+        ..counter(Onsets(|state| {
+            state.forced_succession().is_some_and(|succession| !succession.written.is_empty())
+        }))
+    },
+    Counter {
+        name: "successors",
+        about: "those of them during which a client then asked the old leader for the same key",
+        is_aim: true,
+        ..counter(Onsets(|state| state.forced_succession().is_some_and(|succession| succession.is_asked)))
+    },
+    Counter {
+        name: "deposed_reads",
+        about: "old leaders that still led when they got a read of a key that their successor had written (Raft thesis, 6.4)",
+        ..counter(Onsets(|state| {
+            state.succession.as_ref().is_some_and(|succession| succession.is_read_as_leader)
+        }))
+    },
+    Counter {
+        name: "two_leaders",
+        about: "periods in which several nodes considered themselves leader, which is correct in different terms",
+        is_aim: true,
+        ..counter(Onsets(|state| state.leaders().count() > 1))
+    },
+    Counter {
+        name: "two_leaders_ms",
+        about: "the length of these periods, until the final heal",
+        ..counter(Duration(|state| !state.is_healed && state.leaders().count() > 1))
+    },
+    Counter {
+        name: "leaderless_ms",
+        about: "time without a node that considers itself leader, until the final heal",
+        ..counter(Duration(|state| !state.is_healed && state.newest.is_some() && state.leader().is_none()))
+    },
+    Counter {
+        name: "stable_after_ms",
+        about: "time from the last heal to the last won election; 0 if there was none after the heal",
+        ..counter(Value(|state| Some(state.last_election.saturating_sub(state.last_heal?) / MILLISECOND)))
+    },
+    Counter {
+        name: "step_downs",
+        about: "leaders that stepped down without having seen a newer term (Raft thesis, 6.2)",
+        ..counter(Events(is_step_down))
+    },
+    Counter {
+        name: "transfers",
+        about: "requests of a leader to its successor to campaign (Raft thesis, 3.10)",
+        observables: &[Observable::Transfer],
+        ..counter(Events(|_, _, event| {
+            matches!(event, TraceEvent::Transfer { phase: TransferPhase::Sent, .. })
+        }))
+    },
+    // Elections.
+    Counter {
+        name: "campaigns",
+        about: "votes of nodes for themselves",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::Candidate],
+        ..counter(Events(
+            |_, node, event| matches!(event, TraceEvent::Vote { candidate, .. } if *candidate == node),
+        ))
+    },
+    Counter {
+        name: "votes",
+        about: "all votes, as far as the logs show them",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::Candidate],
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Vote { .. })))
+    },
+    Counter {
+        name: "split_votes",
+        about: "terms with several candidates",
+        observables: &[Observable::Candidate],
+        is_aim: true,
+        ..counter(Events(is_second_candidate))
+    },
+    Counter {
+        name: "challenges",
+        about: "nodes that sought election although the leader was connected with a majority (Raft thesis, 4.2.3 and 9.6)",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::Candidate],
+        is_aim: true,
+        ..counter(Events(is_challenge))
+    },
+    Counter {
+        name: "refused_pre_votes",
+        about: "PreVotes that were refused because of a live leader (Raft thesis, 9.6)",
+        needs: TraceCoverage::Leadership,
+        observables: &[Observable::PreVoteRefused],
+        ..counter(Events(|state, _, event| {
+            matches!(event, TraceEvent::PreVoteAnswer { answer: PreVoteAnswer::LeaderAlive, .. })
+                && working_leader(state).is_some()
+        }))
+    },
+    Counter {
+        name: "quorum_losses",
+        about: "periods in which the faults left no node connected with a majority",
+        needs: TraceCoverage::Nothing,
+        ..counter(Onsets(|state| state.links.disturbed && state.links.could_lead().next().is_none()))
+    },
+    // Logs and snapshots.
+    Counter {
+        name: "appends",
+        about: "batches of entries that a node appended to its log",
+        needs: TraceCoverage::Everything,
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Append { .. })))
+    },
+    Counter {
+        name: "truncations",
+        about: "removals of conflicting entries from the end of a log (Raft paper, 5.3)",
+        observables: &[Observable::Truncation],
+        is_aim: true,
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Truncate { .. })))
+    },
+    Counter {
+        name: "member_changes",
+        about: "configurations that a node began to use",
+        observables: &[Observable::Voters],
+        ..counter(Events(|_, _, event| {
+            matches!(event, TraceEvent::Members { .. } | TraceEvent::Voters { .. })
+        }))
+    },
+    Counter {
+        name: "snapshots",
+        about: "snapshots that a node took or installed",
+        observables: &[Observable::SnapshotInstalled],
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Snapshot { .. })))
+    },
+    Counter {
+        name: "sent_snapshots",
+        about: "snapshots that a leader began to send",
+        needs: TraceCoverage::Everything,
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::SnapshotSent { .. })))
+    },
+    Counter {
+        name: "installed_snapshots",
+        about: "snapshots that a node received from its leader (Raft paper, 7)",
+        observables: &[Observable::SnapshotInstalled],
+        is_aim: true,
+        ..counter(Events(|_, _, event| {
+            matches!(event, TraceEvent::Snapshot { origin: SnapshotOrigin::Installed, .. })
+        }))
+    },
+    Counter {
+        name: "restores",
+        about: "state machines that were loaded from a snapshot",
+        needs: TraceCoverage::Everything,
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Restore { .. })))
+    },
+    // Machines.
+    Counter {
+        name: "exits",
+        about: "ends of nodes, for any reason",
+        ..counter(Events(|_, _, event| matches!(event, TraceEvent::Exit)))
+    },
+    Counter {
+        name: "syncs",
+        about: "syncs of a node, in a run with disk faults; only for `until`",
+        needs: TraceCoverage::Nothing,
+        ..counter(OnlyLive)
+    },
+    Counter {
+        name: "packets",
+        about: "packets of a node to other nodes; only for `until`",
+        needs: TraceCoverage::Nothing,
+        ..counter(OnlyLive)
+    },
+    Counter {
+        name: "packets_per_s",
+        about: "packets per second between nodes; only for a series",
+        needs: TraceCoverage::Nothing,
+        ..counter(Elsewhere)
+    },
+];
+
+/// The defaults of a counter: it needs logs that show the leaders.
+const fn counter(counting: Counting) -> Counter {
+    Counter { name: "", about: "", is_aim: false, needs: TraceCoverage::Leaders, observables: &[], counting }
+}
+
+pub(super) fn position(name: &str) -> usize {
+    COUNTERS.iter().position(|counter| counter.name == name).expect("names are checked when they are read")
+}
+
+impl Counter {
+    /// Returns the counter with this name, which may lack the `s` of its plural.
+    pub fn find(name: &str) -> Option<&'static Self> {
+        COUNTERS.iter().find(|counter| counter.name == name || counter.name.strip_suffix('s') == Some(name))
+    }
+
+    /// Returns what the description of a system must add, so that its runs show this counter.
+    pub fn lacks(&self, expected: &Expectations) -> Option<String> {
+        expected.lacks(self.needs, self.observables)
+    }
+
+    /// Whether each node has its own value.
+    pub fn is_by_node(&self) -> bool {
+        matches!(self.counting, Events(_) | Answers | OnlyLive)
+    }
+
+    /// Whether it rises during the run, so that a scenario can wait for it.
+    pub fn is_live(&self) -> bool {
+        self.is_by_node() || matches!(self.counting, Onsets(_))
+    }
+}
+
+/// A leader that resumes its term after a restart was not elected again.
+fn is_leader_change(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    let TraceEvent::Role { role: Role::Leader, term } = *event else { return false };
+    state.newest.is_some_and(|newest| newest != (term, node))
+}
+
+fn has_lost_leader(state: &ClusterState) -> bool {
+    let Some((_, leader)) = state.newest else { return false };
+    let is_unheard = |&node: &NodeId| !state.links.receives_from(node, leader);
+    state.nodes.keys().any(is_unheard)
+        && state.links.connected_majority().is_some_and(|nodes| nodes.iter().all(is_unheard))
+}
+
+fn is_step_down(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    let TraceEvent::Role { role, term } = *event else { return false };
+    role != Role::Leader && state.leaders().any(|leader| leader == (node, term))
+}
+
+fn is_second_candidate(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    let TraceEvent::Vote { term, candidate } = *event else { return false };
+    candidate == node
+        && state.candidates.get(&term).is_some_and(|others| others.len() == 1 && !others.contains(&node))
+}
+
+fn is_challenge(state: &ClusterState, node: NodeId, event: &TraceEvent) -> bool {
+    matches!(event, TraceEvent::Role { role: Role::Candidate | Role::PreCandidate, .. })
+        && working_leader(state).is_some_and(|leader| leader != node)
+}
+
+/// The leader, if it is connected with a majority.
+fn working_leader(state: &ClusterState) -> Option<NodeId> {
+    state.leader().map(|(leader, _)| leader).filter(|&leader| !state.links.lacks_majority(leader))
+}

@@ -1,0 +1,278 @@
+//! Coverage: whether a run exercised enough for its verdict to be meaningful.
+//!
+//! A cluster that answers no request violates no rule, and a fault without an effect tests nothing. If a run exercised
+//! less than expected, its verdict is unknown, and the finding lists what is missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evidence::history::Source;
+use evidence::history::{Event, FaultPhase, History, NodeId, Op, Outcome, Phase, Time};
+use evidence::summary::{FaultCounts, OperationCounts, Summary};
+use evidence::text::log_lines::printable;
+use evidence::text::{count, joined, names, seconds};
+use evidence::timeline::{Timeline, leadership_intervals};
+use evidence::{Evidence, Exception, TraceCoverage, gaps, receipts};
+
+use crate::finding::{Anomaly, AnomalyKind, Budget, Checker, Doubt, Finding, Opportunities, UnknownReason};
+
+pub(crate) const CHECKER: Checker = Checker {
+    name: "coverage",
+    about: "the run was complete, operations of each kind succeeded, and the faults were installed",
+    ..Checker::new(check)
+};
+
+fn check(evidence: &Evidence, _budget: Budget) -> Finding {
+    let summary = Summary::of(evidence);
+    let expected = &evidence.expectations;
+    let history = &evidence.history;
+    let mut doubts = Vec::new();
+    let mut doubt = |reason, text| doubts.push(Doubt::new(reason, text));
+    let has_ended = history.phase_start(Phase::End).is_some();
+    let unread = unread_keys(history);
+
+    if let Some(text) = invalid_responses(history) {
+        doubt(UnknownReason::UnreadableResponse, text);
+    }
+    if let Some(gap) = gaps::in_logs(evidence) {
+        doubt(UnknownReason::MissingEvidence, format!("a log is late or silent: {gap}"));
+    }
+    if let Some(text) = gaps::real_time(evidence) {
+        doubt(UnknownReason::MissingEvidence, text);
+    }
+    for text in missed_aims(evidence, &summary) {
+        doubt(UnknownReason::MissedAim, text);
+    }
+    for text in history.incidents().iter().filter_map(|(_, event)| receipts::heal(event)) {
+        doubt(UnknownReason::UnprovenHeal, text);
+    }
+    // Other faults of the run must not hide that its disk faults test nothing.
+    if let Some(text) = history.incidents().iter().find_map(|(_, event)| receipts::unused_disk(event)) {
+        doubt(UnknownReason::MissingEvidence, text);
+    }
+    if has_ended {
+        for text in never_healed(history) {
+            doubt(UnknownReason::UnprovenHeal, text);
+        }
+        let lost = unread.iter().filter(|(_, (_, is_read))| !is_read).map(|(key, _)| key).collect::<Vec<_>>();
+        if let Some(key) = lost.first() {
+            let text =
+                format!("no node answered the final reads of {}, such as {key}", count(lost.len(), "key"));
+            doubt(UnknownReason::MissingEvidence, text);
+        }
+    } else if expected.complete {
+        doubt(UnknownReason::Incomplete, "the run ended early".to_owned());
+    }
+
+    let mut exercised = exercised(&summary);
+    if expected.trace_coverage != TraceCoverage::Nothing {
+        let changes = count(summary.leader_changes as usize, "leader change");
+        exercised.insert(1, format!("{changes} up to term {}", summary.terms));
+    }
+    let receipts = history.incidents().iter().flat_map(|(_, event)| match event {
+        Event::Fault { receipt, .. } => &receipt.evidence[..],
+        _ => &[],
+    });
+    let expired = Vec::from_iter(receipts.filter(|seen| seen.source == Source::Expired));
+    if let Some(first) = expired.first() {
+        exercised.push(format!(
+            "{} expired, such as until {}",
+            count(expired.len(), "wait"),
+            printable(&first.seen, 100)
+        ));
+    }
+    let events =
+        Opportunities::new(history.operations().len() + history.incidents().len(), "the history is empty");
+    let mut finding = with_counts(Finding::new(events, Vec::new(), exercised.join(", ")), &summary);
+    if doubts.is_empty() {
+        finding = finding
+            .excusing(Exception::SkippedStep, not_installed(&summary))
+            .excusing(Exception::ExpiredWait, expired.len());
+        if let Some((key, (nodes, _))) = unread.first_key_value() {
+            let (keys, nodes) = (count(unread.len(), "key"), names(&Vec::from_iter(nodes.iter().copied())));
+            let missing = format!("the final reads of {keys} failed on some nodes, such as {key} on {nodes}");
+            finding = finding.without("every node has every key", &missing);
+        }
+        let is_unseen =
+            expected.successor && !expected.faults.is_empty() && leadership_intervals(evidence).is_empty();
+        return if is_unseen {
+            finding.without("a successor takes over", "no log patterns show leaders and terms")
+        } else {
+            finding
+        };
+    }
+    finding.anomalies.push(Anomaly::new(AnomalyKind::WhatTheRunExercised, exercised, Vec::new()));
+    finding.doubting(doubts)
+}
+
+/// Describes what the run was meant to exercise, but did not.
+fn missed_aims(evidence: &Evidence, summary: &Summary) -> Vec<String> {
+    let expected = &evidence.expectations;
+    let history = &evidence.history;
+    let mut missing_items = Vec::new();
+
+    for &kind in &expected.operation_kinds {
+        if !history
+            .operations()
+            .iter()
+            .any(|operation| operation.op.kind() == kind && operation.reply().is_some())
+        {
+            missing_items.push(format!("no {kind} succeeded"));
+        }
+    }
+    if summary.operations.ok < expected.ok_operations_min {
+        missing_items.push(format!(
+            "{} succeeded, needed {}",
+            count(summary.operations.ok as usize, "operation"),
+            expected.ok_operations_min
+        ));
+    }
+    for fault in &expected.faults {
+        let nothing = FaultCounts { name: fault.name.clone(), ..FaultCounts::default() };
+        let counts = summary.faults.iter().find(|counts| counts.name == fault.name).unwrap_or(&nothing);
+        if counts.installed < fault.times {
+            missing_items.push(format!(
+                "fault {} was installed {}, needed {} ({} skipped, {} indeterminate)",
+                fault.name,
+                count(counts.installed as usize, "time"),
+                fault.times,
+                counts.skipped,
+                counts.indeterminate
+            ));
+            missing_items.extend(not_injected(history, counts));
+        }
+    }
+    let installed = summary.faults.iter().map(|fault| fault.installed as usize).sum::<usize>();
+    let others = not_installed(summary);
+    // A dense schedule expects no fault: it draws more steps than can apply, without regard to each other.
+    if missing_items.is_empty()
+        && !expected.faults.is_empty()
+        && installed < others
+        && history.phase_start(Phase::Recovery).is_some()
+    {
+        missing_items.push(format!("only {installed} of {} injections were installed", installed + others));
+        missing_items.extend(summary.faults.iter().find_map(|counts| not_injected(history, counts)));
+    }
+    let injected = history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { injection, receipt, .. } if receipt.outcome != Outcome::Skipped => *injection,
+        _ => None,
+    });
+    if injected.max() < expected.last_scenario && history.phase_start(Phase::Recovery).is_some() {
+        missing_items.push("the last scenario injected no fault; a scenario needs a known leader and service from all nodes within the recovery limit".to_owned());
+    }
+
+    if expected.successor && history.phase_start(Phase::Recovery).is_some() {
+        missing_items.extend(no_successor(evidence));
+    }
+    missing_items
+}
+
+/// Returns the number of injections that were skipped, or whose effect was not proven.
+fn not_installed(summary: &Summary) -> usize {
+    summary.faults.iter().map(|fault| (fault.skipped + fault.indeterminate) as usize).sum()
+}
+
+/// Reports the responses that the clients could not read. No checker has judged them, although they may contain corrupt data.
+fn invalid_responses(history: &History) -> Option<String> {
+    let mut invalid = history.operations().iter().filter_map(|operation| {
+        let reason = operation.reason().filter(|reason| reason.invalid_response)?;
+        Some((history.locate(operation.complete_event?), reason))
+    });
+    let (first, reason) = invalid.next()?;
+    let responses = count(1 + invalid.count(), "response");
+    Some(format!(
+        "{responses} could not be judged; the first is at {first}: {}",
+        printable(&reason.text, 200)
+    ))
+}
+
+/// Returns the keys whose final reads through a node have all failed, each with these nodes, and whether any node answered.
+fn unread_keys(history: &History) -> BTreeMap<&str, (BTreeSet<NodeId>, bool)> {
+    let from = history.phase_start(Phase::FinalReads).unwrap_or(Time::MAX);
+    let mut keys = BTreeMap::<&str, (BTreeSet<NodeId>, bool)>::new();
+    for read in history.operations().iter().filter(|operation| operation.invoked_at >= from) {
+        let (Op::Read { key }, Some(node)) = (&read.op, read.node) else { continue };
+        let (failed, is_read) = keys.entry(key).or_default();
+        *is_read |= read.reply().is_some();
+        // The successful read is the last attempt.
+        if read.reply().is_some() {
+            failed.remove(&node)
+        } else {
+            failed.insert(node)
+        };
+    }
+    keys.retain(|_, (failed, _)| !failed.is_empty());
+    keys
+}
+
+/// Reports faults that took the leader away, if none of them lasted until a successor had acknowledged a write.
+fn no_successor(evidence: &Evidence) -> Option<String> {
+    let counts = Timeline::of(evidence).counts();
+    let losses = counts.get("leader_losses", None);
+    if losses == 0 || counts.get("successor_writes", None) > 0 {
+        return None;
+    }
+    Some(format!(
+        "{} took the leader away, but no successor acknowledged a write in the meantime; \
+         the faults must last longer than a failover, so check the election timeout",
+        count(losses as usize, "fault")
+    ))
+}
+
+/// Explains why a fault is missing. A run that ended early needs no explanation for the faults that it did not attempt.
+fn not_injected(history: &History, counts: &FaultCounts) -> Option<String> {
+    if counts.indeterminate == 0 {
+        history.phase_start(Phase::Recovery)?;
+        if counts.installed + counts.skipped == 0 {
+            return Some(format!("the harness never tried to inject {}", counts.name));
+        }
+    }
+    history.incidents().iter().find_map(|(_, event)| receipts::injection(event, &counts.name))
+}
+
+/// Returns the faults that were never healed. The recovery phase and the final reads took place while these faults were
+/// still in force. Each injection needs its own heal, even if another fault affects the same nodes.
+fn never_healed(history: &History) -> impl Iterator<Item = String> {
+    let mut open = Vec::new();
+    for (_, event) in history.incidents() {
+        let Event::Fault { time, fault, phase, nodes, receipt, .. } = event else { continue };
+        match phase {
+            FaultPhase::Inject if receipt.outcome == Outcome::Skipped => (),
+            FaultPhase::Inject => open.push((fault, nodes, *time)),
+            FaultPhase::Heal => {
+                // If two injections have the same fault and the same nodes, the first heal belongs to the first
+                // injection.
+                let healed =
+                    open.iter().position(|(other, affected, _)| *other == fault && *affected == nodes);
+                if let Some(healed) = healed {
+                    open.remove(healed);
+                }
+            }
+        }
+    }
+    open.into_iter().map(|(fault, nodes, time)| {
+        format!("{fault} of {} at {} was never healed", joined(nodes, "+"), seconds(time))
+    })
+}
+
+/// Describes what the run exercised, one line per item.
+fn exercised(summary: &Summary) -> Vec<String> {
+    let OperationCounts { ok, fail, info } = summary.operations;
+    let operations = count((ok + fail + info) as usize, "operation");
+    let mut lines = vec![format!("{operations} ({ok} ok, {fail} fail, {info} info)")];
+    for fault in &summary.faults {
+        let mut line = format!("{} installed {}", fault.name, count(fault.installed as usize, "time"));
+        if fault.skipped + fault.indeterminate > 0 {
+            line.push_str(&format!(" ({} skipped, {} indeterminate)", fault.skipped, fault.indeterminate));
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+fn with_counts(finding: Finding, summary: &Summary) -> Finding {
+    let installed: u64 = summary.faults.iter().map(|fault| fault.installed).sum();
+    finding
+        .with_checked("ok operations", summary.operations.ok as usize)
+        .with_checked("faults installed", installed as usize)
+        .with_checked("leader changes", summary.leader_changes as usize)
+}

@@ -1,0 +1,95 @@
+//! The campaigns of a run: why they began, and which votes their candidates have logged. A vote that has arrived was certainly
+//! sent, and must have been durable.
+
+use super::voters::booted_at;
+use crate::raft::conditions::{Conditions, SECOND};
+use crate::raft::steps::{NodeStep, Reason, StepKind};
+use evidence::disturbance::disturbances;
+use evidence::history::trace::{Place, Role, Term, TraceEvent};
+use evidence::history::{NodeId, Time};
+use evidence::restorations::clusters;
+use evidence::{Evidence, Exception};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Separates the campaigns that follow an election timeout from those of the boot and of transfers, which need no PreVotes.
+pub(super) struct Campaigns {
+    booted_at: Time,
+    /// The terms in which a log shows a transfer, each with the successor.
+    transfers: BTreeSet<(Term, NodeId)>,
+    /// The terms whose leader was asked to hand over, with the time of the request. A request without a response may take effect at any
+    /// later time, but it ends only this term.
+    requests: Vec<(Term, Time)>,
+}
+
+impl Campaigns {
+    pub(super) fn of(run: &Conditions<'_>) -> Self {
+        let mut transfers = BTreeSet::new();
+        let mut requests = Vec::new();
+        for step in run.steps().all() {
+            let StepKind::TransferSent { to } = step.kind else { continue };
+            transfers.insert((step.term, to));
+            // This line of a leader does not name the successor.
+            if to == step.place.node() && step.role == Role::Leader {
+                requests.push((step.term, step.at.saturating_sub(SECOND)));
+            }
+        }
+        // A transfer is the only fault without a lasting effect.
+        for fault in disturbances(run.evidence).iter().filter(|fault| fault.effect.is_empty()) {
+            for tenure in &run.steps().tenures {
+                if fault.nodes.contains(&tenure.leader()) && fault.touches(tenure.elected.at, tenure.until())
+                {
+                    requests.push((tenure.elected.term, fault.began));
+                }
+            }
+        }
+        Self { booted_at: booted_at(run.evidence), transfers, requests }
+    }
+
+    /// Whether the step is a campaign after the boot, for which no log shows a transfer to this node.
+    pub(super) fn contains(&self, step: &NodeStep<'_>) -> bool {
+        matches!(step.kind, StepKind::Term { reason: Reason::Campaign, .. })
+            && step.at >= self.booted_at
+            && !step.voters.is_empty()
+            && !self.transfers.contains(&(step.term.saturating_sub(1), step.place.node()))
+    }
+
+    /// Returns why such a campaign is not judged.
+    pub(super) fn exception(&self, step: &NodeStep<'_>) -> Option<Exception> {
+        if step.term <= 1 {
+            return Some(Exception::LateFounder);
+        }
+        let is_requested = self.requests.iter().any(|&(term, at)| term + 1 == step.term && at <= step.at);
+        is_requested.then_some(Exception::RequestedTransfer)
+    }
+}
+
+/// The campaign of one node in one term.
+#[derive(Default)]
+pub(super) struct Campaign<'a> {
+    /// The voters, each with whether it is the candidate.
+    pub votes: BTreeMap<&'a str, (bool, Place<'a>)>,
+    pub won: Option<Place<'a>>,
+}
+
+/// Returns the campaigns by cluster, term and candidate.
+pub(super) fn received_votes(evidence: &Evidence) -> BTreeMap<(usize, Term, NodeId), Campaign<'_>> {
+    let cluster = clusters(evidence);
+    let mut all = BTreeMap::<_, Campaign<'_>>::new();
+    for (place, event) in evidence.events() {
+        let key = |term| (cluster(place), term, place.node());
+        match *event {
+            TraceEvent::VoteReceived { term, ref voter, own } => {
+                all.entry(key(term)).or_default().votes.insert(voter, (own, place));
+            }
+            TraceEvent::Role { role: Role::Leader, term } => {
+                all.entry(key(term)).or_default().won.get_or_insert(place);
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+pub(super) fn shows_votes(evidence: &Evidence) -> bool {
+    evidence.events().any(|(_, event)| matches!(event, TraceEvent::VoteReceived { own: false, .. }))
+}

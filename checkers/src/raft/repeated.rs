@@ -1,0 +1,46 @@
+//! On real processes, load can explain any single timeout. So a clause about timers reports only what happens again and again.
+
+use crate::finding::AnomalyKind;
+use crate::raft::Anomalies;
+use evidence::Exception;
+use evidence::history::trace::Place;
+use evidence::sort::OrderBy;
+use evidence::text::count;
+use std::collections::BTreeMap;
+
+/// The least number of violations of a rule about timers that are reported. One stall of the machine can cause two, at its
+/// start and at its end.
+const REPETITIONS: usize = 3;
+
+/// The violations of a rule, one per occasion, and the number of events that speak for the system or for a busy machine.
+pub(super) struct Repeated<'a, K> {
+    pub(super) wrong: BTreeMap<K, (Place<'a>, String)>,
+    pub(super) right: usize,
+}
+
+impl<K> Default for Repeated<'_, K> {
+    fn default() -> Self {
+        Self { wrong: BTreeMap::new(), right: 0 }
+    }
+}
+
+impl<K> Repeated<'_, K> {
+    /// The number of violations from which they are reported. Load hits correct steps too, so they must be two thirds of all events.
+    pub(super) fn threshold(&self) -> usize {
+        REPETITIONS.max(2 * self.right + 1)
+    }
+
+    /// Adds one anomaly with the first violations, if they far outnumber the other events. Otherwise, counts them.
+    pub(super) fn report(self, kind: AnomalyKind, anomalies: &mut Anomalies<'_>) {
+        let threshold = self.threshold();
+        let mut wrong = Vec::from_iter(self.wrong.into_values());
+        wrong.order_by(|(place, _)| place.at_ns());
+        if wrong.len() >= threshold {
+            let (last, what) = &wrong[REPETITIONS - 1];
+            let what = format!("{what}; this happened {}", count(wrong.len(), "time"));
+            anomalies.add(kind, *last, &what, &wrong[..REPETITIONS - 1]);
+        } else {
+            anomalies.excuse(Exception::UnrepeatedViolation, wrong.len());
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The voters of a system whose log does not show its configurations.
+
+use evidence::Evidence;
+use evidence::history::trace::{Role, TraceEvent};
+use evidence::history::{Event, NodeId, Phase, Time};
+use evidence::sort::OrderBy;
+
+use crate::finding::Finding;
+
+pub(super) const NOT_FIXED: &str = "the voters changed, and a log does not show which of them a node counts";
+
+/// Returns the time at which the boot was over. Before it, the cluster may have had fewer members.
+pub(super) fn booted_at(evidence: &Evidence) -> Time {
+    evidence.history.phase_start(Phase::Drive).unwrap_or(0)
+}
+
+/// Returns all nodes of a system without a trace, and the time until which they were its voters.
+///
+/// Only the configurations of leaders count, because a restarted node logs old ones again.
+pub(super) fn fixed_voters(evidence: &Evidence) -> (&[NodeId], Time) {
+    let nodes = &evidence.expectations.nodes;
+    if evidence.expectations.trace_coverage.is_everything() {
+        return (&[], Time::MAX);
+    }
+    let removals = evidence.history.incidents().iter().filter_map(|(_, event)| match event {
+        Event::Fault { began, effect, .. } if !effect.removed.is_empty() => Some(*began),
+        _ => None,
+    });
+    let mut counts = Vec::new();
+    let mut leads = false;
+    for (place, event) in evidence.events() {
+        match *event {
+            TraceEvent::Role { role, .. } => leads = role == Role::Leader,
+            TraceEvent::Voters { count } if leads => counts.push((evidence.time(place), count)),
+            _ => {}
+        }
+    }
+    counts.order_by(|(at, _)| *at);
+    let in_force = counts.partition_point(|(at, _)| *at < booted_at(evidence)).saturating_sub(1);
+    let changed =
+        counts[in_force..].iter().find(|(_, count)| *count != nodes.len() as u64).map(|(at, _)| *at);
+    // The log shows a change only after it has taken effect. If no fault has requested it, its start is unknown.
+    match removals.min() {
+        Some(removed) if changed.is_none_or(|changed| removed <= changed) => (nodes, removed),
+        _ if changed.is_none() => (nodes, Time::MAX),
+        _ => (&[], 0),
+    }
+}
+
+/// Names the part of a run that a check has left out because the voters changed.
+pub(super) fn while_fixed(evidence: &Evidence, finding: Finding, promise: &str) -> Finding {
+    match fixed_voters(evidence).1 {
+        Time::MAX => finding,
+        0 => finding.skipped_if(true, NOT_FIXED),
+        _ if finding.is_skipped() => finding,
+        _ => finding.without(&format!("{promise} after a change of members"), NOT_FIXED),
+    }
+}

@@ -1,0 +1,150 @@
+//! Starts the nodes and the clients of a system.
+
+use crate::description::http_kv::HttpKv;
+use crate::description::lines::{LinesClient, LinesOptions};
+use crate::description::values::Placeholders;
+use crate::description::{CommandArgument, MAIN_PROCESS, Protocol, fill};
+use crate::error::{Error, Result};
+use crate::node::program::Program;
+use crate::node::write_file;
+use crate::protocol::etcd::{self as gateway, EtcdGateway};
+use crate::protocol::redis::{self as redis, RedisClient};
+use crate::protocol::zookeeper::{self as zookeeper, ZooKeeperClient};
+use crate::{Client, ClientOptions, NodeSpec, System};
+use evidence::history::OpKind;
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::process::Command;
+
+impl System {
+    /// Writes the files that the node reads when it starts, and returns the name and the command of each of its processes,
+    /// beginning with the main process. The caller sets up the network, and redirects the output of the processes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be written. The error names this file.
+    pub fn launch(&self, node: &NodeSpec) -> io::Result<Vec<(String, Command)>> {
+        let values = Placeholders::new(&self.file, node);
+        let directory = node.files();
+        let table = &self.node;
+        std::fs::create_dir_all(&directory)?;
+        if self.passes("shared") {
+            std::fs::create_dir_all(node.shared())?;
+        }
+        // `join` does not change an absolute path, such as a path that begins with `{data}`.
+        let path = |path: &String| directory.join(values.fill(path));
+        let missing = table.initial_files.iter().filter(|(name, _)| !path(name).exists());
+        for (name, text) in table.files.iter().chain(missing) {
+            write_file(&path(name), &values.fill(text))?;
+        }
+        let mut commands = vec![(MAIN_PROCESS.to_owned(), values.prepared(values.node_command()?)?)];
+        for (name, process) in &self.processes {
+            let mut command = values.command(&format!("processes.{name}.command"), &process.command)?;
+            command.envs(process.env.iter().map(|(name, text)| (name, values.fill(text))));
+            commands.push((name.clone(), command));
+        }
+        Ok(commands)
+    }
+
+    /// Creates the client of one logical process for this node. The client must not retry operations.
+    pub fn client(&'static self, node: &NodeSpec, options: ClientOptions) -> Box<dyn Client> {
+        match &self.client {
+            Protocol::EtcdV3 { port, .. } => {
+                Box::new(EtcdGateway::new((node.address, *port).into(), options))
+            }
+            Protocol::ZooKeeper { port, .. } => {
+                Box::new(ZooKeeperClient::new((node.address, *port).into(), options))
+            }
+            Protocol::HttpKv(store) => Box::new(HttpKv::new(&self.file, node, store, options)),
+            Protocol::Redis(server) => {
+                let replicas = server
+                    .wait_replicas
+                    .as_ref()
+                    .and_then(|text| Placeholders::new(&self.file, node).fill(text).parse().ok());
+                Box::new(RedisClient::new(node.address, server, replicas.unwrap_or(0), options))
+            }
+            Protocol::Lines(lines) => {
+                let node = node.clone();
+                Box::new(LinesClient::new(
+                    node.address,
+                    Box::new(move || client_command(Placeholders::new(&self.file, &node), lines)),
+                    options,
+                ))
+            }
+        }
+    }
+
+    /// Returns whether the clients of this system support this kind of operation.
+    pub fn supports(&self, kind: OpKind) -> bool {
+        match &self.client {
+            Protocol::EtcdV3 { keys_only, .. } => {
+                (!keys_only && matches!(kind, OpKind::Watch | OpKind::Renew)) || gateway::supports(kind)
+            }
+            Protocol::ZooKeeper { .. } => !matches!(kind, OpKind::Watch | OpKind::Renew),
+            Protocol::HttpKv(store) => store.supports(kind),
+            Protocol::Redis(options) => {
+                redis::OPERATIONS.contains(&kind)
+                    && options.operations.as_ref().is_none_or(|supported| supported.contains(&kind))
+            }
+            // Few systems have watches or leases, so a client program must declare them.
+            Protocol::Lines(options) => options
+                .operations
+                .as_ref()
+                .map_or(!matches!(kind, OpKind::Watch | OpKind::Renew), |all| all.contains(&kind)),
+        }
+    }
+
+    /// Returns shell commands with which a user can try out the node at this address. `program` is the program of the
+    /// nodes, because client tools may be installed in the same directory.
+    pub fn examples(&self, address: SocketAddr, program: Option<&Program>) -> Vec<String> {
+        let value = |name: &str| match name {
+            "address" => Some(address.ip().to_string()),
+            "port" => Some(address.port().to_string()),
+            _ => self.file.value(name, program),
+        };
+        match &self.client {
+            Protocol::EtcdV3 { .. } => gateway::examples(address),
+            Protocol::HttpKv(store) => store.examples(address),
+            Protocol::ZooKeeper { examples, .. } if examples.is_empty() => zookeeper::examples(address),
+            Protocol::Redis(options) if options.examples.is_empty() => redis::examples(address),
+            client => client.examples().iter().map(|text| fill(text, &value)).collect(),
+        }
+    }
+}
+
+/// The command of a client program. Unlike a node, it has the environment of the harness.
+fn client_command(
+    values: Placeholders<'_>,
+    LinesOptions { command, env, .. }: &LinesOptions,
+) -> Result<Command> {
+    command
+        .iter()
+        .flat_map(CommandArgument::texts)
+        .chain(env.values())
+        .try_for_each(|text| values.require(text))
+        .map_err(Error::machine)?;
+    let mut client = Command::new(values.program("client.lines.command", command)?);
+    let log = File::options().append(true).create(true).open(values.node.client_log());
+    client
+        .args(values.arguments(&command[1..]))
+        .envs(env.iter().map(|(name, text)| (name, values.fill(text))));
+    client
+        .current_dir(values.node.files())
+        .stderr(log.map_err(|error| Error::io("open", &values.node.client_log(), &error))?);
+    Ok(client)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::description::bundled;
+    use crate::of;
+
+    #[test]
+    fn a_description_cannot_have_the_name_of_a_built_in_system() {
+        let mut file = bundled::all().next().expect("an example").clone();
+        file.description.name = "raft-kv".to_owned();
+        file.path = "/mine.toml".into();
+        assert!(of("raft-kv", Some(&file)).is_err_and(|error| error.message.contains("built-in system")));
+    }
+}

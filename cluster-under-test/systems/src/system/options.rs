@@ -1,0 +1,136 @@
+//! Checks that a system supports the options of a run.
+
+use crate::description::values::Placeholders;
+use crate::description::{Protocol, bundled};
+use crate::error::{Error, Result};
+use crate::node::program::Program;
+use crate::node::settings::{Reads, Settings};
+use crate::parameters::{Assignments, Parameter};
+use crate::system::System;
+use crate::{NodeSpec, names};
+use evidence::history::NodeId;
+use std::path::Path;
+
+impl System {
+    /// Rejects an option whose value would not reach the nodes or the clients.
+    fn check_settings(&self, requested: &Settings) -> Result<()> {
+        let defaults = &self.default_settings;
+        let client = &self.client;
+        // A client of ZooKeeper chooses how it reads.
+        let needs_leases = requested.reads == Reads::Lease && !matches!(client, Protocol::ZooKeeper { .. });
+        let options = [
+            ("--heartbeat", "heartbeat_ms", requested.heartbeat_ms != defaults.heartbeat_ms),
+            ("--election-timeout", "election_ms", requested.election_ms != defaults.election_ms),
+            (
+                "--snapshot-entries",
+                "snapshot_entries",
+                requested.snapshot_entries != defaults.snapshot_entries,
+            ),
+            ("--pre-vote", "pre_vote", requested.pre_vote != defaults.pre_vote),
+            ("--check-quorum", "check_quorum", requested.check_quorum != defaults.check_quorum),
+            ("--unsafe-no-fsync", "unsafe_no_fsync", requested.unsafe_no_fsync),
+            ("--reads lease", "lease_reads", needs_leases),
+        ];
+        let system = &self.name;
+        let file = self.file.path.display();
+        if let Some((option, name, _)) =
+            options.into_iter().find(|(_, name, is_set)| *is_set && !self.passes(name))
+        {
+            return Err(Error::usage(format!("{option}: {file} does not pass this setting to the nodes"))
+                .help(format!(
+                    "if {system} has the setting, add {{{name}}} to node.command, node.env or node.files; \
+                 otherwise omit the option, and state a fixed value under [settings]"
+                )));
+        }
+        let has_local_reads = match client {
+            Protocol::HttpKv(store) => store.local_read.is_some(),
+            Protocol::Lines(_) => self.passes("local_reads"),
+            _ => true,
+        };
+        if requested.reads == Reads::Serializable && !has_local_reads {
+            return Err(Error::usage(format!("--reads serializable: {system} has only one kind of read"))
+                .help("add `local_read` to [client.http-kv], or pass {local_reads} to the client program"));
+        }
+        super::rules(requested.bug.as_deref())?;
+        if requested.bug.is_some() && !self.passes("bug") {
+            return Err(Error::usage(format!("--bug: {system} has no planted bugs; only raft-kv has them")));
+        }
+        Ok(())
+    }
+
+    /// Returns the message of the first requirement that a cluster with these settings does not meet.
+    fn unmet(&self, nodes: u16, program: Option<&Program>, settings: &Settings) -> Option<&String> {
+        let members = (1..=nodes).map(|id| (NodeId(id), [0; 4].into())).collect();
+        let node = NodeSpec {
+            program: program.cloned(),
+            settings: settings.clone(),
+            ..NodeSpec::new(NodeId(1), members, Path::new("."))
+        };
+        let mut requirements = self.requires.iter();
+        requirements
+            .find(|(condition, _)| !Placeholders::new(&self.file, &node).holds(condition))
+            .map(|(_, message)| message)
+    }
+
+    /// Rejects settings that the system does not support, and a description whose programs are missing.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error that names the option or the field.
+    pub fn check(&self, nodes: u16, program: Option<&Program>, settings: &Settings) -> Result<()> {
+        self.check_settings(settings)?;
+        if let Some(message) = self.unmet(nodes, program, settings) {
+            return Err(Error::usage(format!("{}: {message}", self.name)));
+        }
+        if self.is_built_in {
+            return Ok(());
+        }
+        if self.file.path.is_relative() {
+            bundled::write()?;
+        }
+        let description = &self.file.description;
+        let is_replaced = description.download.is_empty() && description.program.is_none();
+        let main = Some(("node.command".to_owned(), &description.node.command[..])).filter(|_| !is_replaced);
+        let client = match &description.client {
+            Protocol::Lines(options) => Some(("client.lines.command".to_owned(), &options.command[..])),
+            _ => None,
+        };
+        for (field, command) in main.into_iter().chain(client).chain(description.tools()) {
+            let node = NodeSpec {
+                program: program.cloned(),
+                settings: settings.clone(),
+                ..NodeSpec::new(NodeId(1), Vec::new(), Path::new("."))
+            };
+            let found = Placeholders::new(&self.file, &node).program(&field, command);
+            // Not every version of a downloaded system has all tools. An action that lacks one fails when it is needed.
+            if description.download.is_empty() || !description.is_action(command) {
+                found?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Assignments {
+    /// Checks the values for a cluster of this system and size.
+    ///
+    /// # Errors
+    ///
+    /// Returns a usage error if the system lacks a parameter or does not accept its value.
+    pub fn check(&self, system: &System, nodes: u16) -> Result<()> {
+        for (name, value) in &self.over(&Self::defaults(&system.parameters)).0 {
+            let option = format!("--param {name}={}", value.0);
+            let Some(Parameter { values, .. }) = system.parameters.get(name) else {
+                let known = system.parameters.keys().map(String::as_str);
+                let selector = system.file.selector();
+                let list = format!("harness list parameters --system {selector}");
+                let message = format!("{option}: {} has no parameter `{name}`", system.name);
+                return Err(Error { message, ..names::unknown("parameter", name, known, &list) });
+            };
+            if values.resolve(value, nodes.into()).is_none() {
+                return Err(Error::usage(format!("{option}: choose {values}")));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Derives what the checkers require of a run from its options and its schedule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::spec::left_out::Omitted;
+use crate::spec::scenario::Scenario;
+use checkers::{Counter, Exception, ExpectedFault, MajorityService, ServiceTimes, TimeLimit};
+use nemesis::faults::BASIC_FAULTS;
+use nemesis::script::{Expectation, Schedule, Switch};
+
+use super::Plan;
+use super::options::FaultSource;
+
+impl Plan {
+    /// Gives a plan with resolved options its schedule and its expectations.
+    pub(super) fn set_schedule(&mut self, schedule: Schedule, source: &FaultSource) {
+        self.schedule = schedule;
+        self.expectations.nodes = self.node_ids();
+        self.expectations.recovery_limit_ms = self.recovery_limit_ms;
+        self.expectations.complete = true;
+        match source {
+            FaultSource::Named(scenarios) => {
+                self.time_limit_ms = self.time_limit_ms.max(self.schedule.length_ms(0));
+                // Each change of version depends on the earlier ones.
+                self.expect_scripts(|name, times| {
+                    if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
+                });
+                self.expect_bounds(scenarios);
+                // A scenario that keeps clients from being served states its own minimum.
+                if self.expectations.bounds.iter().any(|bound| bound.counter == "answers" && !bound.is_upper)
+                {
+                    self.expectations.ok_operations_min = 1;
+                }
+            }
+            FaultSource::Drawn(_) => self.expect_drawn_scripts(),
+            FaultSource::Random(_) => {
+                self.deadline_ms = Some(2 * self.time_limit_ms);
+                self.expect_faults(|_, _| 1);
+                self.expectations.successor = true;
+                self.expectations.ok_operations_min = self.ok_operations_min();
+            }
+            // The faults may leave no quorum until the recovery phase.
+            FaultSource::Dense => {
+                self.expectations.operation_kinds.clear();
+                self.expectations.ok_operations_min = 1;
+            }
+        }
+        self.expect_service(source);
+    }
+
+    /// Drawn scripts must install half of their kills, pauses and partitions. Any other fault may find no occasion.
+    pub(crate) fn expect_drawn_scripts(&mut self) {
+        self.time_limit_ms = self.schedule.length_ms(0).max(1);
+        self.deadline_ms = None;
+        self.expect_scripts(|name, times| if BASIC_FAULTS.contains(&name) { times.div_ceil(2) } else { 0 });
+    }
+
+    fn expect_scripts(&mut self, required: fn(&str, u64) -> u64) {
+        self.expect_faults(required);
+        // A scenario may keep the cluster from serving for most of its time.
+        self.expectations.ok_operations_min = self.ok_operations_min() / 4;
+        let of_last = self.schedule.0.last().map_or(0, |script| script.injections().count());
+        self.expectations.last_scenario = (of_last > 0).then(|| self.schedule.injections().count() - of_last);
+    }
+
+    /// `required` returns how many of the planned injections of a fault must be installed.
+    fn expect_faults(&mut self, required: fn(&str, u64) -> u64) {
+        let mut planned = BTreeMap::new();
+        for injection in self.schedule.injections() {
+            *planned.entry(injection.fault.name).or_default() += 1;
+        }
+        let faults = planned
+            .into_iter()
+            .map(|(name, times)| ExpectedFault { name: name.to_owned(), times: required(name, times) });
+        self.expectations.faults = faults.collect();
+    }
+
+    fn expect_bounds(&mut self, scenarios: &[Arc<Scenario>]) {
+        let mut unseen = Vec::new();
+        'expectations: for Expectation { bound, when } in
+            scenarios.iter().flat_map(|scenario| &scenario.expectations)
+        {
+            for &(switch, wanted) in when {
+                let (field, value) = match switch {
+                    Switch::PreVote => ("pre_vote", self.settings.pre_vote),
+                    Switch::CheckQuorum => ("check_quorum", self.settings.check_quorum),
+                };
+                if value.is_none() {
+                    self.left_out.add(
+                        Omitted::Bound,
+                        &bound.counter,
+                        format!("the description does not state `settings.{field}`"),
+                    );
+                }
+                if value != Some(wanted) {
+                    continue 'expectations;
+                }
+            }
+            match Counter::find(&bound.counter).and_then(|counter| counter.lacks(&self.expectations)) {
+                Some(fields) if !bound.is_asserted => unseen.push((bound.clone(), fields)),
+                _ => self.expectations.bounds.push(bound.clone()),
+            }
+        }
+        // If the system can show nothing that the scenario expects, the run can find a violation, but cannot be valid.
+        let shows_nothing = self.expectations.bounds.is_empty();
+        for (bound, fields) in unseen {
+            if shows_nothing {
+                self.expectations.bounds.push(bound);
+            } else {
+                self.left_out.add(
+                    Omitted::Bound,
+                    &bound.counter,
+                    format!("it needs {fields} in a description"),
+                );
+            }
+        }
+    }
+
+    /// Sets whether and how soon a connected majority must serve, and the exceptions to that.
+    fn expect_service(&mut self, source: &FaultSource) {
+        let system = self.system();
+        let has_leases = self.client_options().lease.is_some();
+        let Self { settings, expectations: expected, .. } = self;
+        for (&exception, declared) in &system.exceptions {
+            expected.exceptions.insert(exception, declared.reason().to_owned());
+        }
+        // A named scenario exists to show the effect of these settings. Drawn faults meet it by chance.
+        let is_weakened = [settings.pre_vote, settings.check_quorum].contains(&Some(false))
+            && !matches!(source, FaultSource::Named(_));
+        let weakness =
+            "without PreVote or CheckQuorum, a partial partition may prevent every election".to_owned();
+        if is_weakened {
+            expected.exceptions.entry(Exception::PartialPartition).or_insert(weakness.clone());
+        }
+        let is_disrupted = is_weakened && settings.pre_vote == Some(false);
+        let planned = system
+            .failover_ms(settings.election_ms)
+            .map(|ms| TimeLimit::planned(ms, is_disrupted, self.operation_timeout_ms));
+        let reason = match expected.unavailable_max_ms.map(TimeLimit::stated).or(planned) {
+            _ if is_weakened && matches!(source, FaultSource::Dense) => weakness,
+            _ if has_leases => {
+                format!("updates of {} fail without a lease, also in a healthy cluster", self.workload)
+            }
+            None if system.settings.failover_timeouts.is_none() => {
+                "the description states neither `settings.election_ms` nor `settings.failover_ms`".to_owned()
+            }
+            None => format!("{} has no documented limit for a failover; see --unavailable-max", system.name),
+            Some(limit) => {
+                let times = ServiceTimes {
+                    limit,
+                    answer_ms: settings.election_ms,
+                    operation_timeout_ms: self.operation_timeout_ms,
+                };
+                expected.majority_service = MajorityService::Required(times);
+                return;
+            }
+        };
+        expected.majority_service = MajorityService::NotJudged(reason);
+    }
+}

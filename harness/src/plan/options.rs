@@ -1,0 +1,263 @@
+//! Resolves the options of a run, once. Each option gets its value from the first of these layers that has one:
+//!
+//! 1. the command line, or the entry of a suite;
+//! 2. what the seed draws in a search or a simulation;
+//! 3. `prefers` and `nodes` of the named scenarios;
+//! 4. `[defaults]` and `[settings]` of the description;
+//! 5. the workload;
+//! 6. the general defaults in this file, which depend on the source of the faults.
+
+use std::sync::Arc;
+
+use checkers::Expectations;
+use serde_json::json;
+
+use super::{Environment, FORMAT, Plan};
+use crate::error::{Error, Result};
+use crate::spec::faults::machine;
+use crate::spec::scenario::{self, Scenario};
+use crate::spec::syntax::plain;
+use crate::spec::{ClientTimeouts, ClusterSpec, OnOff, RunSpec, SYSTEM, Span};
+use crate::workload::{self, Workload};
+use nemesis::faults::selection::{self, Choice};
+use nemesis::faults::{BASIC_FAULTS, Needs};
+use nemesis::net::Tcp;
+use systems::System;
+use systems::parameters::{Assignments, Value};
+
+/// The scenario of plain `harness test`.
+pub(super) const TOUR: &str = "tour";
+const WORKLOAD: &str = "register";
+const RATE: u32 = 300;
+const CONCURRENCY_MIN: u32 = 10;
+pub(crate) const OPERATION_TIMEOUT_MS: u64 = 2000;
+const RECOVERY_LIMIT_S: u64 = 20;
+/// The time limit, in seconds or in election timeouts, whichever is longer. That is enough for about eight faults.
+const TIME_LIMIT: u64 = 30;
+/// Drawn scenarios run at the speed at which an election timeout takes this real time.
+const FAST_ELECTION_MS: u64 = 200;
+const DEFAULT_SPEED_MAX: u64 = 10;
+/// The requests per election timeout under drawn scenarios.
+const RATE_PER_ELECTION: u64 = 35;
+
+/// From where the scripts of a run come.
+#[derive(Clone, Debug)]
+pub(crate) enum FaultSource {
+    /// These scenarios, in order.
+    Named(Vec<Arc<Scenario>>),
+    /// The seed draws among these scenarios.
+    Drawn(Vec<Arc<Scenario>>),
+    /// These faults, one or two at a time.
+    Random(Vec<Choice>),
+    /// Many faults at once, in the simulation.
+    Dense,
+}
+
+impl FaultSource {
+    pub(super) fn of(spec: &RunSpec, system: &System, is_search: bool) -> Result<Self> {
+        let random = |list: &str| selection::parse(list).map(Self::Random).map_err(Error::usage);
+        match (&spec.faults, &spec.scenario) {
+            (Some(_), Some(_)) => Err(Error::usage("--scenario cannot be used with --faults")),
+            (Some(list), None) => random(list),
+            (None, Some(list)) if !is_search && !spec.draws_scenarios(system) => {
+                scenario::select(list).map(Self::Named)
+            }
+            (None, Some(list)) => scenario::select(list).map(Self::Drawn),
+            (None, None) if is_search || (!system.is_built_in && spec.draws_scenarios(system)) => {
+                scenario::select("all").map(Self::Drawn)
+            }
+            (None, None) if spec.simulated => Ok(Self::Dense),
+            (None, None) => random(&BASIC_FAULTS.join(",")),
+        }
+    }
+}
+
+impl RunSpec {
+    /// Selects the scenario `tour` for a run of raft-kv, unless an option shapes its faults, its clients or its timing.
+    pub(crate) fn or_tour(mut self) -> Self {
+        let mut rest = self.clone();
+        rest.cluster = ClusterSpec { bug: None, pre_vote: None, check_quorum: None, ..rest.cluster };
+        rest.cluster.system.take_if(|system| system == SYSTEM);
+        rest.cluster.nodes.take_if(|nodes| (3..=9).contains(nodes));
+        if rest == Self::default() {
+            self.scenario = Some(TOUR.to_owned());
+        }
+        self
+    }
+
+    /// Whether the options ask for `--scenario all`, or leave the faults open and suit it.
+    pub(crate) fn draws_scenarios(&self, system: &System) -> bool {
+        if let Some(list) = &self.scenario {
+            return list.split(',').any(|name| name.trim() == "all");
+        }
+        self.faults.is_none()
+            && self.other_version.is_none()
+            && self.cluster.nodes() >= 3
+            && self.workload_on(system).is_ok_and(Workload::is_plain)
+    }
+
+    fn workload_on(&self, system: &System) -> Result<&'static Workload> {
+        workload::find(self.workload.as_deref().or(system.defaults.workload.as_deref()).unwrap_or(WORKLOAD))
+    }
+}
+
+/// Returns a checked plan without faults. `programs` has the system and its programs.
+pub(super) fn resolve(
+    programs: &Plan,
+    given: &RunSpec,
+    drawn: &RunSpec,
+    source: &FaultSource,
+) -> Result<Plan> {
+    let system = programs.system();
+    let mut spec = given.over(drawn);
+    if let FaultSource::Named(scenarios) = source {
+        for scenario in scenarios {
+            spec = spec.over(&scenario.prefers);
+            spec.cluster.nodes = spec.cluster.nodes.or(scenario.nodes.first().copied());
+        }
+    }
+    let workload = spec.workload_on(system)?;
+    let consistency = match &spec.consistency {
+        Some(text) => {
+            text.parse().map_err(|reason| Error::usage(format!("--consistency {text}: {reason}")))?
+        }
+        None => workload.consistency,
+    };
+    let recovery_s = system.defaults.recovery_limit_s.unwrap_or(RECOVERY_LIMIT_S);
+    let mut plan = Plan {
+        format: FORMAT,
+        harness: env!("CARGO_PKG_VERSION").to_owned(),
+        spec: Some(given.clone()),
+        system: programs.system.clone(),
+        described: programs.described.clone(),
+        program: programs.program.clone(),
+        other_program: programs.other_program.clone(),
+        nodes: spec.cluster.nodes(),
+        settings: spec.cluster.settings(system),
+        workload: workload.name.to_owned(),
+        value_bytes: spec.value_bytes,
+        recovery_limit_ms: spec.recovery_limit.map_or(recovery_s.saturating_mul(1000), |time| time.0),
+        tcp: tcp(&spec.tcp.clone().unwrap_or_default())?,
+        expectations: Expectations {
+            consistency,
+            unavailable_max_ms: spec.unavailable_max.map(|time| time.0),
+            ..system.evidence()
+        },
+        simulation: spec.simulated.then(Environment::default),
+        ..Plan::default()
+    };
+    plan.settings.check()?;
+    plan.expectations.speed = Some(speed(&plan, &spec, source)?).filter(|speed| *speed != 1);
+    set_clients(&mut plan, &spec, workload, source);
+    let election_ms = plan.settings.election_ms;
+    let stated_s = system.defaults.time_limit_s.or(workload.load.map(|load| load.time_limit_s));
+    // A time limit is real time, unless the user has chosen the speed too.
+    let factor = if given.speed.is_none() { u64::from(plan.speed()) } else { 1 };
+    plan.time_limit_ms = match (spec.time_limit, source, stated_s) {
+        (Some(limit), ..) => limit.0.saturating_mul(factor),
+        // The scripts will extend it.
+        (None, FaultSource::Named(_), _) => 1,
+        (None, _, Some(limit_s)) => limit_s.saturating_mul(1000 * factor),
+        (None, _, None) => TIME_LIMIT * election_ms.max(1000 * factor),
+    };
+    plan.check_ranges()?;
+    plan.expectations.operation_kinds = plan.supported_operations()?;
+    Ok(plan)
+}
+
+fn speed(plan: &Plan, spec: &RunSpec, source: &FaultSource) -> Result<u32> {
+    if spec.simulated {
+        return Ok(1);
+    }
+    if let Some(speed) = spec.speed {
+        return Ok(speed);
+    }
+    let may_be_fast = matches!(source, FaultSource::Drawn(_))
+        && spec.recovery_limit.is_none()
+        && plan.needs_real_time().is_none();
+    if !may_be_fast || machine()?.missing(Needs::Clocks).is_some() {
+        return Ok(1);
+    }
+    let fast = (plan.settings.election_ms / FAST_ELECTION_MS).clamp(1, DEFAULT_SPEED_MAX);
+    Ok(plan.system().defaults.speed.unwrap_or(fast as u32))
+}
+
+/// Sets the number of the clients, their rate and their timeouts.
+fn set_clients(plan: &mut Plan, spec: &RunSpec, workload: &Workload, source: &FaultSource) {
+    let system = plan.system();
+    let election_ms = plan.settings.election_ms;
+    let speed = u64::from(plan.speed());
+    // Impatient clients leave a node that is stuck before its successor is elected. A client program needs time to restart.
+    let short_ms = if system.client.is_program() {
+        (2 * election_ms).max(1000 * speed)
+    } else {
+        (election_ms * 7 / 10).max(100 * speed)
+    };
+    let short_ms = workload.is_plain().then_some(short_ms);
+    // At each node, one client sends all kinds of requests, and another one only reads.
+    let mut per_node = 2;
+    let mut rate = RATE;
+    let mut timeouts = ClientTimeouts(OPERATION_TIMEOUT_MS, None);
+    match source {
+        FaultSource::Drawn(_) => {
+            let rate_max = if system.client.is_program() { 100 } else { RATE };
+            per_node = if system.client.is_program() { 3 } else { 5 };
+            rate = (RATE_PER_ELECTION * speed * 1000 / election_ms).clamp(RATE_PER_ELECTION, rate_max.into())
+                as u32;
+            // The patient clients see what a node answers after its own timeout.
+            timeouts = ClientTimeouts((8 * election_ms).min(systems::TIMEOUT_MAX_MS), short_ms);
+        }
+        FaultSource::Random(_)
+            if !system.is_built_in && spec.operation_timeout.is_none() && short_ms.is_some() =>
+        {
+            per_node = 3;
+            timeouts.1 = short_ms;
+        }
+        _ => {}
+    }
+    let concurrency = (u32::from(plan.nodes) * per_node).max(CONCURRENCY_MIN);
+    plan.concurrency = spec.concurrency.or(workload.load.map(|load| load.concurrency)).unwrap_or(concurrency);
+    plan.rate = spec.rate.or(workload.load.map(|load| load.rate)).unwrap_or(rate);
+    ClientTimeouts(plan.operation_timeout_ms, plan.short_timeout_ms) =
+        spec.operation_timeout.unwrap_or(timeouts);
+}
+
+fn tcp(given: &Assignments) -> Result<Tcp> {
+    let typed = given.0.iter().map(|(name, Value(text))| (name.clone(), text.parse().unwrap_or(json!(text))));
+    serde_json::from_value(typed.collect()).map_err(|error| Error::usage(format!("--tcp: {error}")))
+}
+
+impl Plan {
+    /// Returns the options that give another run the cluster and the clients of this one. The reverse of [`resolve`].
+    pub(crate) fn options(&self) -> RunSpec {
+        let settings = &self.settings;
+        let tcp = json!(self.tcp);
+        let tcp =
+            tcp.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), Value(plain(value))));
+        RunSpec {
+            cluster: ClusterSpec {
+                nodes: Some(self.nodes),
+                param: (!settings.parameters.is_empty()).then(|| settings.parameters.clone()),
+                pre_vote: settings.pre_vote.map(OnOff::from),
+                check_quorum: settings.check_quorum.map(OnOff::from),
+                heartbeat: Some(Span(settings.heartbeat_ms)),
+                election_timeout: Some(Span(settings.election_ms)),
+                snapshot_entries: Some(settings.snapshot_entries),
+                reads: Some(settings.reads),
+                unsafe_no_fsync: settings.unsafe_no_fsync,
+                ..ClusterSpec::default()
+            },
+            speed: self.expectations.speed,
+            workload: Some(self.workload.clone()),
+            tcp: Some(Assignments(tcp.collect())),
+            rate: Some(self.rate),
+            concurrency: Some(self.concurrency),
+            value_bytes: self.value_bytes,
+            operation_timeout: Some(ClientTimeouts(self.operation_timeout_ms, self.short_timeout_ms)),
+            consistency: Some(self.expectations.consistency.to_string()),
+            recovery_limit: Some(Span(self.recovery_limit_ms)),
+            unavailable_max: self.expectations.unavailable_max_ms.map(Span),
+            ..RunSpec::default()
+        }
+    }
+}

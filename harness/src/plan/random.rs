@@ -1,0 +1,222 @@
+//! Draws the scripts of `--faults`. Each has a quiet time and a fault, and later ones often have a second fault:
+//!
+//! ```text
+//! |-quiet-|---kill---|-quiet-|--partition--|-quiet-|------pause------|- … -| time limit
+//!                                                     |--clock-rate--|
+//! ```
+//!
+//! Each named fault, and one of each named group, first comes alone and hits its most effective target. `all` is a random half
+//! of the faults, because runs that leave out some reach states that runs with all never reach (Groce and others, "Swarm
+//! Testing", 2012). A single fault may affect a majority; two together never do.
+
+use std::collections::VecDeque;
+
+use checkers::sort::OrderBy;
+use nemesis::faults::selection::Choice;
+use nemesis::faults::{BASIC_FAULTS, Fault, Needs};
+use nemesis::script::{Condition, Schedule, Script, Step};
+use nemesis::target::Target;
+use rand::RngExt;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::stage::{ChosenBy, Stage, same_nodes};
+use crate::error::{Error, Result};
+use crate::spec::left_out::Omitted;
+
+/// The probability of a second fault, and the probability that it hits the same nodes as the first. For instance, a leader
+/// with a slow clock serves stale reads only if it is also cut off.
+const OVERLAP: f64 = 0.8;
+
+/// On the leader, these faults last until it has a successor.
+const SILENCING: [&str; 6] =
+    ["kill", "pause", "partition", "partition-one-way", "partition-island", "partition-refuse"];
+
+/// A named fault, or the faults of a group, which take turns.
+type Pool<'a> = VecDeque<&'a Choice>;
+
+impl Stage<'_> {
+    /// Fills the time limit with these faults.
+    pub(super) fn random(&mut self, choices: &[Choice]) -> Result<Schedule> {
+        // A fault outlasts the longest election timeout, which is twice the minimum, and the quiet time allows another election.
+        let quiet_min_ms = self.plan.settings.election_ms;
+        let fault_min_ms = quiet_min_ms * 5 / 2;
+        let round_ms = quiet_min_ms + fault_min_ms;
+        let mut left_ms = self.plan.time_limit_ms;
+        let mut pools = self.pools(choices, round_ms)?;
+        let mut schedule = Schedule::default();
+        while left_ms >= round_ms && !pools.is_empty() {
+            let round = schedule.0.len();
+            let is_first = round < pools.len();
+            let spare_ms = left_ms - round_ms * pools.len().saturating_sub(round).max(1) as u64;
+            let quiet_ms = quiet_min_ms + self.timeouts(0.0, 0.6).min(spare_ms / 3);
+            let fault_ms = fault_min_ms + self.timeouts(0.1, 1.1).min(spare_ms * 2 / 3);
+            left_ms -= quiet_ms + fault_ms;
+            let position = if is_first { round } else { self.rng.random_range(0..pools.len()) };
+            pools[position].rotate_left(1);
+            let choice = pools[position][0];
+            // `all` rarely has time for a second injection of a fault.
+            let overlaps = (!is_first || choice.group == Some("all")) && self.rng.random_bool(OVERLAP);
+            let targets = self.targets_of(choice);
+            let is_best = is_first || self.rng.random_bool(if overlaps { OVERLAP } else { 0.5 });
+            let target = if is_best { targets[0].clone() } else { self.pick(&targets) };
+            let others = if overlaps { &pools[..] } else { &[] };
+            schedule.0.push(self.round(choice, &target, others, quiet_ms, fault_ms));
+        }
+        for choice in choices {
+            if self.check_choice(choice).is_ok()
+                && schedule.injections().all(|injection| injection.fault != choice.fault)
+            {
+                self.left_out.add(
+                    Omitted::Fault,
+                    choice.fault.name,
+                    "not drawn; other seeds draw other faults",
+                );
+            }
+        }
+        Ok(schedule)
+    }
+
+    /// Returns the pools from which the run must inject a fault, in random order.
+    fn pools<'c>(&mut self, choices: &'c [Choice], round_ms: u64) -> Result<Vec<Pool<'c>>> {
+        let mut possible = Vec::new();
+        for choice in choices {
+            let Err(error) = self.check_choice(choice) else {
+                possible.push(choice);
+                continue;
+            };
+            let works = |other: &Choice| other.group == choice.group && self.check_choice(other).is_ok();
+            if choice.group.is_none() || !choices.iter().any(works) {
+                return Err(error.within(format!("{} cannot be injected", choice.fault.name)));
+            }
+            if choices.iter().all(|other| other.group.is_some() || other.fault != choice.fault) {
+                self.left_out.add(Omitted::Fault, choice.fault.name, error.message);
+            }
+        }
+        possible.shuffle(&mut self.rng);
+        // The faults of `all` get the time that the others leave, the basic ones first.
+        possible.order_by(|choice| (choice.group == Some("all"), !BASIC_FAULTS.contains(&choice.fault.name)));
+        let rounds = (self.plan.time_limit_ms / round_ms) as usize;
+        let mut pools = Vec::<Pool<'_>>::new();
+        for choice in possible {
+            if choice.group == Some("all") {
+                if pools.len() < rounds.max(1)
+                    && (BASIC_FAULTS.contains(&choice.fault.name) || self.rng.random())
+                {
+                    pools.push([choice].into());
+                }
+            } else if let Some(pool) =
+                pools.iter_mut().find(|pool| choice.group.is_some() && pool[0].group == choice.group)
+            {
+                pool.push_back(choice);
+            } else {
+                pools.push([choice].into());
+            }
+        }
+        if pools.len() > rounds {
+            let needs_s = (pools.len() as u64 * round_ms).div_ceil(1000);
+            let message =
+                format!("the selected faults ({}) need a time limit of at least {needs_s} s", pools.len());
+            return Err(Error::usage(message).help("increase --time-limit, or select fewer faults"));
+        }
+        pools.shuffle(&mut self.rng);
+        Ok(pools)
+    }
+
+    fn check_choice(&self, choice: &Choice) -> Result<()> {
+        self.allows(
+            choice.fault,
+            &choice.params,
+            if choice.group.is_some() { ChosenBy::Group } else { ChosenBy::Name },
+        )?;
+        if self.targets_of(choice).iter().all(|target| target.needs_leader() && !self.shows_leader) {
+            return Err(Error::usage("its target depends on the leader, which the harness cannot observe for this system").help("choose other faults with --faults, or add a [leader] section to the description of the system"));
+        }
+        Ok(())
+    }
+
+    fn targets_of(&self, choice: &Choice) -> Vec<Target> {
+        choice.target.clone().map_or_else(|| self.targets(choice.fault), |target| vec![target])
+    }
+
+    /// Draws the script of one fault, with a second one from `others` if one fits.
+    fn round(
+        &mut self,
+        first: &Choice,
+        target: &Target,
+        others: &[Pool<'_>],
+        quiet_ms: u64,
+        mut fault_ms: u64,
+    ) -> Script {
+        let steps = vec![Step::Wait(quiet_ms), self.inject(first.fault, &first.params, target.clone())];
+        let mut script = Script { name: first.fault.name.to_owned(), steps, ..Script::default() };
+        let mut has_successor =
+            *target == Target::Leader && SILENCING.contains(&first.fault.name) && self.plan.nodes >= 3;
+        if let Some((second, other_nodes)) = self.second(first.fault, target, others) {
+            script.name += &format!("+{}", second.fault.name);
+            // Faults on the same nodes usually have their combined effect after an election, so both begin before it.
+            let offset_ms = self.timeouts(0.0, if other_nodes.is_some() { 2.0 } else { 0.5 });
+            fault_ms -= offset_ms;
+            has_successor &= other_nodes.is_none();
+            let target =
+                other_nodes.or_else(|| same_nodes(&mut script)).expect("the script has an injection");
+            script.steps.push(Step::Wait(offset_ms));
+            if first.fault.waits_for_writes {
+                script.steps.push(Step::Until(Condition::Injected, fault_ms));
+            }
+            script.steps.push(self.inject(second.fault, &second.params, target));
+        }
+        script.steps.push(Step::Wait(fault_ms));
+        if has_successor {
+            let successor = Condition::Counted { counter: "successors", times: 1, by: None };
+            script.steps.push(Step::Until(successor, self.plan.time_limit_ms / 2));
+        }
+        script
+    }
+
+    /// Draws a fault that leaves a quorum beside the first one. Returns its target too, unless it hits the same nodes.
+    fn second<'c>(
+        &mut self,
+        first: &Fault,
+        target: &Target,
+        pools: &[Pool<'c>],
+    ) -> Option<(&'c Choice, Option<Target>)> {
+        let size = usize::from(self.plan.nodes);
+        let hit = target.count(size);
+        let spare = ((size - 1) / 2).checked_sub(first.max_affected_nodes(size, hit))?;
+        let mut on_same = Vec::new();
+        let mut on_others = Vec::new();
+        for &choice in pools.iter().flatten().filter(|choice| choice.fault != first) {
+            let affected = |targets| choice.fault.max_affected_nodes(size, targets);
+            let takes_any = choice.target.is_none() && choice.fault.targets.contains(&Target::One);
+            if takes_any
+                && affected(hit) <= (hit + spare).min((size - 1) / 2)
+                && combines(first, target, choice.fault)
+            {
+                on_same.push((choice, None));
+            }
+            for other in self.targets_of(choice) {
+                // If the first fault takes the leader down, the second one hits its successor.
+                let is_same_leader =
+                    other == Target::Leader && *target == Target::Leader && !first.takes_down;
+                if affected(other.count(size)) <= spare && !is_same_leader {
+                    on_others.push((choice, Some(other)));
+                }
+            }
+        }
+        let is_same = !on_same.is_empty() && (on_others.is_empty() || self.rng.random_bool(OVERLAP));
+        if is_same { on_same } else { on_others }.choose(&mut self.rng).cloned()
+    }
+}
+
+/// Whether `second` can act on the nodes that `first` has hit.
+fn combines(first: &Fault, target: &Target, second: &Fault) -> bool {
+    let is_on_links = |fault: &Fault| matches!(fault.needs, Needs::Links | Needs::Packets);
+    // A removed node does not write to its disk. Among nodes that are cut off, only a leader does.
+    let keeps_writing =
+        first.needs != Needs::Membership && (!is_on_links(first) || *target == Target::Leader);
+    !matches!(target, Target::Links(_))
+        && first.needs != second.needs
+        && first.group != second.group
+        && (!first.takes_down || is_on_links(second))
+        && (keeps_writing || !second.waits_for_writes)
+}

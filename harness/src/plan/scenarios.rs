@@ -1,0 +1,224 @@
+//! Draws scripts from scenarios: one alternative of each line that the run allows, and a value from each range.
+
+use std::sync::Arc;
+
+use checkers::TraceCoverage;
+use checkers::timeline::Counter;
+use nemesis::faults::{FAULTS, Needs, Params};
+use nemesis::script::{Condition, Injection, Line, Schedule, Script, Step};
+use nemesis::target::Target;
+use rand::RngExt;
+use rand::seq::SliceRandom;
+
+use super::options::TOUR;
+use super::stage::{ChosenBy, Stage};
+use super::validate::check_script;
+use crate::error::{Error, Result};
+use crate::spec::left_out::Omitted;
+use crate::spec::scenario::Scenario;
+
+/// The wait for an event that the system does not show, in election timeouts: the longest timeout, and an election.
+const BLIND_WAIT: u64 = 3;
+
+/// A day of scripts that take a second each.
+const SCRIPTS_MAX: usize = 100_000;
+
+impl Stage<'_> {
+    /// Runs the scenarios in order, and again as often as they fit into the time limit. An assertion is written for one round.
+    pub(super) fn in_order(&mut self, scenarios: &[Arc<Scenario>]) -> Result<Schedule> {
+        let is_repeated = scenarios
+            .iter()
+            .flat_map(|scenario| &scenario.expectations)
+            .all(|expected| !expected.bound.is_asserted);
+        let mut schedule = Schedule::default();
+        let mut length_ms = 0;
+        loop {
+            let mut round = Schedule::default();
+            for scenario in scenarios {
+                let drawn = self.scripts(scenario, ChosenBy::Name);
+                round.0.extend(drawn.map_err(|error| error.within(format!("scenario {}", scenario.name)))?.0);
+            }
+            length_ms += round.length_ms(self.plan.settings.election_ms);
+            let fits = is_repeated && length_ms <= self.plan.time_limit_ms && schedule.0.len() < SCRIPTS_MAX;
+            if !fits && !schedule.0.is_empty() {
+                return Ok(schedule);
+            }
+            schedule.0.extend(round.0);
+        }
+    }
+
+    /// Draws scenarios by their weights, each once per round, until the time limit is used. The first one need not fit.
+    /// `preference` multiplies a weight.
+    pub(super) fn by_weight(
+        &mut self,
+        scenarios: &[Arc<Scenario>],
+        preference: &dyn Fn(&Scenario) -> f64,
+    ) -> Result<Schedule> {
+        // Sorting by these keys draws without replacement (Efraimidis and Spirakis, 2006).
+        let mut order = Vec::new();
+        for scenario in scenarios.iter().filter(|scenario| preference(scenario) > 0.0) {
+            let weight = scenario.weight.filter(|weight| *weight > 0.0).unwrap_or(1.0) * preference(scenario);
+            order.push((-self.rng.random::<f64>().ln() / weight, scenario));
+        }
+        order.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let mut schedule = Schedule::default();
+        let mut changes = Vec::new();
+        let mut length_ms = 0;
+        let mut is_first_round = true;
+        while !order.is_empty() && schedule.0.len() < SCRIPTS_MAX {
+            for (key, scenario) in std::mem::take(&mut order) {
+                let drawn = match self.scripts(scenario, ChosenBy::Seed) {
+                    Ok(drawn) => drawn,
+                    Err(error) => {
+                        self.left_out.add(Omitted::Scenario, &scenario.name, error.message);
+                        continue;
+                    }
+                };
+                let longer_ms = length_ms + drawn.length_ms(self.plan.settings.election_ms);
+                if length_ms == 0 || longer_ms <= self.plan.time_limit_ms {
+                    length_ms = longer_ms;
+                    order.push((key, scenario));
+                    if drawn.needs(Needs::Membership) {
+                        changes.extend(drawn.0);
+                    } else {
+                        schedule.0.extend(drawn.0);
+                    }
+                } else if is_first_round {
+                    self.left_out.add(
+                        Omitted::Scenario,
+                        &scenario.name,
+                        "not drawn; other seeds draw other scenarios",
+                    );
+                }
+            }
+            is_first_round = false;
+        }
+        // Changes of members come last, in reverse order, so that none repairs what the first scenario has exposed.
+        schedule.0.extend(changes.into_iter().rev());
+        if schedule.0.is_empty() {
+            let help = "\nchoose other scenarios or --nodes; `defaults.tolerates` in a description allows an opt-in fault";
+            return Err(Error::usage("--scenario: no scenario is possible")
+                .help(self.left_out.lines().join("\n") + help));
+        }
+        Ok(schedule)
+    }
+
+    /// Draws all repetitions of a scenario, or fails with the reason why it is not possible.
+    pub(super) fn scripts(&mut self, scenario: &Scenario, chosen: ChosenBy) -> Result<Schedule> {
+        let nodes = self.plan.nodes;
+        let fits = scenario.nodes.contains(&nodes) || (scenario.nodes.is_empty() && nodes >= 3);
+        if !fits && chosen == ChosenBy::Seed {
+            return Err(Error::usage("it is written for another number of nodes"));
+        }
+        (0..scenario.repeat.unwrap_or(1))
+            .map(|_| self.script(scenario, chosen))
+            .collect::<Result<_>>()
+            .map(Schedule)
+    }
+
+    fn script(&mut self, scenario: &Scenario, chosen: ChosenBy) -> Result<Script> {
+        let mut script = Script { name: scenario.name.clone(), ..Script::default() };
+        for (name, choice) in &scenario.roles {
+            script.roles.insert(name.clone(), self.pick(&choice.0));
+        }
+        // The numbers of the faults that are not injected.
+        let mut missing = Vec::new();
+        for lines in &scenario.lines {
+            match (self.choose(lines, chosen), &lines[0]) {
+                (Ok(Some(step)), _) => {
+                    script.steps.push(step);
+                    continue;
+                }
+                (Ok(None), _) => {}
+                // The first command must work everywhere.
+                (Err(error), Line::Inject(Injection { fault, .. }, _))
+                    if scenario.name == TOUR && fault.needs == Needs::Clocks =>
+                {
+                    self.left_out.add(Omitted::Fault, fault.name, error.message);
+                }
+                (Err(error), _) => return Err(error),
+            }
+            missing.push(script.injections().count() + missing.len() + 1);
+        }
+        for number in missing.into_iter().rev() {
+            script.forget_fault(number);
+        }
+        if !self.shows_leader {
+            self.make_blind(&mut script, chosen)?;
+        }
+        check_script(&script, self.plan.nodes)?;
+        Ok(script)
+    }
+
+    /// Draws one of the alternatives of a line that the run allows. Returns `None` for `-`.
+    fn choose(&mut self, lines: &[Line], mut chosen: ChosenBy) -> Result<Option<Step>> {
+        let mut lines = lines.to_vec();
+        lines.shuffle(&mut self.rng);
+        if let Line::Any(target) = &lines[0] {
+            lines = self.any_faults(target.as_ref());
+        }
+        let fault_of =
+            |line: &Line| if let Line::Inject(injection, _) = line { Some(injection.fault) } else { None };
+        if lines.iter().any(|line| fault_of(line) != fault_of(&lines[0])) {
+            chosen = ChosenBy::Seed;
+        }
+        let mut refusal = Error::usage("no fault is possible");
+        for line in lines {
+            let step = line.draw(self.plan.settings.election_ms, &mut self.rng);
+            let Some(Step::Inject(Injection { fault, params, target })) = step else { return Ok(step) };
+            match self.allows(fault, &params, chosen) {
+                Ok(()) => return Ok(Some(self.inject(fault, &params, target))),
+                Err(error) => refusal = error.within(format!("{} cannot be injected", fault.name)),
+            }
+        }
+        Err(refusal)
+    }
+
+    /// Returns the alternatives for which `any` stands, in random order.
+    fn any_faults(&mut self, target: Option<&Target>) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for &fault in FAULTS {
+            let targets = self.targets(fault);
+            // These faults need more preparation or more time than a scenario gives them.
+            let is_slow = matches!(fault.needs, Needs::Membership | Needs::Versions | Needs::Backups);
+            let fits = match target {
+                Some(target) => {
+                    targets.contains(&Target::One) && fault.parse_target(&target.to_string()).is_ok()
+                }
+                None => !targets.is_empty(),
+            };
+            if fits && !is_slow && fault.opt_in_reason.is_none() {
+                let target = target.cloned().unwrap_or_else(|| self.pick(&targets));
+                lines.push(Line::Inject(Injection { fault, params: Params::default(), target }, Vec::new()));
+            }
+        }
+        lines.shuffle(&mut self.rng);
+        lines
+    }
+
+    /// Adapts a script to a system that does not show its leader: random nodes take the roles, and times replace the events.
+    fn make_blind(&self, script: &mut Script, chosen: ChosenBy) -> Result<()> {
+        for target in script.targets_mut().into_iter().filter(|target| target.needs_leader()) {
+            if chosen == ChosenBy::Name {
+                return Err(Error::usage(format!(
+                    "a step targets the leader, which {} does not report",
+                    self.plan.system
+                ))
+                .help("add `library` or a [leader] section to the description of the system"));
+            }
+            *target = match target.count(self.plan.nodes.into()) {
+                1 => Target::One,
+                _ if *target == Target::Followers => Target::Rest,
+                _ => Target::Minority,
+            };
+        }
+        for step in &mut script.steps {
+            if let Step::Until(Condition::Counted { counter, .. }, _) = step
+                && Counter::find(counter).is_some_and(|counter| counter.needs != TraceCoverage::Nothing)
+            {
+                *step = Step::Wait(BLIND_WAIT * self.plan.settings.election_ms);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! What a search varies from run to run, and how the coverage so far guides it.
+//!
+//! The scenarios take turns to lead a run. The leading one chooses the size of the cluster and some settings, and the others
+//! fill the run: first those that have run least, and those that expect what the search has not yet covered. A plan depends
+//! only on its seed and on this coverage. The search uses only what a correct system must tolerate.
+
+use std::collections::BTreeMap;
+
+use crate::spec::scenario::Scenario;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
+use serde::{Deserialize, Serialize};
+use systems::System;
+
+use super::Plan;
+
+/// Options that a seed draws: the name, the probability that it is set, and the values. Later rows replace earlier ones.
+type Variations = &'static [(&'static str, f64, &'static str)];
+
+/// For scenarios. Queues are missing: with as many unknown outcomes as these cause, their check takes longer than ten runs.
+pub(super) const FOR_SCENARIOS: Variations = &[
+    ("nodes", 0.15, "5"),
+    ("snapshot-entries", 0.5, "50"),
+    ("workload", 0.17, "set set txn append counter"),
+    ("workload", 0.19, "unguarded-counter unguarded-append"),
+];
+
+/// For random faults. With shorter timeouts, the load of the run itself would change the leader. A request with two of the
+/// largest values stays below the limits of etcd and ZooKeeper.
+pub(super) const FOR_FAULTS: Variations = &[
+    ("nodes", 0.4, "3 4"),
+    ("heartbeat", 0.3, "50ms,election-timeout=500ms 150ms,election-timeout=1s"),
+    ("snapshot-entries", 0.5, "20 100 500 5000"),
+    ("pre-vote", 0.25, "off"),
+    ("check-quorum", 0.25, "off"),
+    ("rate", 0.5, "75 150 450"),
+    ("concurrency", 0.4, "5 25"),
+    ("value-bytes", 0.4, "5000 70000 700000"),
+    ("operation-timeout", 0.5, "1s 5s 10s"),
+];
+
+/// For the simulation of raft-kv. With small sizes, rare events such as a new segment happen often.
+pub(super) const FOR_SIMULATION: Variations = &[
+    ("nodes", 1.0, "3 3 3 4 5 5"),
+    ("pre-vote", 0.2, "off"),
+    ("check-quorum", 0.2, "off"),
+    ("reads", 0.25, "lease"),
+    ("heartbeat", 0.75, "250ms 250ms 200ms"),
+    ("snapshot-entries", 0.8, "2 5 10 20"),
+    ("param.segment_bytes", 1.0, "200 500 2000 5000"),
+    ("param.snapshot_chunk_bytes", 0.67, "64 500"),
+    ("param.append_entries_max", 0.67, "1 2"),
+    ("param.pipeline_max", 0.67, "2 4"),
+    ("param.request_timeout_ms", 0.25, "500"),
+    ("param.retry_writes", 0.25, "on"),
+    ("workload", 0.5, "unguarded-append unguarded-append unguarded-counter set append txn"),
+    ("concurrency", 1.0, "5 6 10"),
+    ("rate", 1.0, "1 1 2 2 2 3 3 5 8 16"),
+    ("operation-timeout", 1.0, "1s 2s 5s"),
+];
+
+/// The probability of each option that the description lists in `defaults.vary`.
+pub(super) const DESCRIBED: f64 = 0.35;
+
+/// The factor by which a scenario is preferred if what it expects is missing, and avoided if the run lacks its settings.
+const PREFERENCE: f64 = 4.0;
+
+/// Draws options such as `nodes=5`.
+pub(super) fn draw_options(variations: Variations, rng: &mut Pcg64Mcg) -> Vec<String> {
+    let mut options = Vec::new();
+    for (name, probability, values) in variations {
+        let values: Vec<_> = values.split(' ').collect();
+        if rng.random_bool(*probability) {
+            options.extend(values.choose(rng).map(|value| format!("{name}={value}")));
+        }
+    }
+    options
+}
+
+/// Whether the system keeps its promises under an option. One with its own workload may not keep those that others check.
+pub(super) fn is_promised(system: &System, option: &String) -> bool {
+    let needs_promise = option.starts_with("reads=")
+        || (option.starts_with("workload=") && system.defaults.workload.is_some());
+    !needs_promise || system.defaults.vary.contains(option)
+}
+
+/// A dimension of the coverage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Dimension {
+    /// Installed injections. A fault that was planned but never installed has the number 0.
+    Faults,
+    /// The sums of the counters of events, also if they are 0.
+    Counters,
+    /// The runs in which each scenario has begun.
+    Scenarios,
+    /// The runs of each workload.
+    Workloads,
+    /// The runs at each speed.
+    Speeds,
+    /// Those of them in which the machine was overloaded, or the cluster did not keep up.
+    Strained,
+    /// The uses of each exception.
+    Exceptions,
+}
+
+/// How often some runs have covered each item.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Covered(pub BTreeMap<Dimension, BTreeMap<String, u64>>);
+
+impl Covered {
+    /// The items that are listed, but were never covered.
+    pub(crate) fn never(&self, kind: Dimension) -> Vec<&str> {
+        self.0
+            .get(&kind)
+            .into_iter()
+            .flatten()
+            .filter(|(_, times)| **times == 0)
+            .map(|(name, _)| &**name)
+            .collect()
+    }
+
+    pub(crate) fn add(&mut self, kind: Dimension, name: &str, times: u64) {
+        *self.0.entry(kind).or_default().entry(name.to_owned()).or_default() += times;
+    }
+
+    fn times(&self, kind: Dimension, name: &str) -> u64 {
+        self.0.get(&kind).and_then(|items| items.get(name)).copied().unwrap_or(0)
+    }
+
+    /// Returns the highest speed up to this one at which at most a third of the runs have strained the machine.
+    pub(super) fn sustained(&self, mut speed: u32) -> u32 {
+        while speed > 1
+            && 3 * self.times(Dimension::Strained, &speed.to_string())
+                > self.times(Dimension::Speeds, &speed.to_string()) + 3
+        {
+            speed = speed * 2 / 3;
+        }
+        speed
+    }
+
+    /// Returns the factor for the weight of a scenario that may fill a run. `wanted` are its options, if the system allows them.
+    pub(super) fn preference(
+        &self,
+        scenario: &Scenario,
+        wanted: &str,
+        plan: &Plan,
+        options: &[String],
+    ) -> f64 {
+        let has_its_settings = !wanted.is_empty() && options.iter().any(|option| option == wanted);
+        let missing = self.never(Dimension::Counters);
+        let factor = if has_its_settings || (plan.nodes > 3 && scenario.nodes.contains(&plan.nodes)) {
+            PREFERENCE * PREFERENCE
+        } else if scenario.expectations.iter().any(|expected| missing.contains(&&*expected.bound.counter)) {
+            PREFERENCE
+        } else if wanted.is_empty() {
+            1.0
+        } else {
+            1.0 / PREFERENCE
+        };
+        factor / (1 + self.times(Dimension::Scenarios, &scenario.name)) as f64
+    }
+}

@@ -1,0 +1,137 @@
+//! What all sources of scripts share: the runs for which they draw, and the decision whether these allow a fault.
+
+use nemesis::faults::{Fault, Needs, Params};
+use nemesis::script::{Injection, Script, Step};
+use nemesis::target::Target;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use systems::{Reads, System};
+
+use super::{Plan, RandomStream};
+use crate::error::{Error, Result};
+use crate::spec::faults::{check_support, machine, opt_in_reason};
+use crate::spec::left_out::LeftOut;
+
+/// The plans that get one schedule: that of a single run, or those of the sides of a comparison.
+pub(super) struct Stage<'a> {
+    /// The first plan gives the number of nodes and the times.
+    pub plan: &'a Plan,
+    sides: Vec<(&'a Plan, &'static System)>,
+    pub shows_leader: bool,
+    pub rng: nemesis::Rng,
+    /// What the user has asked for, but the schedule does not contain.
+    pub left_out: LeftOut,
+}
+
+/// Who has chosen a fault. The less the user has said, the more certain it must be that a correct system tolerates it.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum ChosenBy {
+    Name,
+    Group,
+    Seed,
+}
+
+impl<'a> Stage<'a> {
+    pub(super) fn new(plans: &'a [Plan]) -> Self {
+        let sides: Vec<_> = plans.iter().map(|plan| (plan, plan.system())).collect();
+        Self {
+            plan: &plans[0],
+            shows_leader: sides.iter().all(|(_, system)| system.shows_leader),
+            sides,
+            rng: nemesis::Rng::new(plans[0].seed_of(RandomStream::Faults), 0),
+            left_out: LeftOut::default(),
+        }
+    }
+
+    /// Fails with the reason why some side does not allow the fault.
+    pub(super) fn allows(&self, fault: &Fault, params: &Params, chosen: ChosenBy) -> Result<()> {
+        for &(plan, system) in &self.sides {
+            // No run starts without processes and links, and the other faults depend only on the system.
+            let needs_probe = plan.simulation.is_none()
+                && matches!(fault.needs, Needs::Packets | Needs::Clocks | Needs::Disks);
+            check_support(fault, needs_probe.then(machine).transpose()?, system)?;
+            plan.check_injection(fault, params)?;
+            if plan.nodes < fault.nodes_min {
+                let message = format!(
+                    "it needs a cluster of at least {} nodes; this one has {}",
+                    fault.nodes_min, plan.nodes
+                );
+                return Err(Error::usage(message).help("raise --nodes, or choose other --faults"));
+            }
+            if let Some(reason) = risk(plan, system, fault, params, chosen) {
+                return Err(Error::usage(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the useful targets of a fault that are possible, beginning with the one that exposes the most bugs.
+    pub(super) fn targets(&self, fault: &Fault) -> Vec<Target> {
+        let is_possible = |target: &&Target| {
+            target.check(self.plan.nodes.into()).is_ok() && (self.shows_leader || !target.needs_leader())
+        };
+        fault.targets.iter().filter(is_possible).cloned().collect()
+    }
+
+    /// Returns the step that injects a fault, and draws the settings that are missing.
+    pub(super) fn inject(&mut self, fault: &'static Fault, params: &Params, target: Target) -> Step {
+        Step::Inject(Injection { fault, params: params.complete(fault.params, &mut self.rng), target })
+    }
+
+    pub(super) fn pick<T: Clone>(&mut self, values: &[T]) -> T {
+        values.choose(&mut self.rng).expect("the list is not empty").clone()
+    }
+
+    /// Draws a time between two numbers of election timeouts, in milliseconds.
+    pub(super) fn timeouts(&mut self, min: f64, max: f64) -> u64 {
+        (self.rng.random_range(min..=max) * self.plan.settings.election_ms as f64) as u64
+    }
+}
+
+/// Returns why a fault that the user has not named must be left out.
+fn risk(
+    plan: &Plan,
+    system: &'static System,
+    fault: &Fault,
+    params: &Params,
+    chosen: ChosenBy,
+) -> Option<&'static str> {
+    if chosen == ChosenBy::Name {
+        return None;
+    }
+    if fault.needs == Needs::Versions && plan.other_program.is_none() {
+        return Some("it needs --other-version");
+    }
+    if chosen == ChosenBy::Seed {
+        let own = &plan.settings;
+        let usual = &system.default_settings;
+        if fault.needs == Needs::Clocks && own.reads == Reads::Lease && !params.has_word("clock", "realtime")
+        {
+            return Some("a lease relies on the rates of clocks");
+        }
+        if fault.removes_members()
+            && (own.pre_vote != usual.pre_vote || own.check_quorum != usual.check_quorum)
+        {
+            return Some(
+                "without PreVote and CheckQuorum, a removed node can depose every leader (Raft thesis, 4.2.3)",
+            );
+        }
+        if system.defaults.tolerates.iter().any(|name| name == fault.name) {
+            return None;
+        }
+    }
+    opt_in_reason(fault, system)
+}
+
+/// Gives the target of the last injection a role, so that a further fault can hit the same nodes. Returns that role.
+pub(super) fn same_nodes(script: &mut Script) -> Option<Target> {
+    let Step::Inject(last) = script.steps.iter_mut().rfind(|step| matches!(step, Step::Inject(_)))? else {
+        return None;
+    };
+    if !matches!(last.target, Target::Role(_)) {
+        let name = format!("hit{}", script.roles.len() + 1);
+        let definition = std::mem::replace(&mut last.target, Target::Role(name.clone()));
+        script.roles.insert(name, definition);
+    }
+    Some(last.target.clone())
+}

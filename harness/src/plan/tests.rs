@@ -1,0 +1,152 @@
+//! Tests of the layers of options, and of the schedules that plans draw.
+
+use nemesis::script::Step;
+use systems::program::Program;
+
+use super::consent::Admitted;
+use super::{FaultSource, Plan, Planner};
+use crate::error::Result;
+use crate::spec::RunSpec;
+
+fn plan(options: &str, seed: u64) -> Result<Plan> {
+    Planner::from_words(&format!("--simulated {options}"))?.plan(seed)
+}
+
+fn faults(plan: &Plan) -> Vec<&str> {
+    plan.schedule.injections().map(|injection| injection.fault.name).collect()
+}
+
+#[test]
+fn an_option_comes_from_the_command_line_or_else_from_the_scenario_or_else_from_the_defaults() {
+    let resolved = |options| plan(options, 1).map(|plan| (plan.nodes, plan.rate)).expect(options);
+    assert_eq!(resolved("--faults kill"), (5, 300));
+    assert_eq!(resolved("--scenario half-split"), (4, 100));
+    assert_eq!(resolved("--scenario half-split --rate 7"), (4, 7));
+    for seed in 0..20 {
+        assert_eq!(
+            plan("--rate 7", seed).expect("a plan").rate,
+            7,
+            "a seed draws only what the user has left open"
+        );
+    }
+}
+
+#[test]
+fn every_source_gives_plans_that_depend_only_on_the_seed_and_can_be_read_back() {
+    for options in ["", "--faults all", "--scenario all", "--scenario two-faults"] {
+        for seed in 0..50 {
+            let drawn = plan(options, seed).expect(options);
+            let text = serde_json::to_string(&drawn).expect("plain data");
+            assert_eq!(serde_json::from_str::<Plan>(&text).expect(&text), drawn);
+            assert_eq!(
+                plan(&format!("{options} --bug stale-read"), seed).expect(options).schedule,
+                drawn.schedule
+            );
+        }
+    }
+}
+
+#[test]
+fn each_named_fault_comes_alone_first_and_the_schedule_fits_the_time_limit() {
+    for seed in 0..50 {
+        let plan = plan("--faults kill,pause:n2,delay:delay_ms=77 --time-limit 30", seed).expect("a plan");
+        let mut first: Vec<_> = plan.schedule.0[..3].iter().map(|script| &script.name).collect();
+        first.sort();
+        assert_eq!(first, ["delay", "kill", "pause"]);
+        assert!((26_500..=30_000).contains(&plan.schedule.length_ms(0)));
+        for line in plan.schedule.0.iter().flat_map(|script| &script.steps).map(Step::to_string) {
+            assert!(!line.starts_with("pause") || line.ends_with(" n2") || line.contains('@'), "{line}");
+            assert!(!line.starts_with("delay") || line.contains("delay_ms=77"), "{line}");
+        }
+    }
+}
+
+#[test]
+fn two_random_faults_never_take_down_a_majority_together() {
+    let mut pairs = 0;
+    for seed in 0..100 {
+        for script in plan("--faults kill,pause", seed).expect("a plan").schedule.0 {
+            if let [first, second] = script.injections().collect::<Vec<_>>()[..] {
+                pairs += 1;
+                assert!(first.target.count(5) + second.target.count(5) <= 2, "{script:?}");
+            }
+        }
+    }
+    assert!(pairs > 0);
+}
+
+#[test]
+fn a_group_leaves_out_an_opt_in_fault_and_says_so() {
+    for seed in 0..20 {
+        let plan = plan("--faults disk", seed).expect("a plan");
+        assert!(!faults(&plan).contains(&"bit-flip") && plan.left_out.to_text().contains("bit-flip"));
+    }
+    assert!(faults(&plan("--faults bit-flip", 1).expect("a plan")).contains(&"bit-flip"));
+}
+
+#[test]
+fn an_impossible_schedule_is_refused_with_the_reason() {
+    for (options, reason) in [
+        ("--faults kill,pause --time-limit 5", "at least 7 s"),
+        ("--faults kill:n7", "at least 7 nodes"),
+        ("--faults crash-at:point=nowhere", "has no failpoint `nowhere`"),
+        ("--scenario half-split --time-limit 2", "at least 9 s"),
+        ("--scenario chain-of-three,half-split", "has assertions"),
+    ] {
+        let message = plan(options, 1).expect_err(options).message;
+        assert!(message.contains(reason), "{options}: {message}");
+    }
+}
+
+#[test]
+fn the_description_of_raft_kv_lists_all_its_failpoints() {
+    for point in raft_kv::failpoint::FAILPOINTS {
+        plan(&format!("--faults crash-at:point={}", point.name), 1).expect(point.name);
+    }
+}
+
+/// Plans a run of etcd with programs that only claim to have these versions.
+fn plan_of_etcd(options: &str, [first, other]: [&str; 2]) -> Result<Plan> {
+    let program = |version: &str, path: &str| {
+        Some(Program { version: version.into(), path: path.into(), ..Program::default() })
+    };
+    let programs = Plan {
+        system: "etcd".into(),
+        program: program(first, "/bin/true"),
+        other_program: program(other, "/bin/false"),
+        ..Plan::default()
+    };
+    let spec = RunSpec::from_words(options)?;
+    let source = FaultSource::of(&spec, programs.system(), false)?;
+    Planner::with_programs(&Admitted::for_test(programs), &spec, source)?.plan(1)
+}
+
+#[test]
+fn an_unsupported_downgrade_is_refused() {
+    for (options, versions) in [
+        ("--scenario rolling-upgrade", ["3.5.30", "3.4.23"]),
+        ("--scenario rolling-downgrade", ["3.4.23", "3.5.30"]),
+    ] {
+        assert!(
+            plan_of_etcd(options, versions)
+                .expect_err(options)
+                .message
+                .contains("cannot change from 3.5.30 to 3.4.23")
+        );
+    }
+    plan_of_etcd("--scenario rolling-upgrade", ["3.4.23", "3.5.30"]).expect("an upgrade is supported");
+}
+
+#[test]
+fn a_scenario_needs_all_its_changes_of_version_and_shows_both_programs() {
+    let plan = plan_of_etcd("--scenario rolling-downgrade", ["3.5.16", "3.5.30"]).expect("one minor version");
+    assert_eq!(plan.expectations.faults[0].times, 6);
+    assert!(plan.commands().concat().contains("after a change of version"));
+}
+
+#[test]
+fn locks_are_not_restored() {
+    let message =
+        plan_of_etcd("--faults lose-majority --workload lock", ["3.5.30"; 2]).expect_err("refused").message;
+    assert!(message.contains("contains locks"), "{message}");
+}

@@ -1,0 +1,11 @@
+//! The text and the digest of the values in a journal.
+
+use systems::program::sha256_of;
+
+pub(super) fn json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are strings")
+}
+
+pub(super) fn digest(value: &impl serde::Serialize) -> String {
+    sha256_of(json(value).as_bytes())
+}

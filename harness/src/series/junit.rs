@@ -1,0 +1,34 @@
+//! The report of a series for CI servers.
+
+use super::summary::{CaseOutcome, SeriesSummary, SeriesVerdict};
+use super::wording::details;
+use checkers::plain::one_line;
+use maud::html;
+
+/// The JUnit XML, with one test case per case. The names are the same every night, so that CI servers can show a history.
+/// It has a failure or an error exactly if the exit status is not 0. A case with only known failures is skipped.
+pub(super) fn junit(summary: &SeriesSummary) -> String {
+    let suite = &summary.header.suite;
+    let cases = summary.cases.iter().filter(|case| case.outcome != CaseOutcome::Open).collect::<Vec<_>>();
+    let with = |verdict| cases.iter().filter(|case| case.outcome.verdict() == verdict).count();
+    let tests = cases.len() + summary.problems.len();
+    let errors = with(SeriesVerdict::Unknown) + summary.problems.len();
+    // XML does not allow control characters.
+    let text = |lines: &[String]| lines.iter().map(|line| one_line(line)).collect::<Vec<_>>().join("\n");
+    let xml = html! { testsuites name="harness" { testsuite name=(suite) tests=(tests) failures=(with(SeriesVerdict::Invalid)) errors=(errors) skipped=(with(SeriesVerdict::Known)) {
+        @for case in &cases { testcase name=(one_line(&case.name)) classname=(suite) time=(format!("{:.3}", case.tally.seconds)) {
+            @let failures = case.tally.failures.iter().map(|group| format!("{}: {}", group.signature, group.summary)).collect::<Vec<_>>();
+            @match case.outcome.verdict() {
+                SeriesVerdict::Invalid => failure message=(text(&failures[..1])) { (text(&failures)) },
+                SeriesVerdict::Unknown => error message=(case.result()) { (text(&[failures, case.expectation(summary)].concat())) },
+                SeriesVerdict::Known => skipped message={ "known: " (text(&failures[..1])) } { (text(&failures)) },
+                SeriesVerdict::Valid => {},
+            }
+            system-out { (text(&details(&case.tally))) }
+        } }
+        @for (nth, message) in summary.problems.iter().enumerate() {
+            testcase name={ "error " (nth + 1) } classname=(suite) { error message=(one_line(message)) {} }
+        }
+    } } };
+    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", xml.into_string())
+}

@@ -1,0 +1,83 @@
+//! What all reports say about one case.
+
+use super::summary::{CaseOutcome, CaseResult, SeriesSummary};
+use super::tally::Tally;
+use crate::plan::Dimension;
+use crate::spec::left_out::LeftOut;
+use checkers::plain::one_line;
+use checkers::text::count;
+
+impl CaseResult {
+    pub(super) fn label(&self) -> &str {
+        if self.case.variation.is_empty() { &self.name } else { &self.case.variation }
+    }
+
+    pub(super) fn result(&self) -> String {
+        let Tally { hits, runs, .. } = self.tally;
+        let words = match self.outcome {
+            CaseOutcome::AsExpected if hits > 0 => return format!("found in {hits} of {runs}"),
+            CaseOutcome::AsExpected => "as expected",
+            CaseOutcome::Known => "known failures",
+            CaseOutcome::Violated => "INVALID",
+            CaseOutcome::Unknown => "UNKNOWN",
+            CaseOutcome::Missed => "MISSED",
+            CaseOutcome::Untested if runs == 0 => "NOT RUN",
+            CaseOutcome::Untested => "TOO FEW RESULTS",
+            CaseOutcome::Open if runs == 0 => "in other shards",
+            CaseOutcome::Open => "not found",
+        };
+        words.to_owned()
+    }
+
+    pub(super) fn expectation(&self, summary: &SeriesSummary) -> Vec<String> {
+        let about = &summary.header.entries[self.case.entry].about;
+        let expected =
+            format!("expected: {}{}{about}", self.case.expect, if about.is_empty() { "" } else { "; " });
+        let errors = self.tally.errors.iter().filter(|_| self.case.spec.cluster.bug.is_some());
+        [expected].into_iter().chain(self.unfinished.iter().chain(errors).cloned()).collect()
+    }
+}
+
+pub(super) fn details(tally: &Tally) -> Vec<String> {
+    let items = |kind| tally.covered.0.get(&kind).into_iter().flatten();
+    let counts = |kind| {
+        let covered = items(kind).filter(|(_, times)| **times > 0);
+        covered.map(|(name, times)| format!("{name} {times}")).collect::<Vec<_>>().join(", ")
+    };
+    let mut lines = Vec::new();
+    let mut add = |label: &str, text: &str| {
+        if !text.is_empty() {
+            lines.push(format!("{label}: {}", one_line(text)));
+        }
+    };
+    let installed = counts(Dimension::Faults);
+    add("Installed faults", if installed.is_empty() { "none" } else { &installed });
+    add("Planned, but never installed", &tally.covered.never(Dimension::Faults).join(", "));
+    add("Covered", &counts(Dimension::Counters));
+    add("Never covered", &tally.covered.never(Dimension::Counters).join(", "));
+    let speeds =
+        items(Dimension::Speeds).map(|(speed, runs)| format!("{speed} in {}", count(*runs as usize, "run")));
+    add("Speed", &Vec::from_iter(speeds).join(", "));
+
+    add("Runs by scenario", &counts(Dimension::Scenarios));
+    add("Runs by workload", &counts(Dimension::Workloads));
+
+    let judged = tally
+        .checkers
+        .iter()
+        .filter(|(_, checker)| checker.runs > 0)
+        .map(|(name, checker)| format!("{name} {}", checker.runs));
+    add("Runs by checker", &Vec::from_iter(judged).join(", "));
+    add("Not checked in any run", &tally.not_checked().join("; "));
+    add("Excused", &counts(Dimension::Exceptions));
+    for line in tally.left_out.iter().flat_map(LeftOut::lines) {
+        add("Not covered", &line);
+    }
+    for error in &tally.slow_boots {
+        add("Attempted twice", error);
+    }
+    if !tally.errors.is_empty() {
+        add("Runs without a verdict", &tally.errors.len().to_string());
+    }
+    lines
+}

@@ -1,0 +1,220 @@
+//! Reads scenarios: scripts with choices, and with optional expectations. `docs/scenarios.md` describes the notation.
+//!
+//! A file has one table per scenario. To add a built-in one, add a table to `scenarios.toml`.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+
+use nemesis::script::{Expectation, Line, Script, alternatives};
+use nemesis::target::{Target, TargetError};
+use serde::{Deserialize, Serialize};
+use systems::names;
+use systems::program::sha256_of;
+use toml::Spanned;
+
+use super::RunSpec;
+use crate::error::{Error, Result};
+
+/// The built-in scenarios, in the order of their file.
+pub static SCENARIOS: LazyLock<Vec<Arc<Scenario>>> = LazyLock::new(|| {
+    read("scenarios.toml", include_str!("scenarios.toml")).expect("a test parses the built-in scenarios")
+});
+
+const NOTATION: &str = "docs/scenarios.md describes the notation. An example:
+[returning-leader]
+steps = '''
+partition leader
+until successor
+heal
+expect truncation
+'''";
+
+/// A scenario.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table such as [my-scenario] with `steps`")]
+pub struct Scenario {
+    /// The name of its table.
+    #[serde(skip)]
+    pub name: String,
+    /// The SHA-256 of its file, by which a series notices a change.
+    #[serde(skip)]
+    pub digest: String,
+    /// What happens, in one line.
+    #[serde(default)]
+    pub about: String,
+    /// The defaults of options, such as `pre-vote=off`. A search sets them if the system allows.
+    #[serde(default, deserialize_with = "options")]
+    pub prefers: RunSpec,
+    /// The sizes of clusters for which it is drawn; by default, 3 nodes or more. The first is the default of `--nodes`.
+    #[serde(default)]
+    pub nodes: Vec<u16>,
+    /// How often it is drawn, relative to others; by default 1. With 0, it runs only by name.
+    pub weight: Option<f64>,
+    /// How many times in a row it runs; by default once.
+    pub repeat: Option<usize>,
+    /// The machines and links of a simulated run; by default, the seed draws them.
+    pub simulation: Option<Environment>,
+    /// The targets from which the definition of each role is drawn.
+    #[serde(default)]
+    pub(crate) roles: BTreeMap<String, RoleChoice>,
+    steps: Spanned<String>,
+    /// The alternatives of each line, without the expectations.
+    #[serde(skip)]
+    pub(crate) lines: Vec<Vec<Line>>,
+    /// What a run of it must show.
+    #[serde(skip)]
+    pub expectations: Vec<Expectation>,
+}
+
+/// `leader`, or a choice such as `{leader|follower}`.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct RoleChoice(pub Vec<Target>);
+
+impl TryFrom<String> for RoleChoice {
+    type Error = TargetError;
+
+    fn try_from(text: String) -> Result<Self, TargetError> {
+        text.trim_matches(['{', '}']).split('|').map(str::parse).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// The speed of the simulated machines and links while no fault affects them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Environment {
+    /// The maximum time of a message between two nodes. The minimum is a quarter of this time.
+    pub latency_us: u32,
+    /// The maximum time of a sync. The minimum is a quarter of this time.
+    pub sync_us: u32,
+    /// The time of one step of a node.
+    pub step_us: u32,
+    /// Whether faults lose, duplicate and reorder messages. Otherwise, they only delay them, as with TCP.
+    pub datagrams: bool,
+}
+
+impl Default for Environment {
+    /// An environment like that of a real run.
+    fn default() -> Self {
+        Self { latency_us: 400, sync_us: 1500, step_us: 50, datagrams: false }
+    }
+}
+
+fn options<'de, D: serde::Deserializer<'de>>(text: D) -> Result<RunSpec, D::Error> {
+    let refuse = serde::de::Error::custom;
+    let spec = RunSpec::from_settings(&String::deserialize(text)?).map_err(|error| refuse(error.message))?;
+    // A scenario may come from anyone, so it must not choose programs.
+    let others =
+        [&spec.cluster.system, &spec.cluster.binary, &spec.other_version, &spec.faults, &spec.scenario];
+    if spec.simulated || others.into_iter().any(Option::is_some) {
+        return Err(refuse(
+            "only the command line can choose the system, its programs, the faults or the simulation"
+                .to_owned(),
+        ));
+    }
+    Ok(spec)
+}
+
+/// Returns the scenarios that a value of `--scenario` names: built-in ones, `all` with a weight, or those in files.
+///
+/// # Errors
+///
+/// Fails if a name is unknown, or if a file has a mistake.
+pub fn select(list: &str) -> Result<Vec<Arc<Scenario>>> {
+    let mut selected = Vec::new();
+    for name in list.split(',').map(str::trim) {
+        if name == "all" {
+            selected.extend(SCENARIOS.iter().filter(|scenario| scenario.weight != Some(0.0)).cloned());
+        } else if name.contains(['.', '/']) {
+            selected.extend(read(name, &systems::file::read(Path::new(name))?)?);
+        } else {
+            selected.push(Arc::clone(names::find("scenario", name, SCENARIOS.iter(), |scenario| {
+                &scenario.name
+            })?));
+        }
+    }
+    Ok(selected)
+}
+
+/// Parses the text of a file. An error names the file, the line and the column.
+pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Arc<Scenario>>> {
+    let source = SourceFile { file, text };
+    let tables: BTreeMap<String, Scenario> =
+        toml::from_str(text).map_err(|error| match text.find("[[steps]]").or(text.find("time_limit_s")) {
+            Some(offset) => source
+                .error(offset, &"this is the old notation; a scenario is now a table with one step per line")
+                .help(NOTATION),
+            None => source.error(error.span().map_or(0, |span| span.start), &error.message()),
+        })?;
+    let digest = sha256_of(text.as_bytes());
+    let mut scenarios = BTreeMap::new();
+    for (name, table) in tables {
+        let mut scenario = Scenario { name, digest: digest.clone(), ..table };
+        scenario.parse_steps(&source)?;
+        scenarios.insert(scenario.steps.span().start, Arc::new(scenario));
+    }
+    if scenarios.is_empty() {
+        return Err(source.error(0, &"the file has no scenario").help(NOTATION));
+    }
+    Ok(scenarios.into_values().collect())
+}
+
+struct SourceFile<'a> {
+    file: &'a str,
+    text: &'a str,
+}
+
+impl SourceFile<'_> {
+    /// An error that quotes the line, and points at the byte with this offset.
+    fn error(&self, offset: usize, message: &dyn Display) -> Error {
+        let before: Vec<_> = self.text[..self.text.floor_char_boundary(offset)].split('\n').collect();
+        let line = before.len();
+        let column = before[line - 1].chars().count() + 1;
+        let quoted = self.text.lines().nth(line - 1).unwrap_or_default();
+        Error::usage(format!("{}:{line}:{column}: {message}\n{quoted}\n{:>column$}", self.file, "^"))
+            .help("docs/scenarios.md describes the notation")
+    }
+}
+
+impl Scenario {
+    fn parse_steps(&mut self, source: &SourceFile<'_>) -> Result<()> {
+        let mut end = self.steps.span().start;
+        if !(0.0..=1000.0).contains(&self.weight.unwrap_or(1.0))
+            || !(1..=100).contains(&self.repeat.unwrap_or(1))
+        {
+            return Err(
+                source.error(end, &"the weight of this scenario must be 0 to 1000, and its repeat 1 to 100")
+            );
+        }
+        let roles = self.roles.iter().map(|(name, choice)| (name.clone(), choice.0[0].clone()));
+        let script = Script { roles: roles.collect(), ..Script::default() };
+        let mut faults = 0;
+        for text in self.steps.get_ref().lines().map(str::trim) {
+            // A line with escapes is not found, and gets the position of the previous one.
+            let found = source.text[end..].find(text).map(|distance| end + distance);
+            let start = found.unwrap_or(end);
+            end = found.map_or(end, |start| start + text.len());
+            if text.is_empty() || text.starts_with('#') {
+                continue;
+            }
+            let lines = alternatives(text).map_err(|error| source.error(start + error.offset, &error))?;
+            if let [Line::Expect(expectation)] = &lines[..] {
+                self.expectations.push(expectation.clone());
+                continue;
+            }
+            for line in &lines {
+                if line.is_fault() != lines[0].is_fault() || matches!(line, Line::Expect(_)) {
+                    return Err(source
+                        .error(start, &"a choice is either among faults and `-`, or among heals and waits"));
+                }
+                if let Some(step) = line.draw(1, &mut nemesis::Rng::new(0, 0)) {
+                    script.check(&step, faults, u16::MAX).map_err(|error| source.error(start, &error))?;
+                }
+            }
+            faults += usize::from(lines[0].is_fault());
+            self.lines.push(lines);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,224 @@
+//! Parses one line of a scenario.
+//!
+//! ```text
+//! line   = FAULT {":" NAME "=" VALUE} TARGET | "any" [TARGET] | "-" | "heal" {NUMBER} | "wait" amount
+//!        | "until" ("injected" | [amount] COUNTER ["by" TARGET]) ["within" amount]
+//!        | ("expect" | "assert") COUNTER [(">=" | "<=") NUMBER] ["if" switch {"," switch}] ["because" TEXT]
+//! amount = NUMBER [".." NUMBER] ["t" | "ms" | "s"]
+//! ```
+//!
+//! A choice `{a|b}` can stand for any part of a line. So the choices are multiplied out first, and each result is parsed. A
+//! mistake in a rare choice then shows when the file is read.
+
+use evidence::Bound;
+use evidence::timeline::{COUNTERS, Counter};
+use winnow::ascii::{dec_uint, digit1, space0};
+use winnow::combinator::{alt, eof, opt, peek, preceded, repeat, separated, separated_pair, terminated};
+use winnow::error::StrContext::Label;
+use winnow::token::{rest, take_till};
+use winnow::{Parser, Result};
+
+use super::line::{Amount, Expectation, Injection, Line, Switch};
+use crate::faults::{self, Params};
+use crate::target::Target;
+
+/// The default limit of `until`, in election timeouts: four elections with the longest timeout.
+const LIMIT: f64 = 8.0;
+/// A successor also needs requests of clients, so it gets twice the usual time of a failover.
+const SUCCESSOR_LIMIT: f64 = 24.0;
+/// The largest number: a day in milliseconds.
+const NUMBER_MAX: f64 = 86_400_000.0;
+const ALTERNATIVES_MAX: usize = 1000;
+
+/// A mistake in a line.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct SyntaxError {
+    /// The position in the line, in bytes.
+    pub offset: usize,
+    message: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("there is no counter `{0}`{near} (`harness list counters` shows all)", near = faults::suggestion(.0, COUNTERS.iter().map(|counter| counter.name)))]
+struct UnknownCounter(String);
+
+/// Parses a line with choices, and returns each line that it can stand for.
+///
+/// # Errors
+///
+/// One of them has a mistake.
+pub fn alternatives(text: &str) -> Result<Vec<Line>, SyntaxError> {
+    let mut lines = Vec::new();
+    // Each character keeps its position in the text.
+    let mut pending: Vec<Vec<_>> = vec![text.char_indices().collect()];
+    while let Some(characters) = pending.pop() {
+        let find = |wanted| characters.iter().position(|(_, character)| *character == wanted);
+        let offset_of = |position: usize| characters.get(position).map_or(text.len(), |(offset, _)| *offset);
+        match (find('{'), find('}')) {
+            (None, None) => {
+                let plain: String = characters.iter().map(|(_, character)| character).collect();
+                let moved = |error: SyntaxError| SyntaxError {
+                    offset: offset_of(plain[..error.offset].chars().count()),
+                    ..error
+                };
+                lines.push(line(&plain).map_err(moved)?);
+            }
+            (Some(open), Some(close)) if open < close && lines.len() < ALTERNATIVES_MAX => {
+                for option in characters[open + 1..close].rsplit(|(_, character)| *character == '|') {
+                    pending.push([&characters[..open], option, &characters[close + 1..]].concat());
+                }
+            }
+            (Some(brace), _) | (_, Some(brace)) => {
+                let message = format!(
+                    "expected choices such as {{a|b}}, not nested, with at most {ALTERNATIVES_MAX} combinations"
+                );
+                return Err(SyntaxError { offset: offset_of(brace), message });
+            }
+        }
+    }
+    Ok(lines)
+}
+
+/// Parses a line without choices.
+pub(super) fn line(text: &str) -> Result<Line, SyntaxError> {
+    terminated(statement, (space0, eof.context(Label("the end of the line")))).parse(text).map_err(|error| {
+        let message = match (error.inner().cause(), error.inner().context().next()) {
+            (Some(cause), _) => cause.to_string(),
+            (None, Some(Label(expected))) => format!("expected {expected}"),
+            (None, _) => "expected a fault, `heal`, `wait`, `until`, `expect` or `assert`".to_owned(),
+        };
+        SyntaxError { offset: error.offset(), message }
+    })
+}
+
+fn statement(input: &mut &str) -> Result<Line> {
+    if keyword(input, "-") {
+        Ok(Line::Nothing)
+    } else if keyword(input, "any") {
+        Ok(Line::Any(if input.is_empty() { None } else { Some(word.try_map(str::parse).parse_next(input)?) }))
+    } else if keyword(input, "heal") {
+        repeat(0.., word.parse_to::<usize>()).map(Line::Heal).parse_next(input)
+    } else if keyword(input, "wait") {
+        amount(input, None).map(Line::Wait)
+    } else if keyword(input, "until") {
+        until(input)
+    } else if keyword(input, "expect") {
+        expectation(input, false)
+    } else if keyword(input, "assert") {
+        expectation(input, true)
+    } else {
+        injection(input)
+    }
+}
+
+/// Consumes this word, if it comes next.
+fn keyword(input: &mut &str, wanted: &str) -> bool {
+    *input = input.trim_start();
+    word.verify(|found: &str| found == wanted).parse_next(input).is_ok()
+}
+
+fn word<'a>(input: &mut &'a str) -> Result<&'a str> {
+    terminated(take_till(1.., char::is_whitespace), space0).parse_next(input)
+}
+
+fn number(input: &mut &str) -> Result<f64> {
+    (digit1, opt(('.', digit1))).take().parse_to().verify(|number| *number <= NUMBER_MAX).parse_next(input)
+}
+
+/// `usual` is the unit of an amount that names none.
+fn amount(input: &mut &str, usual: Option<u64>) -> Result<Amount> {
+    let unit = alt(("ms".value(Some(1)), "s".value(Some(1000)), "t".value(None), "".value(usual)));
+    (number, opt(preceded("..", number)), unit)
+        .map(|(min, max, unit)| Amount { min, max: max.unwrap_or(min), unit })
+        .verify(|amount| amount.min <= amount.max)
+        .context(Label("a number or a rising range, such as 2, 0.5..1.5 or 200ms"))
+        .parse_next(input)
+}
+
+fn injection(input: &mut &str) -> Result<Line> {
+    let part = || take_till(1.., |next: char| next == ':' || next.is_whitespace());
+    let fault = part().try_map(faults::find).parse_next(input)?;
+    let mut params = Params::default();
+    let mut amounts = Vec::new();
+    while opt(':').parse_next(input)?.is_some() {
+        let set = |(name, value): (&str, &str)| match (|input: &mut &str| amount(input, Some(1))).parse(value)
+        {
+            Ok(amount) if value.parse::<f64>().is_err() => {
+                amounts.push((name.to_owned(), amount));
+                // A time in election timeouts is limited when it is drawn. Any other value must be in range.
+                let ends =
+                    amount.unit.map(|unit| [amount.min, amount.max].map(|end| (end * unit as f64) as i64));
+                faults::check_range(fault.params, name, ends)
+            }
+            _ => params.set(fault.params, name, value),
+        };
+        separated_pair(take_till(1.., ['=', ':', ' ']), '=', part())
+            .try_map(set)
+            .context(Label("a setting NAME=VALUE"))
+            .parse_next(input)?;
+    }
+    (space0, peek(word)).context(Label("a target, such as `leader` or `@old`")).parse_next(input)?;
+    let target = rest.try_map(|text: &str| fault.parse_target(text.trim())).parse_next(input)?;
+    Ok(Line::Inject(Injection { fault, params, target }, amounts))
+}
+
+fn counter(input: &mut &str) -> Result<&'static Counter> {
+    let find = |name: &str| {
+        Counter::find(if name == "leader" { "leader_changes" } else { name })
+            .ok_or(UnknownCounter(name.to_owned()))
+    };
+    word.try_map(find).context(Label("a counter")).parse_next(input)
+}
+
+fn until(input: &mut &str) -> Result<Line> {
+    if keyword(input, "injected") {
+        return limit(input, LIMIT).map(Line::Injected);
+    }
+    let mut times = Amount { min: 1.0, max: 1.0, unit: Some(1) };
+    if input.starts_with(char::is_numeric) {
+        times = amount(input, Some(1))?;
+        *input = input.trim_start();
+    }
+    let counter = counter
+        .verify(|counter: &Counter| counter.is_live())
+        .context(Label("a counter of events; this one is known only after the run"))
+        .parse_next(input)?;
+    let mut by = None;
+    if counter.is_by_node() && keyword(input, "by") {
+        let target = word.try_map(str::parse).verify(|target| !matches!(target, Target::Links(_)));
+        by = Some(target.context(Label("nodes, such as `leader` or `@old`")).parse_next(input)?);
+    }
+    let usual = if counter.name.starts_with("successor") { SUCCESSOR_LIMIT } else { LIMIT };
+    Ok(Line::Until(times, counter, by, limit(input, usual)?))
+}
+
+fn limit(input: &mut &str, usual: f64) -> Result<Amount> {
+    if keyword(input, "within") {
+        amount(input, None)
+    } else {
+        Ok(Amount { min: usual, max: usual, unit: None })
+    }
+}
+
+fn expectation(input: &mut &str, is_asserted: bool) -> Result<Line> {
+    let counter = counter(input)?.name.to_owned();
+    let is_upper = keyword(input, "<=");
+    let mut bound = Bound { counter, value: 1, is_upper, is_asserted, because: String::new() };
+    if is_upper || keyword(input, ">=") {
+        bound.value = dec_uint.context(Label("a whole number")).parse_next(input)?;
+    }
+    let mut when = Vec::new();
+    if keyword(input, "if") {
+        let switch = alt(("pre-vote".value(Switch::PreVote), "check-quorum".value(Switch::CheckQuorum)));
+        let setting = (switch, alt(("=on".value(true), "=off".value(false))));
+        when = separated(1.., setting, ',')
+            .context(Label("settings such as pre-vote=on,check-quorum=off"))
+            .parse_next(input)?;
+    }
+    if keyword(input, "because") {
+        rest.parse_next(input)?.clone_into(&mut bound.because);
+    }
+    eof.context(Label("`>= N`, `<= N`, `if`, `because` or the end of the line")).parse_next(input)?;
+    Ok(Line::Expect(Expectation { bound, when }))
+}
