@@ -1,11 +1,10 @@
 //! The expected result of a case.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use checkers::finding::AnomalyKind;
 use checkers::history::{Event, FaultPhase, Outcome};
-use checkers::{CHECKERS, Evidence, Finding, UnknownReason};
+use checkers::{CHECKERS, Evidence};
 use raft_kv::bugs::Bug;
 use serde::{Deserialize, Serialize};
 use systems::names;
@@ -33,8 +32,7 @@ pub(crate) struct Expect {
     pub log: Option<String>,
     /// Further kinds of violations that are no failure of the case.
     pub allowed: Vec<String>,
-    /// The least value of these counters in each valid run.
-    pub at_least: BTreeMap<String, u64>,
+
     /// A compared counter must be significantly higher than in the control. This can stand in for a violation.
     pub higher: bool,
     /// Whether the case passes even if no run shows the violation.
@@ -59,11 +57,7 @@ impl Expect {
         let has_conditions = !self.faults.is_empty() || self.lost_unsynced.is_some() || self.log.is_some();
         let unused = [("expect.faults, lost-unsynced or log", has_conditions && self.violations.is_empty())];
         refuse_unused("without expect.violations", &unused)?;
-        refuse_unused("without a flaw to show", &[("expect.optional", self.optional && !self.is_flaw())])?;
-        refuse_unused(
-            "with a flaw to show",
-            &[("expect.at-least", !self.at_least.is_empty() && self.is_flaw())],
-        )
+        refuse_unused("without a flaw to show", &[("expect.optional", self.optional && !self.is_flaw())])
     }
 
     /// Whether the case must show a flaw.
@@ -79,21 +73,6 @@ impl Expect {
     /// Whether no violation is a failure, so that a run need not continue after its first one.
     pub(super) fn allows_all(&self) -> bool {
         self.violations.iter().chain(&self.allowed).any(|kind| kind == "any")
-    }
-
-    /// An unknown finding for the first of these counters that is below its minimum.
-    pub(super) fn too_low(&self, values: &BTreeMap<String, f64>) -> Option<Finding> {
-        self.at_least.iter().find_map(|(name, least)| {
-            let value = match values.get(name) {
-                Some(value) if *value >= *least as f64 => return None,
-                Some(value) => format!("{value:.0}"),
-                None => "not measured".to_owned(),
-            };
-            Some(
-                Finding::unknown(UnknownReason::MissedAim, format!("{name} was {value}, less than {least}"))
-                    .by("expect"),
-            )
-        })
     }
 
     /// Whether a run meets the conditions of the expected violation. Only a run with a directory has logs.
@@ -130,7 +109,7 @@ impl fmt::Display for Expect {
             (true, true) => f.write_str("valid")?,
             (true, false) => write!(f, "valid, or invalid by {}", self.allowed.join(" or "))?,
         }
-        self.at_least.iter().try_for_each(|(counter, least)| write!(f, ", {counter} at least {least}"))?;
+
         f.write_str(if self.higher { ", or higher than the control" } else { "" })
     }
 }

@@ -272,8 +272,7 @@ impl SuiteEntry {
     }
 
     fn check(&self) -> Result<()> {
-        let bounded = self.expect.iter().flat_map(|expect| expect.at_least.keys());
-        for name in self.counters.iter().chain(&self.compare).chain(bounded) {
+        for name in self.counters.iter().chain(&self.compare) {
             names::find("counter", name, checkers::COUNTERS.iter(), |counter| counter.name)?;
         }
         self.expect.iter().try_for_each(Expect::check)?;
@@ -316,8 +315,8 @@ impl SuiteEntry {
         };
         let name =
             if variation.is_empty() { self.name.clone() } else { format!("{}, {variation}", self.name) };
-        let may_miss_aim = expect.at_least.is_empty()
-            && (is_guided || expect.is_flaw() || !self.compare.is_empty() || self.run.cluster.bug.is_some());
+        let may_miss_aim =
+            is_guided || expect.is_flaw() || !self.compare.is_empty() || self.run.cluster.bug.is_some();
         Ok(SuiteCase {
             entry: position,
             may_miss_aim,

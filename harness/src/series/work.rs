@@ -270,10 +270,8 @@ impl<'a> Worker<'a> {
         let known = &self.cases[case].case;
         let expect = &known.expect;
         let values = counters(&judged);
-        let FinishedRun { plan, evidence, mut found, run, .. } = judged;
-        if found.verdict == Verdict::Valid {
-            found.findings.extend(expect.too_low(&values));
-        }
+        let FinishedRun { plan, evidence, found, run, .. } = judged;
+
         let label = plan.system_label();
         let bug = plan.settings.bug.as_ref().map(|bug| format!(" with {bug}")).unwrap_or_default();
         let sign = |problem| Signature {

@@ -358,7 +358,6 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
         ),
         ("other-fault", LEASES, "expect = { violations = ['linearizable'], faults = ['kill'] }"),
         ("missed", KILLS, "expect = 'invalid'"),
-        ("too-available", KILLS, "expect.at-least = { write_gap_ms = 60000 }"),
     ];
     let entries = entries
         .map(|(name, run, expect)| format!("[[entries]]\nname = '{name}'\nrun = {{ {run} }}\n{expect}\n"));
@@ -366,7 +365,7 @@ fn agreements_false_alarms_and_misses_are_distinguished() {
     let summary = object(&place.ends("suite mine.toml --json", 1, ""));
     assert_eq!(
         column(&summary, "outcome"),
-        json!(["as-expected", "violated", "as-expected", "violated", "missed", "untested"])
+        json!(["as-expected", "violated", "as-expected", "violated", "missed"])
     );
     place.ends("suite mine.toml calm found", 0, "1 of 1 expected flaw found");
     place.ends("suite mine.toml missed", 2, "MISSED");
