@@ -45,7 +45,9 @@ fn check(evidence: &Evidence, _budget: Budget) -> Finding {
         let name = &bound.counter;
         let Some(&value) = counted.get(name) else {
             let lacking = Counter::find(name).and_then(|counter| counter.lacks(&evidence.expectations));
-            let reason = lacking.map(|fields| format!(": it needs {fields}")).unwrap_or_default();
+            let reason = lacking
+                .map(|fields| format!(": it needs {fields}"))
+                .unwrap_or("; see `harness list counters`".to_owned());
             missed.push(Doubt::new(
                 UnknownReason::MissingEvidence,
                 format!("{name} could not be counted{reason}"),

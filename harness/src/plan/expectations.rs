@@ -27,6 +27,10 @@ impl Plan {
                     if BASIC_FAULTS.contains(&name) || name == "change-version" { times } else { 1 }
                 });
                 self.expect_bounds(scenarios);
+                // An assertion that holds says nothing if a fault was skipped.
+                if self.expectations.bounds.iter().any(|bound| bound.is_asserted) {
+                    self.expect_faults(|_, times| times);
+                }
                 // A scenario that keeps clients from being served states its own minimum.
                 if self.expectations.bounds.iter().any(|bound| bound.counter == "answers" && !bound.is_upper)
                 {

@@ -192,7 +192,7 @@ impl Planner {
                 return Err(Error::usage(format!("--time-limit: the scenario needs at least {needs_s} s"))
                     .help("raise or remove it"));
             }
-            FaultSource::Named(scenarios) if scenarios.len() > 1 => {
+            FaultSource::Named(scenarios) | FaultSource::Drawn(scenarios) if scenarios.len() > 1 => {
                 // Counters add up over a run, so what one scenario asserts says nothing beside another.
                 for scenario in scenarios {
                     if scenario.expectations.iter().any(|expected| expected.bound.is_asserted) {

@@ -8,7 +8,7 @@ use checkers::history::{FaultEffect, NodeId, Outcome, Receipt, Source, Time};
 use checkers::timeline::CounterValues;
 use nemesis::Rng;
 use nemesis::actor::{Changes, Injector, Task, TaskState, TimeSource, WaitEnd};
-use nemesis::faults::{Fault, FaultError, InjectionParams};
+use nemesis::faults::{Fault, FaultError, FaultModel, InjectionParams};
 
 use super::agenda::{MILLISECOND, SECOND, nanos};
 use super::faults::InjectionState;
@@ -105,6 +105,11 @@ impl Injector for Simulated<'_> {
             let seen = "the simulation does not support this fault";
             return ended(Outcome::Skipped, seen, Injected::default());
         };
+        if matches!(model, FaultModel::Kill | FaultModel::Pause)
+            && injection.targets.iter().all(|&node| self.is_down(node))
+        {
+            return ended(Outcome::Skipped, "already down", Injected::default());
+        }
         let fault = self.0.borrow_mut().inject(model, injection.targets);
         self.resume(WaitingWork::Inject(fault), true)
     }

@@ -195,6 +195,7 @@ impl Scenario {
             let found = source.text[end..].find(text).map(|distance| end + distance);
             let start = found.unwrap_or(end);
             end = found.map_or(end, |start| start + text.len());
+            let text = text.split(" # ").next().unwrap_or_default();
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }

@@ -26,7 +26,7 @@ use crate::target::Target;
 const LIMIT: f64 = 8.0;
 /// A successor also needs requests of clients, so it gets twice the usual time of a failover.
 const SUCCESSOR_LIMIT: f64 = 24.0;
-/// The largest number: a day in milliseconds.
+/// The largest amount: a day in milliseconds.
 const NUMBER_MAX: f64 = 86_400_000.0;
 const ALTERNATIVES_MAX: usize = 1000;
 
@@ -123,7 +123,7 @@ fn word<'a>(input: &mut &'a str) -> Result<&'a str> {
 }
 
 fn number(input: &mut &str) -> Result<f64> {
-    (digit1, opt(('.', digit1))).take().parse_to().verify(|number| *number <= NUMBER_MAX).parse_next(input)
+    (digit1, opt(('.', digit1))).take().parse_to().parse_next(input)
 }
 
 /// `usual` is the unit of an amount that names none.
@@ -131,7 +131,9 @@ fn amount(input: &mut &str, usual: Option<u64>) -> Result<Amount> {
     let unit = alt(("ms".value(Some(1)), "s".value(Some(1000)), "t".value(None), "".value(usual)));
     (number, opt(preceded("..", number)), unit)
         .map(|(min, max, unit)| Amount { min, max: max.unwrap_or(min), unit })
-        .verify(|amount| amount.min <= amount.max)
+        .verify(|amount| {
+            amount.min <= amount.max && amount.max * amount.unit.unwrap_or(1000) as f64 <= NUMBER_MAX
+        })
         .context(Label("a number or a rising range, such as 2, 0.5..1.5 or 200ms"))
         .parse_next(input)
 }

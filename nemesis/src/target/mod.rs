@@ -77,6 +77,8 @@ pub enum TargetError {
     NoLeader,
     #[error("no node is left for `rest`")]
     NoRest,
+    #[error("both ends of the link are the same node")]
+    SameEnds,
 }
 
 /// The prefixes of the targets that contain a number of nodes.

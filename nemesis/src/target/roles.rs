@@ -51,6 +51,9 @@ impl Resolver<'_> {
                 }
             }
         }
+        if links.is_empty() {
+            return Err(TargetError::SameEnds);
+        }
         Ok((ends.into_iter().collect(), Some(links)))
     }
 

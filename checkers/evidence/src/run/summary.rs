@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::trace::{Role, Term, Trace, TraceEvent};
+use crate::history::trace::Term;
 use crate::history::{Completion, Event, FaultPhase, History, Outcome};
 use crate::run::Evidence;
 
@@ -54,13 +54,12 @@ pub struct FaultCounts {
 impl Summary {
     /// Counts the operations, leader changes, terms and faults of a run.
     pub fn of(evidence: &Evidence) -> Summary {
-        let (leader_changes, terms) = count_leaders(&evidence.traces);
+        let timeline = crate::timeline::Timeline::of(evidence);
         Summary {
             operations: count_operations(&evidence.history),
-            leader_changes,
-            terms,
+            leader_changes: timeline.counts().get("leader_changes", None),
+            terms: timeline.state.highest_term,
             faults: count_faults(&evidence.history),
-
             speed: evidence.expectations.speed,
         }
     }
@@ -76,25 +75,6 @@ fn count_operations(history: &History) -> OperationCounts {
         }
     }
     counts
-}
-
-fn count_leaders(traces: &[Trace]) -> (u64, Term) {
-    let (mut elections, mut highest) = (0_u64, 0);
-    for trace in traces {
-        let mut led = None;
-        for line in trace.lines() {
-            match line.event {
-                TraceEvent::Role { role: Role::Leader, term } => {
-                    // A leader that resumes its term after a restart was not elected again.
-                    elections += u64::from(led.replace(term) != Some(term));
-                    highest = highest.max(term);
-                }
-                TraceEvent::Term { term } | TraceEvent::Boot { term, .. } => highest = highest.max(term),
-                _ => {}
-            }
-        }
-    }
-    (elections.saturating_sub(1), highest)
 }
 
 fn count_faults(history: &History) -> Vec<FaultCounts> {

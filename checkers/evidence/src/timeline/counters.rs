@@ -68,13 +68,13 @@ pub const COUNTERS: &[Counter] = &[
     },
     Counter {
         name: "checked_writes",
-        about: "acknowledged writes whose keys were read at the end",
+        about: "acknowledged writes whose keys were read at the end; it needs a workload such as `set`",
         needs: TraceCoverage::Nothing,
         ..counter(Elsewhere)
     },
     Counter {
         name: "lost_writes",
-        about: "checked writes that the final reads through all nodes missed",
+        about: "checked writes that the final reads through all nodes missed; it needs a workload such as `set`",
         needs: TraceCoverage::Nothing,
         ..counter(Elsewhere)
     },

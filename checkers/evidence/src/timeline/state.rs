@@ -41,7 +41,7 @@ pub struct ClusterState {
     pub(super) candidates: BTreeMap<Term, BTreeSet<NodeId>>,
     /// The term in which the boot ended, and the highest term of any node.
     pub(super) first_term: Term,
-    pub(super) highest_term: Term,
+    pub(crate) highest_term: Term,
     /// Whether the recovery phase has begun.
     pub(super) is_healed: bool,
     pub(super) last_election: Time,

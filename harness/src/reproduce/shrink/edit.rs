@@ -29,6 +29,10 @@ impl Candidate {
     /// Returns all edits. Those that make later runs cheaper come first, and those that only make the result easier to read last.
     pub(super) fn edits(&self) -> Vec<Edit> {
         let mut edits = Vec::new();
+        // An assertion is written for its steps and options. With others, a correct system may break it too.
+        if !self.assertions.is_empty() {
+            return edits;
+        }
         let mut add = |about: String, change: &dyn Fn(&mut Self)| {
             let mut smaller = self.clone();
             change(&mut smaller);
@@ -36,16 +40,14 @@ impl Candidate {
                 edits.push((about, smaller));
             }
         };
-        // A correct system also stays below a lower bound if the steps that cause its events are missing.
-        let scripts =
-            if self.assertions.iter().all(|bound| bound.is_upper) { &self.schedule.0[..] } else { &[] };
+        let scripts = &self.schedule.0;
         // The cause of a failure is usually shortly before it (Zeller and Hildebrandt, "Simplifying and Isolating", 2002).
         for removed in [scripts.len().saturating_sub(1), scripts.len() / 2] {
             add(format!("without the first {removed} of {} scripts", scripts.len()), &|own| {
                 drop(own.schedule.0.drain(..removed));
             });
         }
-        let mut different = scripts.to_vec();
+        let mut different = scripts.clone();
         different.dedup();
         for script in &different {
             add(format!("without {}", script.name), &|own| own.schedule.0.retain(|other| other != script));

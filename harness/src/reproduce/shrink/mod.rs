@@ -116,7 +116,11 @@ pub(crate) fn shrink(
     runner: &Runner,
     effort: Effort,
 ) -> Result<Shrunk> {
-    let kinds = sought_kinds(failed.path())?;
+    let mut kinds = sought_kinds(failed.path())?;
+    // A broken rule can be shrunk, but an assertion cannot.
+    if !kinds.iter().all(|kind| kind.starts_with("bounds")) {
+        kinds.retain(|kind| !kind.starts_with("bounds"));
+    }
     if kinds.is_empty() {
         return Err(Error::usage(format!("{} is not an invalid run", failed.path().display()))
             .help("`harness check` shows its verdict"));
@@ -383,11 +387,13 @@ impl Shrinker<'_> {
             self.failed = Some(save_in(&self.runner.results, &plan)?);
             fails = format!("the simulation of seed {seed}");
         }
-        let fails = format!("{fails}, with {}", one_line(&self.kinds.join("; ")));
+        let fails = format!("{fails}, with {}", one_line(&self.kinds.join(" or ")));
         let options =
             format!("{} --seed {seed}", self.command_line(candidate).to_options()).trim_start().to_owned();
         let file = candidate.to_toml();
-        let end = if is_minimal {
+        let end = if !candidate.assertions.is_empty() {
+            "an assertion holds only for its own steps, so these stay"
+        } else if is_minimal {
             "no smaller scenario fails"
         } else {
             "reached the time limit; the same command continues"
@@ -400,7 +406,7 @@ impl Shrinker<'_> {
         ];
         Ok(Shrunk {
             scenario: format!(
-                "# harness test --scenario {FILE} {}\n# Fails in {fails}\n{file}",
+                "# harness test --scenario {FILE} {}\n# Run this in the directory of the file. It has failed in {fails}\n{file}",
                 one_line(&options)
             ),
             options,
